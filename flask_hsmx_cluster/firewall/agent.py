@@ -9,14 +9,5 @@ from .manager import FirewallManager
 
 def register(agent: Agent) -> None:
     replication = agent.find(ReplicationManager)
-    firewall = agent.add(
-        FirewallManager(
-            agent.cluster,
-            agent.config,
-            agent.store,
-            agent.heartbeat,
-            agent.rpc,
-            lambda: bool(replication and replication.shared),
-        )
-    )
+    firewall = agent.add(FirewallManager(agent, lambda: bool(replication and replication.shared)))
     agent.cluster.address_listeners.append(firewall)

@@ -5,18 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from ipaddress import ip_address
 
-from ..core.agent_config import AgentConfig
 from ..core.health.alarms import Alarm
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux import nftables
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC, UnreadableReply, list_peer_routes
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import UnreadableReply, list_peer_routes
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..core.settings.revisions import RevisionState
-from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding, RequestRefused
 from ..files.config import read_files_config
 from ..services.planner import find_conntrackd
@@ -34,28 +31,16 @@ TABLE_INTERVAL_S = 5.0
 TABLE_OFF_INTERVAL_S = 3600.0
 
 
-class FirewallManager(Manager):
+class FirewallManager(AgentPart, Manager):
     """Lists and probes the ports that must be open.
 
     :param shared: tells whether the database is replicated, in which case its port must be open.
     """
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        config: AgentConfig,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        rpc: PeerRPC,
-        shared: Callable[[], bool],
-    ) -> None:
-        self._cluster = cluster
-        self._config = config
-        self._store = store
-        self._heartbeat = heartbeat
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, shared: Callable[[], bool]) -> None:
+        super().__init__(core)
         self._shared = shared
-        self.table = NftTable(config.firewall == "table", store.record)
+        self.table = NftTable(core.config.firewall == "table", core.store.record)
 
     def periodic_jobs(self) -> Periodic:
         period_s = TABLE_INTERVAL_S if self.table.wanted else TABLE_OFF_INTERVAL_S

@@ -16,24 +16,14 @@ from .preflight import LocalPreflight
 
 
 def register(agent: Agent) -> None:
-    cluster = agent.cluster
-    store = agent.store
-    heartbeat = agent.heartbeat
-    config = agent.config
     replication = agent.find(ReplicationManager)
     firewall = agent.get(FirewallManager)
     arbiter = agent.find(ArbiterManager)
     networks = agent.get(NetworksManager)
 
-    path_mtu = agent.add(PathMtuMonitor(cluster, heartbeat, config, agent.rpc, agent.wake))
-    preflight = agent.add(
-        LocalPreflight(cluster, heartbeat, config, firewall, path_mtu, replication, arbiter, networks)
-    )
-    invitations = agent.add(InvitationManager(cluster, store, heartbeat, config, replication))
-    agent.add(CreateHandler(cluster, store, config, preflight, invitations, replication))
-    agent.add(JoinManager(cluster, store, heartbeat, config, agent.rpc, agent.post, path_mtu, replication))
-    agent.add(
-        LeaveHandler(
-            cluster, store, heartbeat, config, agent.rpc, invitations, agent.managers, agent.failover.hand_over
-        )
-    )
+    path_mtu = agent.add(PathMtuMonitor(agent))
+    preflight = agent.add(LocalPreflight(agent, firewall, path_mtu, replication, arbiter, networks))
+    invitations = agent.add(InvitationManager(agent, replication))
+    agent.add(CreateHandler(agent, preflight, invitations, replication))
+    agent.add(JoinManager(agent, agent.post, path_mtu, replication))
+    agent.add(LeaveHandler(agent, invitations, agent.failover.hand_over))

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 
-from ..core.agent_config import AgentConfig
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import wall_time
-from ..core.node.cluster import Cluster, generate_cluster_key
+from ..core.node.cluster import generate_cluster_key
+from ..core.node.part import AgentCore, AgentPart
 from ..core.rpc.dispatch import handles
 from ..core.settings import revisions
 from ..core.settings.model import from_dict
 from ..core.settings.revisions import RevisionState
-from ..core.store.store import NodeStore
 from ..errors import ChecksFailed, Finding
 from ..replication.manager import ReplicationManager
 from ..settings.sync import fill_in_ids_and_passwords
@@ -21,7 +20,7 @@ from .invitation import InvitationManager
 from .preflight import LocalPreflight
 
 
-class CreateHandler:
+class CreateHandler(AgentPart):
     """Handles the request to create a cluster.
 
     :param replication: the database replication; None if this gateway never shares its database.
@@ -29,16 +28,12 @@ class CreateHandler:
 
     def __init__(
         self,
-        cluster: Cluster,
-        store: NodeStore,
-        config: AgentConfig,
+        core: AgentCore,
         preflight: LocalPreflight,
         invitations: InvitationManager,
         replication: ReplicationManager | None,
     ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._config = config
+        super().__init__(core)
         self._preflight = preflight
         self._invitations = invitations
         self._replication = replication

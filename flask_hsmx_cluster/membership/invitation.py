@@ -8,15 +8,13 @@ import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from ..core.agent_config import AgentConfig
 from ..core.health.status import provides
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence, add_translation_keys
 from ..core.linux.clock import boot_time_s, wall_time
 from ..core.node.api import RelayedMessage
-from ..core.node.cluster import Cluster
 from ..core.node.handlers import answer_relayed_message
 from ..core.node.manager import Manager
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.peer import NOT_UNDERSTOOD, list_peer_routes
 from ..core.node.scheduler import Periodic
 from ..core.rpc.client import read_json
@@ -25,7 +23,7 @@ from ..core.settings import revisions
 from ..core.settings.json_form import require_json_object
 from ..core.settings.model import Node, Settings, to_dict
 from ..core.settings.revisions import RevisionState
-from ..core.store.store import NodeStore, PairingState, PeerInfo
+from ..core.store.store import PairingState, PeerInfo
 from ..core.values import write
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from ..firewall import port_probes as preflight_ports
@@ -61,24 +59,14 @@ class _JoiningGateway:
     database: DatabasePreflightReport | None = None
 
 
-class InvitationManager(Manager):
+class InvitationManager(AgentPart, Manager):
     """Creates pairing codes, and answers the requests of a joining gateway.
 
     :param replication: the database replication; None if this gateway never shares its database.
     """
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        config: AgentConfig,
-        replication: ReplicationManager | None,
-    ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._heartbeat = heartbeat
-        self._config = config
+    def __init__(self, core: AgentCore, replication: ReplicationManager | None) -> None:
+        super().__init__(core)
         self._replication = replication
         self._lock = threading.Lock()
         self._handlers = Dispatcher(PairingRequest, self)

@@ -10,13 +10,11 @@ from contextlib import suppress
 from dataclasses import replace
 from ipaddress import ip_address
 
-from ..core.agent_config import AgentConfig
 from ..core.health.alarms import Alarm
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC, Recipient, list_peer_routes
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import Recipient, list_peer_routes
 from ..core.node.scheduler import Periodic
 from ..core.rpc.client import read_json, result_from_dict
 from ..core.rpc.dispatch import handles
@@ -25,7 +23,7 @@ from ..core.rpc.request import Reply
 from ..core.settings import revisions
 from ..core.settings.model import Node, Settings, from_dict, to_dict
 from ..core.settings.revisions import Revision, RevisionRefused, RevisionState
-from ..core.store.store import MAX_RETIRED_KEYS, NodeStore
+from ..core.store.store import MAX_RETIRED_KEYS
 from ..errors import ChecksFailed, ClusterError, Finding, PairingFailed, PeerUnavailable, RequestRefused
 from ..files.preflight import check_files
 from ..firewall import port_probes
@@ -106,7 +104,7 @@ class _PairingClient:
         raise AssertionError("unreachable: tries is positive")
 
 
-class JoinManager(Manager):
+class JoinManager(AgentPart, Manager):
     """Joins another gateway's cluster.
 
     :param post: the function that sends a pairing message to the other gateway.
@@ -114,21 +112,9 @@ class JoinManager(Manager):
     """
 
     def __init__(
-        self,
-        cluster: Cluster,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        config: AgentConfig,
-        rpc: PeerRPC,
-        post: Post,
-        path_mtu: PathMtuMonitor,
-        replication: ReplicationManager | None,
+        self, core: AgentCore, post: Post, path_mtu: PathMtuMonitor, replication: ReplicationManager | None
     ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._heartbeat = heartbeat
-        self._config = config
-        self._rpc = rpc
+        super().__init__(core)
         self._post = post
         self._path_mtu = path_mtu
         self._replication = replication

@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 
-from ..core.agent_config import AgentConfig
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import wall_time
 from ..core.node.api import Ping
-from ..core.node.cluster import Cluster, generate_cluster_key
-from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC, Recipient
+from ..core.node.cluster import generate_cluster_key
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import Recipient
 from ..core.rpc.dispatch import handles
 from ..core.settings import revisions
 from ..core.settings.revisions import RevisionState
-from ..core.store.store import NodeStore
 from ..errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
 from . import api, peer_api
 from .invitation import InvitationManager
@@ -29,31 +26,15 @@ log = logging.getLogger(__name__)
 PROBE_TIMEOUT_S = 0.3
 
 
-class LeaveHandler:
+class LeaveHandler(AgentPart):
     """Takes a gateway out of the cluster.
 
-    :param managers: all managers of the agent.
     :param hand_over: a function that hands the active role to the peer, and raises an error if that fails.
     """
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        config: AgentConfig,
-        rpc: PeerRPC,
-        invitations: InvitationManager,
-        managers: Sequence[Manager],
-        hand_over: Callable[[], object],
-    ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._heartbeat = heartbeat
-        self._config = config
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, invitations: InvitationManager, hand_over: Callable[[], object]) -> None:
+        super().__init__(core)
         self._invitations = invitations
-        self._managers = managers
         self._hand_over = hand_over
 
     @handles(api.LeaveCluster)

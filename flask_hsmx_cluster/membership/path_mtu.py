@@ -12,19 +12,17 @@ import socket
 import struct
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ..core.agent_config import AgentConfig
 from ..core.health.alarms import Alarm
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.packets import ETH_MEASUREMENT, pack_mac
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC, UnreadableReply
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import UnreadableReply
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
@@ -154,27 +152,14 @@ class MtuReading(NamedTuple):
         return self.arrived < self.sent
 
 
-class PathMtuMonitor(Manager):
+class PathMtuMonitor(AgentPart, Manager):
     """Measures the largest packet that each network path carries, and reports paths that drop large packets.
 
     Bulk traffic avoids such paths. A measurement stays valid until the next one, even while the peer is unreachable.
-
-    :param wake: a function that makes the named periodic job run at once.
     """
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        heartbeat: HeartbeatService,
-        config: AgentConfig,
-        rpc: PeerRPC,
-        wake: Callable[[str], None],
-    ) -> None:
-        self._cluster = cluster
-        self._heartbeat = heartbeat
-        self._config = config
-        self._rpc = rpc
-        self._wake = wake
+    def __init__(self, core: AgentCore) -> None:
+        super().__init__(core)
         # Only one measurement runs at a time, because two listeners would take each other's probes.
         self._measure_lock = threading.Lock()
         self._lock = threading.Lock()  # guards the fields below; never held during a request to the peer

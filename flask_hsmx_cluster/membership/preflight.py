@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from ..arbiter.manager import ArbiterManager
-from ..core.agent_config import AgentConfig
-from ..core.heartbeat.interface import HeartbeatService
-from ..core.node.cluster import Cluster
+from ..core.node.part import AgentCore, AgentPart
 from ..core.rpc.dispatch import handles
 from ..core.settings.model import Settings, from_dict
 from ..core.settings.revisions import RevisionState
@@ -21,23 +19,19 @@ from ..settings.sync import fill_in_ids_and_passwords
 from .path_mtu import PathMtuMonitor
 
 
-class LocalPreflight:
+class LocalPreflight(AgentPart):
     """Runs this gateway's preflight checks, on request and before a cluster is created."""
 
     def __init__(
         self,
-        cluster: Cluster,
-        heartbeat: HeartbeatService,
-        config: AgentConfig,
+        core: AgentCore,
         firewall: FirewallManager,
         path_mtu: PathMtuMonitor,
         replication: ReplicationManager | None,
         arbiter: ArbiterManager | None,
         networks: NetworksManager,
     ) -> None:
-        self._cluster = cluster
-        self._heartbeat = heartbeat
-        self._config = config
+        super().__init__(core)
         self._firewall = firewall
         self._path_mtu = path_mtu
         self._replication = replication

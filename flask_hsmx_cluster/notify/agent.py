@@ -8,6 +8,4 @@ from .manager import NotifyManager
 
 def register(agent: Agent) -> None:
     status = agent.status
-    agent.add(
-        NotifyManager(agent.cluster, agent.store, agent.config, agent.rpc, status.get_summary, status.get_verdict)
-    )
+    agent.add(NotifyManager(agent, status.get_summary, status.get_verdict))

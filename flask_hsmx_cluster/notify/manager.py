@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from itertools import islice
 
-from ..core.agent_config import AgentConfig
 from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.events import EventJson
@@ -20,13 +19,11 @@ from ..core.health.snapshot import Summary
 from ..core.health.status import AlarmJson, VerdictStatus, provides
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s, wall_time
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..core.settings.notify import Target
-from ..core.store.store import NodeStore
 from ..errors import ClusterError, RequestRefused, cause_of
 from . import api, policy
 from .message import Message, Notice, SendResult, clean
@@ -145,7 +142,7 @@ def find_failover_readiness_alarm(status: Summary) -> Alarm | None:
     )
 
 
-class NotifyManager(Manager):
+class NotifyManager(AgentPart, Manager):
     """Collects alarms and events, and notifies the targets. Its periodic job never waits for a server.
 
     :param send: the function that starts sending a message. Tests replace it.
@@ -153,23 +150,17 @@ class NotifyManager(Manager):
 
     def __init__(
         self,
-        cluster: Cluster,
-        store: NodeStore,
-        config: AgentConfig,
-        rpc: PeerRPC,
+        core: AgentCore,
         get_summary: Callable[[], Summary],
         get_verdict: Callable[[], VerdictStatus | None],
         send: Callable[[Target, Message], SenderProcess] = SenderProcess,
     ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._config = config
-        self._rpc = rpc
+        super().__init__(core)
         self._get_summary = get_summary
         self._get_verdict = get_verdict
         self._send = send
         self._lock = threading.RLock()
-        self._state_file = StateFile.load(config.state_dir)
+        self._state_file = StateFile.load(core.config.state_dir)
         self._senders: dict[str, SenderProcess] = {}
         self._known_targets: dict[str, Target] = {}
         self._events: list[Notice] = []

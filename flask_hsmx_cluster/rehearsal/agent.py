@@ -10,10 +10,6 @@ from .manager import RehearsalManager
 
 def register(agent: Agent) -> None:
     get_status = agent.status.get_status
-    local = agent.add(
-        LocalGateway(agent.cluster, agent.heartbeat, agent.config, agent.rpc, get_status, agent.failover.hand_over)
-    )
+    local = agent.add(LocalGateway(agent, get_status, agent.failover.hand_over))
     comparer = agent.find(ComparisonManager)
-    agent.add(
-        RehearsalManager(agent.cluster, agent.store, agent.config, agent.rpc, local, comparer, get_status, agent.wake)
-    )
+    agent.add(RehearsalManager(agent, local, comparer, get_status))

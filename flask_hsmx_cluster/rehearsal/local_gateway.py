@@ -5,15 +5,12 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from ..core.agent_config import AgentConfig
 from ..core.health.status import FailoverResult, Status
 from ..core.heartbeat.devices import ports_now
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
-from ..core.node.cluster import Cluster
 from ..core.node.failover import announce_failover
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.rpc.dispatch import Dispatcher, handles
 from ..core.rpc.request import PeerRequest, Reply
 from ..errors import RequestRefused
@@ -22,25 +19,16 @@ from .probe import Prober, find_targets
 from .sheet import MAX_SERVICES, MAX_TEXT
 
 
-class LocalGateway:
+class LocalGateway(AgentPart):
     """Carries out a rehearsal's requests on this gateway.
 
     :param hand_over: the function that performs a normal planned failover to the peer.
     """
 
     def __init__(
-        self,
-        cluster: Cluster,
-        heartbeat: HeartbeatService,
-        config: AgentConfig,
-        rpc: PeerRPC,
-        get_status: Callable[[], Status],
-        hand_over: Callable[[], FailoverResult],
+        self, core: AgentCore, get_status: Callable[[], Status], hand_over: Callable[[], FailoverResult]
     ) -> None:
-        self._cluster = cluster
-        self._heartbeat = heartbeat
-        self._config = config
-        self._rpc = rpc
+        super().__init__(core)
         self._get_status = get_status
         self._hand_over = hand_over
         self._lock = threading.Lock()

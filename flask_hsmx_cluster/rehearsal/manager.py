@@ -11,20 +11,17 @@ from dataclasses import fields, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from ..core.agent_config import AgentConfig
 from ..core.decision import reasons
 from ..core.health.alarms import Alarm
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import Status
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s, wall_time
-from ..core.node.cluster import Cluster
 from ..core.node.manager import DORMANT_INTERVAL_S, Manager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc import user
 from ..core.rpc.dispatch import UnknownRequest, handles
-from ..core.store.store import NodeStore
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from . import api, checks, peer_api
 from .local_gateway import LocalGateway, describe_agent_restart
@@ -45,35 +42,22 @@ AGE_ERROR_S = 0.1
 MAX_CLOCK_DIFFERENCE_S = 300.0
 
 
-class RehearsalManager(Manager):
+class RehearsalManager(AgentPart, Manager):
     """Starts and stops rehearsals, and synchronises their results with the peer.
 
     Its periodic job wakes an idle agent once a minute.
 
     :param comparer: compares both gateways' databases. It is None if this gateway never shares a database.
-    :param wake: a function that makes a periodic job run immediately.
     """
 
     def __init__(
-        self,
-        cluster: Cluster,
-        store: NodeStore,
-        config: AgentConfig,
-        rpc: PeerRPC,
-        local: LocalGateway,
-        comparer: DataComparer | None,
-        get_status: Callable[[], Status],
-        wake: Callable[[str], None],
+        self, core: AgentCore, local: LocalGateway, comparer: DataComparer | None, get_status: Callable[[], Status]
     ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._config = config
-        self._rpc = rpc
+        super().__init__(core)
         self._local = local
         self._comparer = comparer
         self._get_status = get_status
-        self._wake = wake
-        self._logbook = Logbook(Path(config.state_dir, "rehearsals.json"), self._cluster_id)
+        self._logbook = Logbook(Path(core.config.state_dir, "rehearsals.json"), self._cluster_id)
         self._begin_lock = threading.Lock()
         self._run: Run | None = None
         self._peer_revisions: dict[str, int] = {}

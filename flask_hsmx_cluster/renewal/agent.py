@@ -7,14 +7,4 @@ from .manager import RenewalManager
 
 
 def register(agent: Agent) -> None:
-    agent.add(
-        RenewalManager(
-            agent.cluster,
-            agent.store,
-            agent.heartbeat,
-            agent.config,
-            agent.rpc,
-            lambda: agent.status.get_core_status()["alarms"],
-            agent.wake,
-        )
-    )
+    agent.add(RenewalManager(agent, lambda: agent.status.get_core_status()["alarms"]))

@@ -14,21 +14,17 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 
-from ..core.agent_config import AgentConfig
 from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import Alarm
 from ..core.health.status import AlarmJson, provides
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s, machine_boot_id, wall_time
 from ..core.linux.interpreter import module_command
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..core.rpc.worker_process import DROP_CAPABILITIES, parse_message
-from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding, RequestRefused, cause_of
 from ..settings.preflight import MIN_PROTOCOL
 from ..version import PROTOCOL, __version__
@@ -142,32 +138,21 @@ def _describe_validity(name: str, certificate: Certificate, now: float) -> str:
     return steps.describe_expiry(name, certificate.days_left(now))
 
 
-class RenewalManager(Manager):
+class RenewalManager(AgentPart, Manager):
     """Probes the certificate, exchanges reports with the peer, and stores the renewal.
 
     :param list_alarms: a function that returns the alarms of both gateways.
-    :param wake: a function that makes the named periodic job run at once.
     :param fetch: fetches a server's certificate; replaced in tests.
     """
 
     def __init__(
         self,
-        cluster: Cluster,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        config: AgentConfig,
-        rpc: PeerRPC,
+        core: AgentCore,
         list_alarms: Callable[[], Iterable[AlarmJson]],
-        wake: Callable[[str], None],
         fetch: Callable[[str], Certificate] = fetch_certificate,
     ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._heartbeat = heartbeat
-        self._config = config
-        self._rpc = rpc
+        super().__init__(core)
         self._list_alarms = list_alarms
-        self._wake = wake
         self._fetch = fetch
         self._read_lock = threading.Lock()
         self._renewal_lock = threading.RLock()
@@ -176,7 +161,7 @@ class RenewalManager(Manager):
         self._problem = ""
         self._read_at = -math.inf
         self._peer_report: tuple[GatewayReport, float] | None = None
-        self._renewals = RenewalStore(store.file)
+        self._renewals = RenewalStore(core.store.file)
 
     def periodic_jobs(self) -> Periodic:
         return {JOB: (self._job_interval_s, self.refresh)}

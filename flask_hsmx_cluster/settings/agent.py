@@ -9,7 +9,7 @@ from .trial import SettingsTrialManager
 
 
 def register(agent: Agent) -> None:
-    sync = agent.add(SettingsSync(agent.cluster, agent.store, agent.heartbeat, agent.config, agent.rpc))
-    trials = SettingsTrialManager(agent.cluster, agent.store, agent.heartbeat, agent.rpc, sync, agent.wake)
-    agent.add(SettingsManager(agent.cluster, agent.store, agent.config, agent.rpc, sync, trials))
+    sync = agent.add(SettingsSync(agent))
+    trials = SettingsTrialManager(agent, sync)
+    agent.add(SettingsManager(agent, sync, trials))
     agent.add(trials)

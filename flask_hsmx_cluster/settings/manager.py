@@ -4,22 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ..core.agent_config import AgentConfig
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.health.status import Status
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
 from ..core.node.membership import RETRIED
-from ..core.node.peer import PeerRPC, UnreadableReply
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import UnreadableReply
 from ..core.node.scheduler import Periodic
 from ..core.rpc.client import MAX_FINDINGS
 from ..core.rpc.dispatch import handles
 from ..core.settings.model import Settings, can_lock_out, from_dict, to_dict
 from ..core.settings.revisions import Revision, is_conflicting_revision_local
-from ..core.store.store import NodeStore
 from ..errors import ChecksFailed, PeerUnavailable, RequestRefused
 from . import api, differences, rules
 from .credentials import strip_passwords
@@ -30,24 +28,13 @@ from .trial import SettingsTrialManager
 DELIVER_INTERVAL_S = 5.0
 
 
-class SettingsManager(Manager):
+class SettingsManager(AgentPart, Manager):
     """Reads and saves settings: permanently, on trial (reverted unless confirmed), or as a dry run."""
 
     IS_LISTED_FIRST = True
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        store: NodeStore,
-        config: AgentConfig,
-        rpc: PeerRPC,
-        sync: SettingsSync,
-        trials: SettingsTrialManager,
-    ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._config = config
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, sync: SettingsSync, trials: SettingsTrialManager) -> None:
+        super().__init__(core)
         self._sync = sync
         self._trials = trials
 

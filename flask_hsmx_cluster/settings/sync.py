@@ -9,15 +9,13 @@ from contextlib import suppress
 from dataclasses import replace
 from uuid import uuid4
 
-from ..core.agent_config import AgentConfig
 from ..core.health.ports import PortJson
 from ..core.health.status import PeerStatus
 from ..core.heartbeat import topology
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s, wall_time
-from ..core.node.cluster import Cluster
-from ..core.node.peer import PeerRPC, UnreadableReply, list_peer_routes
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import UnreadableReply, list_peer_routes
 from ..core.rpc import user
 from ..core.rpc.dispatch import handles
 from ..core.rpc.http_client import PeerRoute
@@ -27,7 +25,7 @@ from ..core.settings.model import Settings, from_dict, to_dict
 from ..core.settings.networks import Alias, Network
 from ..core.settings.revisions import Revision, RevisionMergeOutcome, RevisionOffer, RevisionRefused, RevisionState
 from ..core.store.revision_log import Origin
-from ..core.store.store import NodeStore, PeerInfo
+from ..core.store.store import PeerInfo
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
 from . import address_conflicts, api, checks, rules
 from .credentials import restore_stored_credentials
@@ -54,17 +52,11 @@ SYNC_INTERVAL_S = 30.0
 UNDELIVERED_ALARM_DELAY_S = 15.0
 
 
-class SettingsSync:
+class SettingsSync(AgentPart):
     """Applies settings changes on both gateways, and resynchronises them after one gateway was unreachable."""
 
-    def __init__(
-        self, cluster: Cluster, store: NodeStore, heartbeat: HeartbeatService, config: AgentConfig, rpc: PeerRPC
-    ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._heartbeat = heartbeat
-        self._config = config
-        self._rpc = rpc
+    def __init__(self, core: AgentCore) -> None:
+        super().__init__(core)
         #: Functions that check the connectivity of changed links.
         #: Each function takes the routes to the peer (by kind of link) and the peer's name.
         self.link_checks: list[Callable[[Mapping[str, PeerRoute], str], Iterator[Finding]]] = []

@@ -14,7 +14,7 @@ import json
 import logging
 import math
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -22,12 +22,10 @@ from typing import Annotated
 
 from ..core.health.alarms import Alarm
 from ..core.health.status import TrialRevision
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import Moment, boot_time_s
-from ..core.node.cluster import Cluster
 from ..core.node.manager import DORMANT_INTERVAL_S, Manager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc import user
 from ..core.rpc.dispatch import handles
@@ -35,7 +33,6 @@ from ..core.settings import revisions
 from ..core.settings.model import CONFIRM_WITHIN_S, Settings, to_dict
 from ..core.settings.revisions import Revision, RevisionState
 from ..core.store.revision_log import Origin
-from ..core.store.store import NodeStore
 from ..core.values import between, read
 from ..errors import ClusterError, RequestRefused
 from . import api, differences
@@ -113,29 +110,14 @@ class _SettingsTrialState:
         return left_s if left_s <= self.trial.within_s + APPLY_GRACE_S else -math.inf
 
 
-class SettingsTrialManager(Manager):
-    """Saves settings that are reverted on both gateways unless an operator confirms them in time.
-
-    :param wake: a function that makes a periodic job run immediately.
-    """
+class SettingsTrialManager(AgentPart, Manager):
+    """Saves settings that are reverted on both gateways unless an operator confirms them in time."""
 
     URGENT_JOBS = (JOB,)
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        rpc: PeerRPC,
-        sync: SettingsSync,
-        wake: Callable[[str], None],
-    ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._heartbeat = heartbeat
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, sync: SettingsSync) -> None:
+        super().__init__(core)
         self._sync = sync
-        self._wake = wake
         self._lock = threading.RLock()  # this lock is never held during a request to the peer
         self._started_at = boot_time_s()
         self._peer_trial: Trial | None = None  # the trial in force, as the peer knows it

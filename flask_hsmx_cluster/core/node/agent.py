@@ -21,6 +21,7 @@ from .manager import Manager
 from .membership import MembershipManager
 from .newest_data import NewestDataManager
 from .own_addresses import AddressSetter
+from .part import AgentCore
 from .peer import PeerRPC
 from .readiness import ReadinessManager
 from .session_keys import SessionKeyMonitor
@@ -30,11 +31,11 @@ from .status import StatusReporter
 Part = TypeVar("Part")
 
 
-class Agent:
+class Agent(AgentCore):
     """Holds the components of the core and of the features, and routes requests to them.
 
-    Only the features' ``register`` functions look up components here. A manager gets its dependencies through its
-    constructor.
+    Only the features' ``register`` functions look up components here. A manager gets the other managers that it needs
+    through its constructor.
 
     :param parts: the objects that are created before the agent, such as the heartbeat loop's workers, keyed by type.
     :param wake: a function that runs a periodic job immediately.
@@ -68,45 +69,30 @@ class Agent:
         self.control: Dispatcher[ControlRequest[Any]] = Dispatcher(ControlRequest)
         self.cluster = Cluster(config, store, heartbeat, address_setter)
         self.rpc = PeerRPC(self.cluster, config, store, heartbeat, post)
-        self.membership = MembershipManager(self.cluster, store, heartbeat, self.managers, wake)
+        self.membership = MembershipManager(self)
         session_keys = SessionKeyMonitor(self.cluster)
-        readiness = ReadinessManager(
-            config,
-            store,
-            heartbeat,
-            self.rpc,
-            self.managers,
-            wake,
-            lambda snapshot: self.status.list_own_alarms(snapshot),
-            session_keys,
-        )
-        self.failover = FailoverManager(
-            self.cluster, store, heartbeat, self.rpc, readiness, self.managers, exit_process
-        )
-        self.newest_data = NewestDataManager(heartbeat, wake)
+        readiness = ReadinessManager(self, lambda snapshot: self.status.list_own_alarms(snapshot), session_keys)
+        self.failover = FailoverManager(self, readiness, exit_process)
+        self.newest_data = NewestDataManager(self)
         self.status: StatusReporter = StatusReporter(
-            config,
-            store,
-            heartbeat,
-            self.rpc,
+            self,
             self.membership,
             readiness,
             self.failover.peer_maintenance,
-            self.managers,
             job_status,
             self.find(AlarmJournal) or AlarmJournal(store.record),
         )
         for part in (
             self.membership,
-            HealthChecks(config, heartbeat, self.managers),
-            StateDiskManager(store, heartbeat),
+            HealthChecks(self),
+            StateDiskManager(self),
             readiness,
             self.failover,
             self.failover.peer_maintenance,
             self.newest_data,
             self.status,
             session_keys,
-            NodeRequestHandlers(store, heartbeat, self.rpc, session_keys),
+            NodeRequestHandlers(self, session_keys),
         ):
             self.add(part)
 

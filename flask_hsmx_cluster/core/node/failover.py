@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 
 from ...errors import ClusterError, RequestRefused
 from ..health.status import FailoverResult
-from ..heartbeat.interface import HeartbeatService
 from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import Moment
 from ..rpc import user
 from ..rpc.dispatch import UnknownRequest, handles
 from ..store.store import NodeStore
 from . import api
-from .cluster import Cluster
 from .manager import DORMANT_INTERVAL_S, Manager
+from .part import AgentCore, AgentPart
 from .peer import PeerRPC
 from .peer_maintenance import PeerMaintenance
 from .readiness import ReadinessManager
@@ -26,33 +25,19 @@ FAILBACK_INTERVAL_S = 5.0
 EXPIRY_INTERVAL_S = 60.0
 
 
-class FailoverManager(Manager):
+class FailoverManager(AgentPart, Manager):
     """Handles requested failovers. Every manager may object first, and then the heartbeat loop moves the active role.
 
-    :param managers: all managers of the agent.
     :param exit_process: ends this process without a handover.
     """
 
     DORMANT_JOBS = (FAILBACK_JOB,)
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        rpc: PeerRPC,
-        readiness: ReadinessManager,
-        managers: Sequence[Manager],
-        exit_process: Callable[[], None],
-    ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._heartbeat = heartbeat
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, readiness: ReadinessManager, exit_process: Callable[[], None]) -> None:
+        super().__init__(core)
         self._readiness = readiness
-        self._managers = managers
         self._exit_process = exit_process
-        self.peer_maintenance = PeerMaintenance(rpc)
+        self.peer_maintenance = PeerMaintenance(core.rpc)
 
     def start(self) -> None:
         left_s = min(maintenance_left_s(self._store), api.MAX_MAINTENANCE_S)

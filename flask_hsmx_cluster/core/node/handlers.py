@@ -6,26 +6,20 @@ import base64
 from collections.abc import Callable
 
 from ...errors import RequestRefused
-from ..heartbeat.interface import HeartbeatService
 from ..i18n.sentence import Sentence
 from ..rpc.dispatch import handles
-from ..store.store import NodeStore
 from . import api
-from .peer import PeerRPC
+from .part import AgentCore, AgentPart
 from .session_keys import SessionKeyMonitor
 
 #: Maximum number of characters in the events of one reply. The JSON of the reply may be twice as long.
 MAX_EVENTS_SIZE = 200_000
 
 
-class NodeRequestHandlers:
-    def __init__(
-        self, store: NodeStore, heartbeat: HeartbeatService, rpc: PeerRPC, session_keys: SessionKeyMonitor
-    ) -> None:
+class NodeRequestHandlers(AgentPart):
+    def __init__(self, core: AgentCore, session_keys: SessionKeyMonitor) -> None:
+        super().__init__(core)
         self._session_keys = session_keys
-        self._store = store
-        self._heartbeat = heartbeat
-        self._rpc = rpc
         self.list_unreadable_files: Callable[[], dict[str, tuple[str, ...]]] = dict
 
     @handles(api.ListPorts)

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import shutil
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from functools import partial
 
 from ...errors import cause_of
-from ..agent_config import AgentConfig
 from ..database_address import parse_database_url, request_tls
 from ..decision.model import Cause, CauseKind
-from ..heartbeat.interface import HeartbeatService
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from .manager import DORMANT_INTERVAL_S, Manager
+from .part import AgentPart
 from .scheduler import Periodic
 
 DISK_JOB = "check the disk"
@@ -27,18 +26,10 @@ MIN_DISK_FREE = 50 * 1024 * 1024
 DATABASE_TIMEOUT_S = 2.0
 
 
-class HealthChecks(Manager):
-    """Checks the disk and the database, and reports the results to the decision core.
-
-    :param managers: all managers of the agent.
-    """
+class HealthChecks(AgentPart, Manager):
+    """Checks the disk and the database, and reports the results to the decision core."""
 
     URGENT_JOBS = (DISK_JOB, DATABASE_JOB)
-
-    def __init__(self, config: AgentConfig, heartbeat: HeartbeatService, managers: Sequence[Manager]) -> None:
-        self._config = config
-        self._heartbeat = heartbeat
-        self._managers = managers
 
     def periodic_jobs(self) -> Periodic:
         jobs: Periodic = {DISK_JOB: (DISK_INTERVAL_S, self.check_disk)}

@@ -2,44 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 
 from ...errors import ClusterError, Replaced
 from ..health.alarms import Alarm
-from ..heartbeat.interface import HeartbeatService
 from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
-from ..store.store import NodeStore
-from .cluster import Cluster
 from .manager import Manager
+from .part import AgentCore, AgentPart
 from .scheduler import Periodic
 
 APPLY_INTERVAL_S = 5.0
 RETRIED = Sentence("The agent retries automatically every few seconds.")
 
 
-class MembershipManager(Manager):
-    """Resumes the cluster membership at start, and reports why this gateway is excluded from its cluster.
-
-    :param managers: all managers of the agent.
-    :param wake: a function that runs a periodic job immediately.
-    """
+class MembershipManager(AgentPart, Manager):
+    """Resumes the cluster membership at start, and reports why this gateway is excluded from its cluster."""
 
     IS_LISTED_FIRST = True
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        managers: Sequence[Manager],
-        wake: Callable[[str], None],
-    ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._heartbeat = heartbeat
-        self._managers = managers
-        self._wake = wake
+    def __init__(self, core: AgentCore) -> None:
+        super().__init__(core)
         self._woken_for: list[object] = []
         self._apply_error: ClusterError | None = None
         self.started_at = boot_time_s()

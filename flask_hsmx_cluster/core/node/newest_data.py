@@ -9,9 +9,9 @@ from collections.abc import Callable
 from enum import Enum, auto
 
 from ...errors import ClusterError
-from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s
 from .manager import DORMANT_INTERVAL_S, Manager
+from .part import AgentCore, AgentPart
 from .scheduler import Periodic
 
 COMPARE_JOB = "newest data"
@@ -28,14 +28,13 @@ class Rows(Enum):
     OUTDATED = auto()  #: the active gateway has accepted writes, or the passive one has no complete copy of its own
 
 
-class NewestDataManager(Manager):
+class NewestDataManager(AgentPart, Manager):
     """Decides on the passive gateway whether it follows the active one. It decides once after each term of its own."""
 
     DORMANT_JOBS = (COMPARE_JOB,)
 
-    def __init__(self, heartbeat: HeartbeatService, wake: Callable[[str], None]) -> None:
-        self._heartbeat = heartbeat
-        self._wake = wake
+    def __init__(self, core: AgentCore) -> None:
+        super().__init__(core)
         #: Compares the rows, or raises :class:`.ClusterError` if that is not possible yet.
         self.compare_rows: Callable[[], Rows] = lambda: Rows.SAME
         #: Is told whether the rows are newer, and returns whether the files are; None if that is not known yet.

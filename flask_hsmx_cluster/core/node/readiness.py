@@ -10,21 +10,18 @@ from dataclasses import replace
 from typing import NamedTuple, TypeGuard
 
 from ...errors import ClusterError, RequestRefused
-from ..agent_config import AgentConfig
 from ..health.alarms import Alarm, sort_by_severity
 from ..health.proofs import READY_TIMEOUT_S, Evidence, Proof, Readiness
 from ..health.snapshot import Snapshot
 from ..health.status import AlarmStatus, PeerStatus, RoleStatus
-from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.proofs import HEALTH, PEER, ROLES
 from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import UnknownRequest, handles
 from ..store.sqlite import StoreError
-from ..store.store import NodeStore
 from . import api
 from .manager import Manager, sort_for_listing
-from .peer import PeerRPC
+from .part import AgentCore, AgentPart
 from .scheduler import Periodic
 from .session_keys import SessionKeyMonitor
 
@@ -56,34 +53,19 @@ class _PeerReport(NamedTuple):
     active_term: api.ActiveTerm | None
 
 
-class ReadinessManager(Manager):
+class ReadinessManager(AgentPart, Manager):
     """Polls the peer's check results (proofs), and evaluates whether a failover would work.
 
-    :param managers: all managers of the agent.
-    :param wake: a function that runs a periodic job immediately.
     :param list_alarms: a function that returns this gateway's own alarms.
     """
 
     URGENT_JOBS = (JOB,)
 
     def __init__(
-        self,
-        config: AgentConfig,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        rpc: PeerRPC,
-        managers: Sequence[Manager],
-        wake: Callable[[str], None],
-        list_alarms: Callable[[Snapshot], list[AlarmStatus]],
-        session_keys: SessionKeyMonitor,
+        self, core: AgentCore, list_alarms: Callable[[Snapshot], list[AlarmStatus]], session_keys: SessionKeyMonitor
     ) -> None:
+        super().__init__(core)
         self._session_keys = session_keys
-        self._config = config
-        self._store = store
-        self._heartbeat = heartbeat
-        self._rpc = rpc
-        self._managers = managers
-        self._wake = wake
         self._list_alarms = list_alarms
         self._answer: _PeerReport | None = None
         self._answered = threading.Event()

@@ -10,11 +10,10 @@ from pathlib import Path
 from ...errors import cause_of
 from ..health.alarms import Alarm
 from ..health.proofs import Proof
-from ..heartbeat.interface import HeartbeatService
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
-from ..store.store import NodeStore
 from .manager import Manager
+from .part import AgentCore, AgentPart
 from .scheduler import Periodic
 
 JOB = "write to the state disk"
@@ -25,15 +24,14 @@ RETRY_INTERVAL_S = 5.0
 MAX_WRITE_AGE_S = 50.0
 
 
-class StateDiskManager(Manager):
+class StateDiskManager(AgentPart, Manager):
     """Tests periodically that the state directory is writable."""
 
     IS_LISTED_FIRST = True
     URGENT_JOBS = (JOB,)
 
-    def __init__(self, store: NodeStore, heartbeat: HeartbeatService) -> None:
-        self._store = store
-        self._heartbeat = heartbeat
+    def __init__(self, core: AgentCore) -> None:
+        super().__init__(core)
         self._proof = Proof("state_disk", Sentence("State disk"))
         self._write_started_at: float | None = None
 

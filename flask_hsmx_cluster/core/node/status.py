@@ -5,13 +5,12 @@ from __future__ import annotations
 import copy
 import logging
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
 from ...errors import Replaced
 from ...version import PROTOCOL, __version__
-from ..agent_config import AgentConfig
 from ..health.alarm_journal import AlarmJournal
 from ..health.alarms import OUTLIVE_DELAY_S, Alarm, AlarmRegistry, RootCauseFilter, add_peer_alarms
 from ..health.proofs import Readiness
@@ -29,18 +28,16 @@ from ..health.status import (
     VerdictStatus,
 )
 from ..health.verdict import judge
-from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.proofs import build_missing_peer_readiness_check
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import BoundMethod, find_tagged_methods, handles
 from ..store.sqlite import StoreError
-from ..store.store import NodeStore
 from . import api
 from .failover import maintenance_left_s
 from .manager import Manager, sort_for_listing
 from .membership import MembershipManager
-from .peer import PeerRPC
+from .part import AgentCore, AgentPart
 from .peer_maintenance import PeerMaintenance
 from .readiness import ReadinessManager
 from .scheduler import Periodic
@@ -55,33 +52,22 @@ MIN_LOGGED_AGE_S = 4.0
 COLLECT_TIMEOUT_S = 0.25
 
 
-class StatusReporter(Manager):
-    """Answers the request for the status, and raises the alarms of all managers.
-
-    :param managers: all managers of the agent.
-    """
+class StatusReporter(AgentPart, Manager):
+    """Answers the request for the status, and raises the alarms of all managers."""
 
     def __init__(
         self,
-        config: AgentConfig,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        rpc: PeerRPC,
+        core: AgentCore,
         membership: MembershipManager,
         readiness: ReadinessManager,
         peer_maintenance: PeerMaintenance,
-        managers: Sequence[Manager],
         job_status: Callable[[], list[JobStatus]],
         journal: AlarmJournal,
     ) -> None:
-        self._config = config
-        self._store = store
-        self._heartbeat = heartbeat
-        self._rpc = rpc
+        super().__init__(core)
         self._membership = membership
         self._readiness = readiness
         self._peer_maintenance = peer_maintenance
-        self._managers = managers
         self._job_status = job_status
         self._providers: dict[Section[Any], BoundMethod] = {}
         self._journal = journal
