@@ -8,6 +8,7 @@ import os
 import re
 import socket
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from difflib import get_close_matches
 from ipaddress import ip_address
@@ -189,9 +190,9 @@ class Config:
         """
         _warn_of_unknown_keys(values)
         values = {**{key: os.environ[key] for key in _KEYS if os.environ.get(key)}, **values}
-        state_dir = _read_state_dir(values)
+        state_dir = _read_path(values, ConfigVars.STATE_DIR, DEFAULT_STATE_DIR)
         http_port = _read_network_port(values, ConfigVars.HTTP_PORT, 80)
-        dhcp_uplink = _read_interface_name(values, ConfigVars.DHCP_UPLINK)
+        dhcp_uplink = _read_formatted_text(values, ConfigVars.DHCP_UPLINK)
         dhcp_client = [declare_client(state_dir, dhcp_uplink)] if dhcp_uplink else []
         return cls(
             state_dir=state_dir,
@@ -204,14 +205,14 @@ class Config:
             database_url=_read_database_url(values),
             synchronous=_read_bool(values, ConfigVars.SYNCHRONOUS, True),
             conntrack=_read_conntrack(values),
-            passive_internet=_read_passive_internet_probe_target(values),
+            passive_internet=_read_formatted_text(values, ConfigVars.PASSIVE_INTERNET),
             services=(*dhcp_client, *_read_declaration_list(values, ConfigVars.SERVICES, parse_service)),
             hooks=tuple(_read_declaration_list(values, ConfigVars.HOOKS, parse_hook)),
             guest_checks=tuple(_read_declaration_list(values, ConfigVars.GUEST_CHECKS, parse_guest_check)),
             url_prefix=_read_url_prefix(values, register_blueprint),
             base_template=_read_text(values, ConfigVars.BASE_TEMPLATE, "hsmx_cluster/base.html"),
-            network_settings_url=_read_url(values, ConfigVars.NETWORK_SETTINGS_URL),
-            firewall_url=_read_url(values, ConfigVars.FIREWALL_URL),
+            network_settings_url=_read_formatted_text(values, ConfigVars.NETWORK_SETTINGS_URL),
+            firewall_url=_read_formatted_text(values, ConfigVars.FIREWALL_URL),
             pppd=_read_path(values, ConfigVars.PPPD, "/usr/sbin/pppd"),
             own_addresses=_read_choice(values, ConfigVars.OWN_ADDRESSES, "agent", "host"),
             local_interfaces=_read_choice(values, ConfigVars.LOCAL_INTERFACES, "wan", "lan"),
@@ -219,7 +220,7 @@ class Config:
             public_health=_read_bool(values, ConfigVars.PUBLIC_HEALTH, False),
             firewall=_read_choice(values, ConfigVars.FIREWALL, "off", "table"),
             files=_read_file_replication_config(values, state_dir, http_port),
-            https=_read_https_server_address(values),
+            https=_read_formatted_text(values, ConfigVars.HTTPS),
             arbiter=_read_arbiter(values),
             log_level=_read_log_level(values),
             language=_read_choice(values, ConfigVars.LANGUAGE, *LANGUAGES),
@@ -294,10 +295,6 @@ def _read_path(values: Mapping[str, Any], key: str, default: str) -> Path:
             "The web app and the agent may be started in different directories.",
         )
     return path
-
-
-def _read_state_dir(values: Mapping[str, Any]) -> Path:
-    return _read_path(values, ConfigVars.STATE_DIR, DEFAULT_STATE_DIR)
 
 
 def _read_socket_path(values: Mapping[str, Any], state_dir: Path) -> Path:
@@ -388,41 +385,41 @@ def _read_conntrack(values: Mapping[str, Any]) -> str:
     return "" if value in (False, "off") else str(_read_path(values, key, ""))
 
 
-def _read_passive_internet_probe_target(values: Mapping[str, Any]) -> str:
-    key = ConfigVars.PASSIVE_INTERNET
-    text = _read_text(values, key, "")
+def _parse_host(text: str) -> str:
+    """Return the host of ``HOST:PORT``; empty if the port is invalid."""
     host, _, port = text.rpartition(":")
-    if text and not (
-        re.fullmatch(r"[A-Za-z0-9.-]{1,253}|\[[0-9A-Fa-f:.]+\]", host)
-        and re.fullmatch("[0-9]{1,5}", port)
-        and 0 < int(port) < 65536
-    ):
-        raise _build_config_error(key, f"must be HOST:PORT, not {text!r:.60}.", "For example updates.example.com:443.")
-    return text
+    return host if re.fullmatch("[0-9]{1,5}", port) and 0 < int(port) < 65536 else ""
 
 
-def _read_interface_name(values: Mapping[str, Any], key: str) -> str:
-    name = _read_text(values, key, "")
-    if name and not PORT_NAME.fullmatch(name):
-        raise _build_config_error(key, f"must be the name of an interface, not {name!r:.60}.", "For example wan0.")
-    return name
+def _is_url(text: str) -> bool:
+    return text.startswith(("/", "http://", "https://")) and text.isprintable()
 
 
-def _read_https_server_address(values: Mapping[str, Any]) -> str:
-    key = ConfigVars.HTTPS
+#: For each optional text: a test, which may also raise ValueError, the name of the format, and an example.
+_FORMATS: dict[str, tuple[Callable[[str], object], str, str]] = {
+    ConfigVars.DHCP_UPLINK: (PORT_NAME.fullmatch, "the name of an interface", "wan0"),
+    ConfigVars.NETWORK_SETTINGS_URL: (_is_url, "a path or a web address", "/network/settings"),
+    ConfigVars.FIREWALL_URL: (_is_url, "a path or a web address", "/network/settings"),
+    ConfigVars.PASSIVE_INTERNET: (
+        lambda text: re.fullmatch(r"[A-Za-z0-9.-]{1,253}|\[[0-9A-Fa-f:.]+\]", _parse_host(text)),
+        "HOST:PORT",
+        "updates.example.com:443",
+    ),
+    ConfigVars.HTTPS: (
+        lambda text: ip_address(_parse_host(text).strip("[]")),
+        "ADDRESS:PORT of this gateway",
+        "127.0.0.1:443",
+    ),
+}
+
+
+def _read_formatted_text(values: Mapping[str, Any], key: str) -> str:
     text = _read_text(values, key, "")
-    if text:
-        host, _, port = text.rpartition(":")
-        try:
-            ip_address(host.strip("[]"))
-            fits = re.fullmatch("[0-9]{1,5}", port, re.ASCII) and 0 < int(port) < 65536
-        except ValueError:
-            fits = None
-        if not fits:
-            raise _build_config_error(
-                key, f"must be ADDRESS:PORT of this gateway, not {text!r:.60}.", "For example 127.0.0.1:443."
-            )
-    return text
+    fits, form, example = _FORMATS[key]
+    with suppress(ValueError):
+        if not text or fits(text):
+            return text
+    raise _build_config_error(key, f"must be {form}, not {text!r:.60}.", f"For example {example}.")
 
 
 def _read_arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
@@ -552,15 +549,6 @@ def _read_url_prefix(values: Mapping[str, Any], register_blueprint: bool) -> str
             key, f"must be words with a slash before each, not {prefix!r:.60}.", "For example /network/cluster."
         )
     return prefix
-
-
-def _read_url(values: Mapping[str, Any], key: str) -> str:
-    url = _read_text(values, key, "")
-    if url and not (url.startswith(("/", "http://", "https://")) and url.isprintable()):
-        raise _build_config_error(
-            key, f"must be a path or a web address, not {url!r:.60}.", "For example /network/settings."
-        )
-    return url
 
 
 def _read_choice(values: Mapping[str, Any], key: str, default: str, *others: str) -> str:

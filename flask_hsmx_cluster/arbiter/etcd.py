@@ -11,13 +11,11 @@ import json
 import re
 import socket
 import ssl
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import Any
 
 from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
-from ..core.rpc.http_tls import describe_handshake_failure, read_body
+from ..core.rpc.http_tls import describe_handshake_failure, limit_time, read_body
 from ..errors import ClusterError, cause_of
 from .config import ArbiterConfig, parse_endpoint
 
@@ -149,13 +147,10 @@ class Etcd:
         raise NoAnswer(join_sentences(problems, "; "))
 
     def _send_request_to_member(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
-        used_before = self._connection is not None
-        try:
-            return self._post(path, request)
-        except ConnectionError:
-            if not used_before:
-                raise NoAnswer(Sentence("the connection was closed unexpectedly")) from None
-        self.close()  # the server may have closed an idle connection
+        if self._connection is not None:
+            with suppress(ConnectionError):
+                return self._post(path, request)
+            self.close()  # the server may have closed an idle connection
         try:
             return self._post(path, request)
         except ConnectionError:
@@ -167,7 +162,7 @@ class Etcd:
             self._connection = self._connect()
         connection = self._connection
         try:
-            with _limit_time(connection.sock, self._step_s):
+            with limit_time(connection.sock, self._step_s):
                 connection.request("POST", path, json.dumps(request), {"Content-Type": "application/json"})
                 with connection.getresponse() as answer:
                     content = read_body(answer, MAX_REPLY_BYTES + 1)
@@ -213,8 +208,6 @@ class Etcd:
             ) from None
         try:
             plain = socket.create_connection((host, port), self._step_s)
-        except TimeoutError:
-            raise NoAnswer(Sentence("the operation timed out")) from None
         except OSError as error:
             raise NoAnswer(_describe_error(error)) from None
         try:
@@ -223,12 +216,8 @@ class Etcd:
             encrypted = context.wrap_socket(plain, server_hostname=host)
         except BaseException as error:
             plain.close()
-            if isinstance(error, ssl.SSLCertVerificationError):
-                raise NoAnswer(
-                    Sentence("the TLS certificate was rejected (%(detail)s)", detail=error.verify_message)
-                ) from None
-            if isinstance(error, TimeoutError):
-                raise NoAnswer(Sentence("the operation timed out")) from None
+            if isinstance(error, ssl.SSLCertVerificationError | TimeoutError):
+                raise NoAnswer(cause_of(error)) from None
             if isinstance(error, OSError):
                 raise NoAnswer(describe_handshake_failure(error)) from None
             raise
@@ -236,35 +225,6 @@ class Etcd:
         connection = http.client.HTTPConnection(host, port)
         connection.sock = encrypted
         return connection
-
-
-@contextmanager
-def _limit_time(connection: socket.socket, seconds: float) -> Iterator[None]:
-    """Limit the total time spent on a socket, even if bytes keep trickling in.
-
-    :raises TimeoutError: it took longer.
-    """
-    late = threading.Event()
-
-    def shut_down() -> None:
-        late.set()
-        with suppress(OSError):
-            # Shutting down the underlying socket, below the TLS layer, wakes the blocked call.
-            socket.socket.shutdown(connection, socket.SHUT_RDWR)
-
-    timer = threading.Timer(seconds, shut_down)
-    timer.daemon = True
-    timer.start()
-    try:
-        yield
-    except (OSError, http.client.HTTPException):
-        if late.is_set():
-            raise TimeoutError from None
-        raise
-    finally:
-        timer.cancel()
-    if late.is_set():
-        raise TimeoutError
 
 
 def _is_server_only_certificate(certificate: bytes) -> bool:

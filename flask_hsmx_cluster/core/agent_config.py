@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import socket
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Annotated
 
-from ..errors import ConfigError
 from .database_address import DEFAULT_PORT, parse_database_url
-from .values import OMIT_DEFAULT, PortNumber, matches, one_of, read, write
+from .values import OMIT_DEFAULT, JsonConfig, PortNumber, matches, one_of
 
 
 @dataclass(frozen=True)
-class AgentConfig:
+class AgentConfig(JsonConfig):
     """Configuration of one agent. :meth:`flask_hsmx_cluster.config.Config.load` has validated the values.
 
     :param state_dir: directory of the node store, the control socket and the lock.
@@ -49,6 +47,8 @@ class AgentConfig:
     :param unshared_tables: True if the app has tables, but nothing can be replicated, and the host has not meant that.
     """
 
+    UNREADABLE = "The agent's configuration cannot be read"
+    REMEDY = "Start the agent with `flask cluster agent`."
     refuses_unknown_keys = True
 
     state_dir: Annotated[str, matches("/.*")]
@@ -87,18 +87,3 @@ class AgentConfig:
         with suppress(ValueError):
             return parse_database_url(self.database_url or "").port
         return DEFAULT_PORT
-
-    def to_json(self) -> str:
-        """Return the JSON that is passed to the agent's process."""
-        return json.dumps(write(self))
-
-    @classmethod
-    def from_json(cls, text: str | bytes) -> AgentConfig:
-        """Return the configuration from its JSON form; anything malformed raises :class:`ConfigError`."""
-        try:
-            return read(cls, json.loads(text))
-        except ValueError as error:
-            raise ConfigError(
-                f"The agent's configuration cannot be read: {error}",
-                "Start the agent with `flask cluster agent`.",
-            ) from None

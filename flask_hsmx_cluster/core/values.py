@@ -163,14 +163,15 @@ def write(value: Any) -> Any:
 class JsonConfig:
     """The base of a dataclass that the agent gets as JSON text."""
 
-    #: The start of the error message for malformed text.
+    #: The start of the error message for malformed text, and its remedy.
     UNREADABLE = "The configuration cannot be read"
+    REMEDY = ""
 
     def to_json(self) -> str:
         return json.dumps(write(self))
 
     @classmethod
-    def from_json(cls, text: str) -> Self:
+    def from_json(cls, text: str | bytes) -> Self:
         """Parse the output of :meth:`to_json`.
 
         :raises ConfigError: it is malformed.
@@ -179,7 +180,7 @@ class JsonConfig:
             config = read(cls, json.loads(text))
             config._validate()
         except (ValueError, TypeError) as error:
-            raise ConfigError(f"{cls.UNREADABLE}: {cause_of(error):.100}") from None
+            raise ConfigError(f"{cls.UNREADABLE}: {cause_of(error):.100}", cls.REMEDY) from None
         return config
 
     def _validate(self) -> None:

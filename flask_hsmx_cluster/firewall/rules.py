@@ -11,12 +11,11 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Literal, TypedDict
 
-from ..core.settings.model import LinkKind, Settings
+from ..core.settings.model import LINK_KINDS, LinkKind, Settings
 from ..core.values import Address
 from ..files.config import FIRST_WITH_SSH, parse_version_numbers
 
 Protocol = Literal["tcp", "udp"]
-LINK_KINDS: tuple[LinkKind, ...] = ("sync", "backup", "service")
 #: conntrackd's own UDP port.
 CONNTRACKD = 3780
 #: Maximum number of peer addresses that can be entered before a cluster exists.

@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import islice
@@ -190,7 +190,7 @@ def _read_network_file(root: Path, file: str) -> list[str]:
 def _networkd_needs_carrier(root: Path, index: int, ends: Collection[str]) -> bool:
     """Return whether networkd waits for a carrier before it sets a link's address or lets the boot continue."""
     texts = _read_network_file(root, _find_networkd_file(root, index) or "")
-    if not _find_addresses_in_text("\n".join(texts), {ip_address(end): end for end in ends}):
+    if not any(_find_addresses_in_text("\n".join(texts), {ip_address(end): end for end in ends})):
         return False
     early = _read_option(texts, "Network", "ConfigureWithoutCarrier") in _TRUE
     keeps = _read_option(texts, "Network", "IgnoreCarrierLoss") not in _FALSE
@@ -246,18 +246,12 @@ def _find_addresses_in_config_files(root: Path, patterns: Sequence[str], address
     return tuple(listed)
 
 
-def _find_addresses_in_text(text: str, wanted: Mapping[IPv4Address | IPv6Address, str]) -> Iterable[str]:
-    """Return the addresses that occur in a text, in the notation of ``wanted``."""
-    addresses: dict[str, None] = {}
+def _find_addresses_in_text(text: str, wanted: Mapping[IPv4Address | IPv6Address, str]) -> Iterator[str]:
+    """Yield the addresses that occur in a text, in the notation of ``wanted``."""
     for line in text.splitlines():
         for word in _ADDRESS.findall(line.partition("#")[0]):
-            try:
-                address = wanted.get(ip_address(word.rstrip(".:") if word.count(":") < 2 else word))
-            except ValueError:
-                continue
-            if address is not None:
-                addresses[address] = None
-    return addresses
+            with suppress(ValueError, KeyError):
+                yield wanted[ip_address(word.rstrip(".:") if word.count(":") < 2 else word)]
 
 
 def _parse_assignments(text: str) -> Iterator[tuple[str, str]]:
@@ -274,11 +268,8 @@ def _find_files(root: Path, patterns: Sequence[str]) -> Iterator[Path]:
 
 
 def _list_directory(folder: Path) -> Iterator[os.DirEntry[str]]:
-    try:
-        with os.scandir(folder) as entries:
-            yield from entries
-    except (OSError, ValueError):  # ValueError: the path contains a NUL
-        return
+    with suppress(OSError, ValueError), os.scandir(folder) as entries:  # ValueError: the path contains a NUL
+        yield from entries
 
 
 def _read_text(path: Path | str) -> str:

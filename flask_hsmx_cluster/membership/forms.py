@@ -11,10 +11,11 @@ from ..core.i18n.translate import gettext as _
 from ..core.settings.json_form import (
     LinkEndJson,
 )
+from ..core.settings.model import LINK_KINDS
 from ..core.web.form_fields import Ports, clean, make_parser_validator, make_required_validator
 from ..core.web.forms import ClusterForm
 from ..settings import fields
-from ..settings.forms import LINK_KINDS, PortAndAddressForm
+from ..settings.forms import PortAndAddressForm
 
 
 class JoinForm(ClusterForm):
@@ -50,8 +51,6 @@ class JoinForm(ClusterForm):
         match path:
             case ["address" | "code" as name]:
                 return self[name]
-            case ["links", kind, _node, *rest] if kind in LINK_KINDS:
-                return self[kind].form.find_field(rest)
-            case ["ends", kind, *rest] if kind in LINK_KINDS:
+            case ["links", kind, _, *rest] | ["ends", kind, *rest] if kind in LINK_KINDS:
                 return self[kind].form.find_field(rest)
         return None

@@ -22,7 +22,6 @@ from ..core.rpc.dispatch import Dispatcher, handles
 from ..core.settings import revisions
 from ..core.settings.json_form import require_json_object
 from ..core.settings.model import Node, Settings, to_dict
-from ..core.settings.revisions import RevisionState
 from ..core.store.store import PairingState, PeerInfo
 from ..core.values import write
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
@@ -196,16 +195,20 @@ class InvitationManager(AgentPart, Manager):
             raise ValueError("the node id is not the sender's")
         revision_state = self._cluster.require_revision_state()
         own = describe_this_gateway(self._cluster, self._heartbeat, self._config)
-        if self._has_another_peer(revision_state, joiner_id):
-            raise ChecksFailed(list(checks.check_not_already_clustered(False, own)))
+        members = revision_state.applied.settings.node_names
+        if len(members) == 2 and joiner_id not in members:
+            raise ChecksFailed(list(checks.check_not_already_clustered(own)))
         # The joiner is too old to read the settings in the reply.
         if joiner_info.protocol < revision_state.applied.settings.protocol:
             raise ChecksFailed(list(checks.check_versions(own, joiner_info)))
         self._joiner = _JoiningGateway(joiner_info, request.ends)
-        member = any(node.node_id == joiner_id for node in revision_state.applied.settings.nodes)
         # A joining gateway that is already a member is only retrying after a lost reply, so the cluster is not full.
         own_facts = replace(own, in_cluster=False)
-        return {"facts": own_facts, "settings": to_dict(revision_state.applied.settings), "member": member}
+        return {
+            "facts": own_facts,
+            "settings": to_dict(revision_state.applied.settings),
+            "member": joiner_id in members,
+        }
 
     @handles(pairing_api.GetInventory)
     def get_inventory(self, request: pairing_api.GetInventory) -> inventory.Inventory:
@@ -248,8 +251,7 @@ class InvitationManager(AgentPart, Manager):
     @handles(pairing_api.GetEchoResult)
     def get_echo_result(self, request: pairing_api.GetEchoResult) -> pairing_api.EchoResult:
         joiner = self._require_current_joining_gateway(request.sender)
-        heard = joiner.echo_window.result() if joiner.echo_window else []
-        return {"heard": heard}
+        return {"heard": joiner.echo_window.result() if joiner.echo_window else []}
 
     @handles(pairing_api.ProposeJoin)
     def propose_join(self, request: pairing_api.ProposeJoin) -> pairing_api.JoinProposal:
@@ -278,10 +280,8 @@ class InvitationManager(AgentPart, Manager):
             else:
                 name = self._config.node_name
                 key = cluster.signing_key()
-                drafted = revisions.draft_revision(revision_state, settings, own.node_id, name, wall_time(), key)
-                prepared = revisions.prepare(revision_state, drafted)
-                self._store.save_revision_state(prepared)
-                revision = drafted
+                revision = revisions.draft_revision(revision_state, settings, own.node_id, name, wall_time(), key)
+                self._store.save_revision_state(revisions.prepare(revision_state, revision))
                 lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
         return {
             "revision": revision.to_dict(),
@@ -373,11 +373,6 @@ class InvitationManager(AgentPart, Manager):
     def _build_settings_with_joining_gateway(self, joiner: _JoiningGateway) -> Settings:
         settings = self._cluster.require_settings()
         return add_node(settings, Node(joiner.facts.node_id, joiner.facts.name), joiner.ends)
-
-    @staticmethod
-    def _has_another_peer(revision_state: RevisionState, joiner_id: str) -> bool:
-        nodes = revision_state.applied.settings.nodes
-        return len(nodes) == 2 and all(node.node_id != joiner_id for node in nodes)
 
 
 def _build_invalid_request_error(error: Exception) -> RequestRefused:

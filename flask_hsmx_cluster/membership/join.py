@@ -8,6 +8,7 @@ import os
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from ipaddress import ip_address
 
 from ..core.health.alarms import Alarm
@@ -95,13 +96,11 @@ class _PairingClient:
             self.send(pairing_api.AbortJoin(), tries=1)
 
     def _post_with_retries(self, data: bytes, tries: int) -> bytes:
-        for tries_left in reversed(range(tries)):
-            try:
-                return self._post((self.route,), self.port, self._path, data, ANSWER_TIMEOUT_S, True)
-            except PeerUnavailable:
-                if not tries_left:
-                    raise
-        raise AssertionError("unreachable: tries is positive")
+        post = partial(self._post, (self.route,), self.port, self._path, data, ANSWER_TIMEOUT_S, True)
+        for _ in range(tries - 1):
+            with suppress(PeerUnavailable):
+                return post()
+        return post()
 
 
 class JoinManager(AgentPart, Manager):
@@ -256,7 +255,7 @@ class JoinManager(AgentPart, Manager):
     ) -> Report:
         report = Report()
         probe = self._heartbeat.probe_address
-        report.add("membership", list(checks.check_not_already_clustered(False, inviter)))
+        report.add("membership", list(checks.check_not_already_clustered(inviter)))
         report.add("versions", list(checks.check_versions(own, inviter)))
         report.add("clock", list(checks.check_clock(own.wall_s, inviter)))
         report.add("image", list(warn_of_cloned_identifiers(own, inviter)))

@@ -8,10 +8,8 @@ from ipaddress import ip_interface
 
 from ..core.i18n.sentence import Sentence
 from ..core.settings import interfaces as interfaces_config
-from ..core.settings.model import PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node, Settings
+from ..core.settings.model import LINK_KINDS, PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node, Settings
 from ..errors import ChecksFailed, Finding
-
-LINK_KINDS: tuple[LinkKind, ...] = ("sync", "backup", "service")
 
 Ends = Mapping[LinkKind, LinkEnd]
 

@@ -370,7 +370,6 @@ class JoiningPairingClient:
         self._secret = secret
         self._private = X25519PrivateKey.generate()
         self._channel: _Channel | None = None
-        self.peer_id = ""
 
     def hello(self) -> bytes:
         """Return the first message of the key exchange."""
@@ -397,7 +396,6 @@ class JoiningPairingClient:
         self._channel = _Channel(
             shared, self._secret, _build_transcript(self._id, _encode_public_key(self._private), peer, public)
         )
-        self.peer_id = peer.hex()
 
     def request(self, payload: bytes) -> bytes:
         """Encrypt the next request. If its answer is lost, the caller must resend the same bytes."""

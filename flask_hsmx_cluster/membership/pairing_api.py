@@ -21,10 +21,9 @@ lost, the joiner repeats it. It then keeps asking with the cluster key, even aft
 
 from __future__ import annotations
 
-from types import NoneType
 from typing import Annotated, NotRequired, TypedDict
 
-from ..core.rpc.request import Reply, Request, cast_reply
+from ..core.rpc.request import GatewayRequest, Reply
 from ..core.settings.json_form import RevisionJson, SettingsArgument, require_json_object
 from ..core.settings.keys import Key
 from ..core.store.store import PeerInfo
@@ -36,28 +35,12 @@ from .inventory import Inventory
 from .nodes import Ends, parse_link_endpoints
 
 
-class PairingRequest(Request[Reply]):
-    """A request of a joining gateway. The pairing code authenticates it, instead of the cluster key.
-
-    :ivar sender: on a received request, the node id of the joining gateway.
-    """
-
-    sender = ""
+class PairingRequest(GatewayRequest[Reply]):
+    """A request of a joining gateway. The pairing code authenticates it, instead of the cluster key."""
 
     def __init_subclass__(cls, name: str) -> None:
         super().__init_subclass__()
         cls.wire_name = name
-
-    def note_sender(self, node_id: str) -> None:
-        vars(self)["sender"] = node_id
-
-    def read_reply(self, data: object) -> Reply:
-        """Convert a received reply to the reply type of this request.
-
-        :raises ValueError: the reply does not match that type.
-        """
-        reply_type = self.reply_type()
-        return cast_reply(self, None if reply_type is NoneType else read(reply_type, data))
 
 
 def _parse_cluster_key(data: object) -> Key:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from ipaddress import ip_interface
 
 from flask import request
 
 from ..core.health.ports import PortJson
 from ..core.i18n.translate import gettext as _
-from ..core.values import Interface
 from ..core.web.reached_address import list_request_target_addresses, parse_address
+from ..settings.ports import parse_own_addresses
 
 
 @dataclass(frozen=True)
@@ -28,10 +27,10 @@ def suggest_port(ports: Sequence[PortJson]) -> PortSuggestion | None:
     The Host header is tried first, then the socket's local address, then the browser's network. The result only
     preselects a port in a form, so a forged header does no harm.
     """
-    own_addresses = [(port["name"], _parse_interface(text)) for port in ports for text in port["addresses"]]
+    own_addresses = [(port["name"], address) for port in ports for address in parse_own_addresses(port)]
     for address in list_request_target_addresses():
         for name, interface in own_addresses:
-            if interface is not None and interface.ip == address:
+            if interface.ip == address:
                 return PortSuggestion(
                     name,
                     _(
@@ -44,7 +43,7 @@ def suggest_port(ports: Sequence[PortJson]) -> PortSuggestion | None:
     if browser is None or browser.is_loopback:
         return None
     for name, interface in own_addresses:
-        if interface is not None and browser in interface.network:
+        if browser in interface.network:
             return PortSuggestion(
                 name,
                 _(
@@ -54,10 +53,3 @@ def suggest_port(ports: Sequence[PortJson]) -> PortSuggestion | None:
                 ),
             )
     return None
-
-
-def _parse_interface(text: str) -> Interface | None:
-    try:
-        return ip_interface(text)
-    except ValueError:
-        return None

@@ -13,8 +13,8 @@ from ..core.web import forms, handover
 from ..core.web import page as web_page
 from ..core.web.access import requires_permission
 from ..core.web.form_fields import Ports
-from ..core.web.page import PageResponse, get_http_status, page, require_valid_form, send, show_message
-from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, PairingFailed
+from ..core.web.page import PageResponse, attach_error, page, require_valid_form, send, show_message
+from ..errors import ClusterError, PairingFailed
 from ..settings import fields, rules
 from ..settings.api import GetSettings
 from ..settings.forms import SettingsForm
@@ -81,14 +81,8 @@ def create() -> PageResponse:
         if request.form.get("action") == "check":
             return _render_create_page(form, ports, checklist=run_preflight(form, new_settings))
         pairing = send(CreateCluster(settings=new_settings))
-    except ChecksFailed as error:
-        form.attach(error.findings)
-        return _render_create_page(form, ports, 422)
-    except AgentUnavailable:
-        raise
     except ClusterError as error:
-        form.attach([Finding(error.code, error.message, error.remedy)])
-        return _render_create_page(form, ports, get_http_status(error))
+        return _render_create_page(form, ports, attach_error(form, error))
     return _render_pairing_page(pairing)
 
 
@@ -150,15 +144,9 @@ def join() -> PageResponse:
         ):
             return _render_confirmation_page(form, preview)
         result = send(JoinCluster(**arguments))
-    except AgentUnavailable:
-        raise
-    except ChecksFailed as error:
-        form.attach(error.findings)
-        return _render_join_page(form, ports, 422)
     except ClusterError as error:
         field = "code" if isinstance(error, PairingFailed) else ""
-        form.attach([Finding(error.code, error.message, error.remedy, field)])
-        return _render_join_page(form, ports, get_http_status(error))
+        return _render_join_page(form, ports, attach_error(form, error, field))
     show_message(_("This gateway has joined the cluster of %(peer)s.", peer=result["peer"]))
     for finding in result["findings"]:
         show_message(_(join_sentences([finding["text"], finding["remedy"]])), "warn")

@@ -16,7 +16,7 @@ from ..core import logs
 from ..core.i18n.sentence import Sentence, add_translation_keys, join_sentences
 from ..core.settings.json_form import NotificationTargetJson
 from ..core.settings.notify import Target
-from ..core.values import Json, write
+from ..core.values import Json, read, write
 from ..errors import ClusterError, cause_of
 from . import mail, syslog, webhook
 from .delivery import TOTAL_TIMEOUT_S, DeliveryFailed
@@ -54,7 +54,7 @@ def answer(request: SendRequest) -> Json:
 
 
 def _send(request: SendRequest, part: Message) -> str:
-    target = Target.from_dict(request["target"])
+    target = read(Target, request["target"])
     return _TRANSPORTS[target.kind](target, part)
 
 

@@ -4,27 +4,20 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import http.client
+import smtplib
 import socket
 import ssl
 from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 from ..core.i18n.sentence import Sentence, replace_unprintable
 from ..core.redaction import remove_secrets
 from ..core.rpc.http_tls import OLD_TLS_VERSION, describe_handshake_failure
 from ..errors import ClusterError, cause_of
 
-
-class _Connection(Protocol):
-    """A connection of :mod:`smtplib` or :mod:`http.client`."""
-
-    sock: Any
-
-    def close(self) -> None: ...
-
-
-T = TypeVar("T", bound=_Connection)
+T = TypeVar("T", bound=smtplib.SMTP | http.client.HTTPConnection)
 
 #: The connect and reply timeouts, in seconds. Replies can be slow, because servers scan the content first.
 SOCKET_TIMEOUT_S = 8.0

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import NotRequired, Self, TypedDict
+from typing import NotRequired, TypedDict
 
 from ..core.health.status import AlarmJson
-from ..core.i18n.sentence import add_translation_keys, restore_translatable_texts
-from ..core.rpc.request import PeerRequest
-from ..core.values import Json
+from ..core.rpc.request import PeerRequest, SentenceArguments
 from .message import Notice
 from .policy import HistoryEntry
 
@@ -26,16 +23,9 @@ class NotificationHistory(TypedDict):
     told: dict[str, list[HistoryEntry]]
 
 
-class ForwardNotices(PeerRequest[NotificationHistory], name="news", timeout_s=3.0):
+class ForwardNotices(SentenceArguments, PeerRequest[NotificationHistory], name="news", timeout_s=3.0):
     """Forward queued notices to the active gateway. ``waiting`` maps each target's name to its queue."""
 
     events: list[Notice]
     alarms: list[ReportedAlarm]
     waiting: dict[str, list[Notice]]
-
-    def to_json(self) -> Json:
-        return dict(add_translation_keys(super().to_json()))
-
-    @classmethod
-    def from_json(cls, data: Mapping[str, object]) -> Self:
-        return super().from_json(restore_translatable_texts(data, data.get("sentences")))

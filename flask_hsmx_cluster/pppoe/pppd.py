@@ -16,7 +16,6 @@ import socket
 import stat
 import struct
 import subprocess
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -178,75 +177,43 @@ class PppdLog:
 
     def parse_line(self, line: str, port: str) -> None:
         """Parse a log line."""
-        for pattern, handler in _LINES:
-            if match := pattern.match(line):
-                arguments = (port,) if handler is PppdLog._on_no_provider_response else match.groups()
-                handler(self, *arguments)
-                return
-
-    def _on_session_id_logged(self, number: str) -> None:
-        self.session = int(number) & 0xFFFF
-
-    def _on_connected(self, mac: str) -> None:
-        self.concentrator_mac = mac.lower()
-        self.stage = "negotiation"
-
-    def _on_interface_name_logged(self, name: str) -> None:
-        self.interface = name
-
-    def _on_local_address_logged(self, address: str) -> None:
-        self.address = address
-        self.stage = "up"
-
-    def _on_router_address_logged(self, address: str) -> None:
-        self.router = address
-
-    def _on_login_refused(self) -> None:
-        self.fault = _EXITS[19]
-        self.wrong_password = True
-
-    def _on_no_provider_response(self, port: str) -> None:
-        self.fault = Sentence("No access concentrator answers on %(port)s.", port=port)
-
-    def _on_echo_timeout(self) -> None:
-        self.fault = _EXITS[15]
-
-    def _on_missing_kernel_support(self) -> None:
-        self.fault = _EXITS[4]
-
-    def _on_privileged_option_error(self, option: str) -> None:
-        self.fault = Sentence(
-            "pppd accepts %(option)s only from root. Run as root: flask cluster agent install --pppoe", option=option
-        )
-
-    def _on_terminate_packet_sent(self) -> None:
-        self.ended_properly = True
-
-    def _on_error(self, why: str) -> None:
-        reason = replace_unprintable(why)[:80]
-        self.fault = Sentence("The access concentrator refused the session: %(why)s.", why=reason)
+        if match := re.match(r"PPP session is (\d{1,5})$", line):
+            self.session = int(match[1]) & 0xFFFF
+        elif match := re.match(r"Connected to ([0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){5}) via interface ", line):
+            self.concentrator_mac = match[1].lower()
+            self.stage = "negotiation"
+        elif match := re.match(r"Using interface (ppp\d{1,5})$", line):
+            self.interface = match[1]
+        elif match := re.match(r"local  IP address ([0-9.]{7,15})$", line):
+            self.address = match[1]
+            self.stage = "up"
+        elif match := re.match(r"remote IP address ([0-9.]{7,15})$", line):
+            self.router = match[1]
+        elif re.match("(?:PAP|CHAP) authentication failed", line):
+            self.fault = _EXITS[19]
+            self.wrong_password = True
+        elif re.match("Timeout waiting for PAD[OS] packets", line):
+            self.fault = Sentence("No access concentrator answers on %(port)s.", port=port)
+        elif match := re.match("PAD[OS]: (?:Generic-Error|System-Error|Service-Name-Error): (.*)", line):
+            why = replace_unprintable(match[1])[:80]
+            self.fault = Sentence("The access concentrator refused the session: %(why)s.", why=why)
+        elif re.match(r"No response to \d{1,5} echo-requests", line):
+            self.fault = _EXITS[15]
+        elif line.startswith("Sent PADT"):
+            self.ended_properly = True
+        elif match := re.match(".*using the ([a-z0-9_-]{1,40}) option requires root privilege", line):
+            self.fault = Sentence(
+                "pppd accepts %(option)s only from root. Run as root: flask cluster agent install --pppoe",
+                option=match[1],
+            )
+        elif line.startswith(_NO_KERNEL_SUPPORT):
+            self.fault = _EXITS[4]
 
 
-_LINES: tuple[tuple[re.Pattern[str], Callable[..., None]], ...] = tuple(
-    (re.compile(pattern), handler)
-    for pattern, handler in (
-        (r"PPP session is (\d{1,5})$", PppdLog._on_session_id_logged),
-        (r"Connected to ([0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){5}) via interface ", PppdLog._on_connected),
-        (r"Using interface (ppp\d{1,5})$", PppdLog._on_interface_name_logged),
-        (r"local  IP address ([0-9.]{7,15})$", PppdLog._on_local_address_logged),
-        (r"remote IP address ([0-9.]{7,15})$", PppdLog._on_router_address_logged),
-        (r"(?:PAP|CHAP) authentication failed", PppdLog._on_login_refused),
-        (r"Timeout waiting for PAD[OS] packets", PppdLog._on_no_provider_response),
-        (r"PAD[OS]: (?:Generic-Error|System-Error|Service-Name-Error): (.*)", PppdLog._on_error),
-        (r"No response to \d{1,5} echo-requests", PppdLog._on_echo_timeout),
-        (r"Sent PADT", PppdLog._on_terminate_packet_sent),
-        (r".*using the ([a-z0-9_-]{1,40}) option requires root privilege", PppdLog._on_privileged_option_error),
-        # This error is recognised in the log, because the PPPoE plugin exits with only a generic status.
-        (
-            r"Linux kernel does not support PPPoE|Failed to create PPPoE socket: Address family not supported",
-            PppdLog._on_missing_kernel_support,
-        ),
-    )
+#: The PPPoE plugin exits with only a generic status, so this error is recognised in the log.
+_NO_KERNEL_SUPPORT = (
+    "Linux kernel does not support PPPoE",
+    "Failed to create PPPoE socket: Address family not supported",
 )
 _EXITS = {
     1: Sentence("pppd exited with an error."),

@@ -23,10 +23,11 @@ from ..core.node.scheduler import Periodic
 from ..core.rpc import user
 from ..core.rpc.dispatch import UnknownRequest, handles
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
+from ..replication.quarantine.comparison import ComparisonManager
 from . import api, checks, peer_api
 from .local_gateway import LocalGateway, describe_agent_restart
 from .logbook import MAX_SHEETS, Logbook, LogbookContent
-from .run import DataComparer, Run
+from .run import Run
 from .sheet import MAX_TEXT, Sheet, SheetHead
 from .window import LAST_CHANCE, LENGTH, Window
 
@@ -51,7 +52,7 @@ class RehearsalManager(AgentPart, Manager):
     """
 
     def __init__(
-        self, core: AgentCore, local: LocalGateway, comparer: DataComparer | None, get_status: Callable[[], Status]
+        self, core: AgentCore, local: LocalGateway, comparer: ComparisonManager | None, get_status: Callable[[], Status]
     ) -> None:
         super().__init__(core)
         self._local = local

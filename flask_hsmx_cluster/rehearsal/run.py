@@ -8,13 +8,13 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import Protocol
 
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
-from ..core.rpc.request import PeerRequest, Reply
+from ..core.node.peer import PeerRPC
 from ..errors import ClusterError, RequestRefused, cause_of
-from ..replication import api as replication_api
+from ..replication.quarantine.comparison import ComparisonManager
+from .local_gateway import LocalGateway
 from .outage import ClockOffsetBounds, ProbeRecord, compute_outage
 from .peer_api import GatewayState, GetGatewayState, GetProbeReport, HandOver, StartOrStopProbing
 from .sheet import (
@@ -46,21 +46,8 @@ POLL_INTERVAL_S = 0.25
 MAX_GAPS = 3
 
 
-class Gateway(Protocol):
-    """The interface through which a rehearsal sends requests to either gateway."""
-
-    def send(self, request: PeerRequest[Reply]) -> Reply: ...
-
-
-class DataComparer(Protocol):
-    """Compares both gateways' databases, on the passive gateway."""
-
-    @property
-    def shared(self) -> bool: ...
-
-    def start_comparison(self) -> replication_api.Comparison: ...
-
-    def get_comparison(self) -> replication_api.Comparison: ...
+#: A rehearsal sends its requests to either gateway in the same way.
+Gateway = LocalGateway | PeerRPC
 
 
 class _RehearsalStopped(Exception):
@@ -79,7 +66,7 @@ class Run:
         sheet: Sheet,
         local: Gateway,
         peer: Gateway,
-        comparer: DataComparer | None,
+        comparer: ComparisonManager | None,
         publish: Callable[[Sheet], Sheet],
     ) -> None:
         self.sheet = sheet
@@ -283,7 +270,7 @@ class Run:
                 join_sentences([cause, results[0].problem]), Sentence("See the agent's log on %(name)s.", name=name)
             )
 
-    def _compare_data(self, comparer: DataComparer) -> None:
+    def _compare_data(self, comparer: ComparisonManager) -> None:
         state = comparer.start_comparison()
 
         def has_comparison_ended() -> bool:

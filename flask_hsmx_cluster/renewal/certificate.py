@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, Literal, TypedDict
 
-from ..core.values import between, matches, max_length, printable, read, write
+from ..core.values import between, matches, max_length, printable, write
 
 Validity = Literal["valid", "expired", "not_yet"]
 Severity = Literal["warning", "critical"]
@@ -76,7 +76,3 @@ class Certificate:
     def as_dict(self) -> CertificateJson:
         data: CertificateJson = write(self)
         return data
-
-    @classmethod
-    def from_dict(cls, data: object) -> Certificate:
-        return read(cls, data)

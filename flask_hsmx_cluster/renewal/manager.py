@@ -25,6 +25,7 @@ from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..core.rpc.worker_process import DROP_CAPABILITIES, parse_message
+from ..core.values import read
 from ..errors import ClusterError, Finding, RequestRefused, cause_of
 from ..settings.preflight import MIN_PROTOCOL
 from ..version import PROTOCOL, __version__
@@ -95,7 +96,7 @@ def fetch_certificate(where: str) -> Certificate:
         reply = parse_message(process.stdout)
         if "problem" in reply:
             raise RequestRefused(str(reply["problem"])[:120])
-        return Certificate.from_dict(reply["certificate"])
+        return read(Certificate, reply["certificate"])
     except (OSError, ValueError, KeyError, TypeError, subprocess.SubprocessError):
         raise RequestRefused(Sentence("the certificate check failed unexpectedly")) from None
 

@@ -47,7 +47,7 @@ def build_status(
             "known": node_id in reports,
         }
         if node_id in reports:
-            _add_report_to_gateway_status(gateway, reports[node_id], reported_at.get(node_id), now)
+            gateway = _add_report(gateway, reports[node_id], reported_at.get(node_id), now)
         gateways.append(gateway)
 
     return {
@@ -82,16 +82,17 @@ def _describe_state_before_renewal(baseline: GatewayStateBeforeRenewal) -> Basel
     }
 
 
-def _add_report_to_gateway_status(
-    gateway: GatewayStatus, report: GatewayReport, reported_at: float | None, now: float
-) -> None:
-    gateway["age_s"] = None if reported_at is None or reported_at < 0 else round(boot_time_s() - reported_at, 1)
-    gateway["https"] = report.https
-    gateway["problem"] = report.problem
-    gateway["certificate"] = _describe_certificate(report.certificate, now) if report.certificate else None
-    gateway["firmware"] = report.firmware
-    gateway["version"] = report.version
-    gateway["protocol"] = report.protocol
+def _add_report(gateway: GatewayStatus, report: GatewayReport, reported_at: float | None, now: float) -> GatewayStatus:
+    return {
+        **gateway,
+        "age_s": None if reported_at is None or reported_at < 0 else round(boot_time_s() - reported_at, 1),
+        "https": report.https,
+        "problem": report.problem,
+        "certificate": _describe_certificate(report.certificate, now) if report.certificate else None,
+        "firmware": report.firmware,
+        "version": report.version,
+        "protocol": report.protocol,
+    }
 
 
 def _describe_certificate(certificate: Certificate, now: float) -> CertificateStatus:

@@ -201,7 +201,7 @@ def _list_gateway_steps(
     :param has_turn: whether it is this gateway's turn.
     """
     node = before.node_id
-    pending = _choose_unfinished_step_state(has_turn)
+    pending: State = "now" if has_turn else "next"
     restarted = _has_gateway_rebooted(kind, before, report)
     changed = _has_certificate_or_version_changed(kind, before, report)
     done = _is_gateway_renewed(kind, before, report, now)
@@ -215,13 +215,9 @@ def _list_gateway_steps(
     yield Step(
         "seen",
         node,
-        "done" if done else _choose_unfinished_step_state(has_turn and reboot_done),
+        "done" if done else pending if reboot_done else "next",
         "" if note == "same" else note,
     )
-
-
-def _choose_unfinished_step_state(is_due: bool) -> State:
-    return "now" if is_due else "next"
 
 
 def _explain_why_gateway_is_not_renewed(kind: Kind, report: GatewayReport | None, changed: bool, now: float) -> str:

@@ -367,9 +367,9 @@ def _check_duration(
         raise _build_config_error(entry, f"{field} must be from {minimum} to {maximum:.0f}", "It is a time in seconds.")
 
 
-def _is_utf8_encodable(text: str) -> bool:
+def _is_argument(part: object) -> bool:
     try:
-        return bool(os.fsencode(text) or not text)
+        return isinstance(part, str) and len(part) <= MAX_ARGUMENT_LENGTH and b"\0" not in os.fsencode(part)
     except UnicodeEncodeError:  # the text has a lone surrogate, which JSON allows but UTF-8 does not
         return False
 
@@ -391,15 +391,10 @@ def _check_refresh_socket(service: Service) -> None:
 
 def _check_command(entry: _Declaration, field: str) -> None:
     argv = getattr(entry, field)
-    if not isinstance(argv, tuple) or len(argv) > MAX_ARGUMENTS:
+    if not isinstance(argv, tuple) or len(argv) > MAX_ARGUMENTS or not all(map(_is_argument, argv)):
         raise _build_config_error(
             entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
         )
-    for part in argv:
-        if not isinstance(part, str) or len(part) > MAX_ARGUMENT_LENGTH or "\0" in part or not _is_utf8_encodable(part):
-            raise _build_config_error(
-                entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
-            )
     if argv and not argv[0].startswith("/"):
         raise _build_config_error(
             entry, f"{field} must begin with an absolute path, not {argv[0]!r:.60}", "For example /usr/sbin/x."

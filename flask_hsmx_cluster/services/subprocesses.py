@@ -68,7 +68,7 @@ class Program:
         self._output: FileIO | None = None
         options = [*(_TIED if tied else ()), *(() if privileged else _WITHOUT_PRIVILEGES)]
         try:
-            self._output = _create_size_limited_memory_file() if captured else None
+            self._output = FileIO(file_io.create_memory_file("output", size=MAX_OUTPUT), "r+") if captured else None
             self._process = subprocess.Popen(
                 ["setpriv", *options, "--", *argv] if options else argv,
                 stdin=subprocess.DEVNULL,
@@ -182,11 +182,6 @@ def _extract_last_lines(output: bytes) -> bytes:
     """
     output = output.partition(b"\nDETAIL:")[0]
     return output if len(output) <= _TAIL_BYTES else output[-_TAIL_BYTES:].partition(b"\n")[2]
-
-
-def _create_size_limited_memory_file() -> FileIO:
-    """Return an in-memory file with a size limit, so that a process that prints endlessly cannot use up the memory."""
-    return FileIO(file_io.create_memory_file("output", size=MAX_OUTPUT), "r+")
 
 
 def terminate_programs(programs: Sequence[Program], limit_s: float) -> None:

@@ -143,7 +143,7 @@ def check_own_addresses(
         for address in parse_own_addresses(port)
     }
     macs = {port["mac"] for node_ports in ports.values() for port in node_ports}
-    names = {node.node_id: node.name for node in settings.nodes}
+    names = settings.node_names
     probes_left = MAX_PROBED_OWN
     for interface in settings.interfaces:
         for node, addresses in interface.addresses.items():

@@ -83,14 +83,8 @@ def check_carrier(settings: Settings, node_id: str, ports: Sequence[PortJson], j
 # -- the pair -------------------------------------------------------------------------------------------------
 
 
-def check_not_already_clustered(own_in_cluster: bool, peer: GatewayInfo) -> Iterator[Finding]:
-    """Check that neither gateway is in a cluster already."""
-    if own_in_cluster:
-        yield Finding(
-            "already_in_cluster",
-            Sentence("This gateway is already in a cluster."),
-            Sentence("Let this gateway leave that cluster first."),
-        )
+def check_not_already_clustered(peer: GatewayInfo) -> Iterator[Finding]:
+    """Check that the inviting gateway has no peer yet."""
     if peer.in_cluster:
         yield Finding(
             "already_in_cluster",

@@ -16,8 +16,16 @@ from ..core.settings.json_form import (
     SettingsJson,
 )
 from ..core.web.access import requires_permission
-from ..core.web.page import PageResponse, get_http_status, page, ports, require_valid_form, send, show_message
-from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
+from ..core.web.page import (
+    PageResponse,
+    attach_error,
+    page,
+    ports,
+    require_valid_form,
+    send,
+    show_message,
+)
+from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from . import review, rules
 from .api import GetSettings, SaveResult
 from .client import ClusterMemberSettings, get_settings_if_clustered
@@ -175,14 +183,8 @@ class SettingsEntryPage(ABC, Generic[Form]):
             if (wanted := self.validate_form(form)) is None:
                 return 422
             result = self._propose(wanted)
-        except AgentUnavailable:
-            raise
-        except ChecksFailed as error:
-            form.attach(error.findings)
-            return 422
         except ClusterError as error:
-            form.attach([Finding(error.code, error.message, error.remedy)])
-            return get_http_status(error)
+            return attach_error(form, error)
         for warnings in form.findings.values():
             for warning in warnings:
                 show_message(_(join_sentences([warning.text, warning.remedy])), "warn")

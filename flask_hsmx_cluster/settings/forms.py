@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from wtforms import BooleanField, Field, FieldList, Form, FormField, HiddenField, StringField, TextAreaField
@@ -21,6 +22,7 @@ from ..core.settings.json_form import (
     SettingsJson,
     VirtualIPJson,
 )
+from ..core.settings.model import LINK_KINDS
 from ..core.web.form_fields import ChoiceField, Ports, clean, make_parser_validator, make_trim_filter
 from ..core.web.forms import ClusterForm
 from . import fields, parsing
@@ -28,8 +30,6 @@ from . import interface_edit as interfaces_edit
 from .api import InterfaceRow
 from .form_fields import PortField, build_number_field, validate_stale_data_wait
 
-LINK_KINDS: tuple[settings.LinkKind, ...] = ("sync", "backup", "service")
-_NUMBER_FIELDS = ("heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s")
 #: Maximum length of an address list that the form shows again, in characters. The longest valid list fits.
 MAX_ADDRESSES_LENGTH = 1024
 
@@ -285,12 +285,7 @@ class SettingsForm(BaseRevisionForm):
                         return row.form.mine if node in ("", self.own_id) else row.form.other
             case ["advanced", "stale_wait_s"]:
                 return self.stale_wait
-            case ["advanced", name, *_rest] if name in (
-                *_NUMBER_FIELDS,
-                "references",
-                "preferred",
-                "preferred_delay_min",
-            ):
+            case ["advanced", name, *_rest] if name in (*parsing.UNITS, "references", "preferred"):
                 return self[name]
         return None
 
@@ -331,9 +326,7 @@ def _filter_usable_addresses(items: Sequence[str]) -> list[str]:
     """Return the addresses that are valid in the settings. Link-local addresses, for example, are left out."""
     usable = []
     for item in items:
-        try:
+        with suppress(ValueError):
             fields.parse_address_with_prefix(item)
-        except ValueError:
-            continue
-        usable.append(item)
+            usable.append(item)
     return usable

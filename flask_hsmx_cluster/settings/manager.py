@@ -221,9 +221,8 @@ class SettingsManager(AgentPart, Manager):
 
 def _describe_why_not_restorable(wanted: Revision, present: Revision) -> str:
     """Return why a revision cannot be restored; empty if it can."""
-    former_names, current_names = (
-        {node.node_id: node.name for node in revision.settings.nodes} for revision in (wanted, present)
-    )
+    former_names = wanted.settings.node_names
+    current_names = present.settings.node_names
     if removed := former_names.keys() - current_names.keys():
         return Sentence(
             "Revision %(n)s cannot be restored: it names the gateway %(name)s, which has since been "

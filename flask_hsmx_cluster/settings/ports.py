@@ -8,7 +8,8 @@ from ipaddress import ip_interface
 
 from ..core.health.ports import PortJson
 from ..core.settings.addressing import find_address_fault
-from ..core.values import Interface
+from ..core.settings.model import Settings
+from ..core.values import Address, Interface
 
 #: Each gateway's network ports, by node id. A gateway whose ports are unknown has no entry.
 PortsByNode = Mapping[str, Sequence[PortJson]]
@@ -23,6 +24,12 @@ def parse_own_addresses(port: PortJson) -> list[Interface]:
         with suppress(ValueError):
             addresses.append(ip_interface(text))
     return addresses
+
+
+def collect_own_addresses(settings: Settings, known: KnownPorts) -> set[Address]:
+    """Return the addresses that the gateways have on their links and on their known ports."""
+    own = {address.ip for ports in known.values() for port in ports.values() for address in parse_own_addresses(port)}
+    return own | {end.address.ip for link in settings.links for end in link.ends.values()}
 
 
 def list_static_addresses(port: PortJson) -> tuple[str, ...]:

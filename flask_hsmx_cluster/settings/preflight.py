@@ -8,7 +8,7 @@ from typing import Annotated
 
 from ..core.health.ports import PortJson
 from ..core.i18n.sentence import Sentence
-from ..core.values import Json, PortNumber, Text, between, matches, read, write
+from ..core.values import PortNumber, Text, between, matches
 from ..errors import Finding
 from .api import PreflightReport
 from .peer_ports import read_peer_ports
@@ -90,10 +90,3 @@ class GatewayInfo:
     ports: Annotated[tuple[PortJson, ...], read_peer_ports]
     machine: Text = ""
     host_key: Text = ""
-
-    def to_dict(self) -> Json:
-        return dict(write(self))
-
-    @classmethod
-    def from_dict(cls, data: object) -> GatewayInfo:
-        return read(cls, data)

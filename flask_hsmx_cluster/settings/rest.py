@@ -42,17 +42,7 @@ def validate_ends(ends: object) -> list[str]:
     return rest_input.drop_custom_keys(ends, Mapping[str, model.LinkEnd], "ends")
 
 
-@rest.register_disconnect_check(SaveSettings)
-def would_save_disconnect_client(request: SaveSettings, addresses: Collection[str]) -> bool:
-    return _would_remove_address(request, addresses)
-
-
-@rest.register_disconnect_check(RestoreRevision)
-def would_restore_disconnect_client(request: RestoreRevision, addresses: Collection[str]) -> bool:
-    return _would_remove_address(request, addresses)
-
-
-def _would_remove_address(request: SaveSettings | RestoreRevision, addresses: Collection[str]) -> bool:
+def would_save_disconnect_client(request: SaveSettings | RestoreRevision, addresses: Collection[str]) -> bool:
     if request.dry_run:
         return False
     try:
@@ -60,6 +50,10 @@ def _would_remove_address(request: SaveSettings | RestoreRevision, addresses: Co
     except ClusterError:
         return False  # the dry run failed, so the real request will fail too and report the error
     return any(address in preview.get("moves", ()) for address in addresses)
+
+
+rest.register_disconnect_check(SaveSettings)(would_save_disconnect_client)
+rest.register_disconnect_check(RestoreRevision)(would_save_disconnect_client)
 
 
 @rest.register_disconnect_check(RevertSettings)

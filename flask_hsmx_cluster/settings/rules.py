@@ -33,7 +33,7 @@ from ..core.settings.model import (
 )
 from ..core.values import Address
 from ..errors import Finding
-from .ports import KnownPorts, PortsByNode, parse_own_addresses
+from .ports import KnownPorts, PortsByNode, collect_own_addresses, parse_own_addresses
 from .sections import interfaces as interfaces_rules
 from .sections import networks as networks_rules
 from .sections import notify as notify_rules
@@ -214,7 +214,7 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
             Sentence("Remove one."),
             f"links.{kind}",
         )
-    members = {node.node_id: node.name for node in settings.nodes}
+    members = settings.node_names
     for link in settings.links:
         for node_id in link.ends:
             if node_id not in members:
@@ -281,7 +281,7 @@ def _check_link_ends_match(link: Link) -> Iterator[Finding]:
 
 
 def _check_link_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    names = {node.node_id: node.name for node in settings.nodes}
+    names = settings.node_names
     for link in settings.links:
         for node_id, end in link.ends.items():
             if node_id in known and PORT_NAME.fullmatch(end.port):
@@ -357,10 +357,7 @@ def _check_links_share_no_port_or_subnet(settings: Settings) -> Iterator[Finding
 
 
 def _check_own_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    own = {end.address.ip for link in settings.links for end in link.ends.values()}
-    for ports in known.values():
-        for port in ports.values():
-            own.update(address.ip for address in parse_own_addresses(port))
+    own = collect_own_addresses(settings, known)
     for at, vip in enumerate(settings.virtual_ips):
         if find_address_fault(vip.address):
             continue
@@ -403,7 +400,7 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
                 Sentence("Enter a number in this range."),
                 f"advanced.{key}",
             )
-    if advanced.preferred and advanced.preferred not in {node.node_id for node in settings.nodes}:
+    if advanced.preferred and advanced.preferred not in settings.node_names:
         yield Finding(
             "preferred_unknown",
             Sentence("The preferred gateway is not in the cluster."),
@@ -435,8 +432,7 @@ def _check_reference_addresses(settings: Settings, known: KnownPorts) -> Iterato
             Sentence("Remove some."),
             "advanced.references",
         )
-    ours = {vip.address.ip for vip in settings.virtual_ips}
-    ours |= {end.address.ip for link in settings.links for end in link.ends.values()}
+    ours = collect_own_addresses(settings, known) | {vip.address.ip for vip in settings.virtual_ips}
     for at, address in enumerate(references):
         where = f"advanced.references.{at}"
         if fault := find_address_fault(ip_interface(address)):
@@ -453,7 +449,7 @@ def _check_reference_addresses(settings: Settings, known: KnownPorts) -> Iterato
                 Sentence("Remove one."),
                 where,
             )
-        elif address in ours or _is_own_address(address, known):
+        elif address in ours:
             yield Finding(
                 "reference_is_own",
                 Sentence(
@@ -465,12 +461,6 @@ def _check_reference_addresses(settings: Settings, known: KnownPorts) -> Iterato
             )
         else:
             yield from _check_reference_is_in_local_subnet(settings, known, address, where)
-
-
-def _is_own_address(address: Address, known: KnownPorts) -> bool:
-    return any(
-        own.ip == address for ports in known.values() for port in ports.values() for own in parse_own_addresses(port)
-    )
 
 
 def _check_reference_is_in_local_subnet(

@@ -120,7 +120,7 @@ class SettingsSync(AgentPart):
             )
         if settings == present:
             return {}
-        if settings.cluster_id != present.cluster_id or _collect_node_ids(settings) != _collect_node_ids(present):
+        if settings.cluster_id != present.cluster_id or settings.node_names.keys() != present.node_names.keys():
             raise ChecksFailed(
                 [
                     Finding(
@@ -475,12 +475,10 @@ class SettingsSync(AgentPart):
         cluster = self._cluster
         origin = Origin(**(peer_origin or {}))
         peer_offer = RevisionOffer.from_dict(offer, self._store.keys(), known=cluster.require_revision_state().applied)
-        if cluster.node_id not in _collect_node_ids(peer_offer.applied.settings):
+        if cluster.node_id not in peer_offer.applied.settings.node_names:
             raise RevisionRefused("malformed", Sentence("The other gateway's settings do not include this gateway."))
-        own_role = cluster.role()
-        leading = None
-        if (own_role == "active") != (peer_role == "active"):
-            leading = own_role == "active"
+        is_active = cluster.role() == "active"
+        leading = None if is_active == (peer_role == "active") else is_active
         with cluster.state_lock:
             revision_state = cluster.require_revision_state()
             merged, verdict = revisions.merge(revision_state, peer_offer, leading)
@@ -562,10 +560,6 @@ def _list_new_shared_addresses(settings: Settings, present: Settings) -> list[tu
 def _list_link_addresses(settings: Settings, node_id: str) -> list[str]:
     """Return a gateway's own addresses on the links."""
     return [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
-
-
-def _collect_node_ids(settings: Settings) -> set[str]:
-    return {node.node_id for node in settings.nodes}
 
 
 def fill_in_ids_and_passwords(

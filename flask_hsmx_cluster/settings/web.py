@@ -22,8 +22,8 @@ from ..core.web.access import requires_permission
 from ..core.web.form_fields import Ports
 from ..core.web.masks import register_secret_mask
 from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..core.web.page import PageResponse, get_http_status, page, require_valid_form, send, show_message
-from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
+from ..core.web.page import PageResponse, attach_error, page, require_valid_form, send, show_message
+from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from . import api, differences, interface_section, review, rules
 from .client import ClusterMemberSettings, get_peer_id, get_settings_if_clustered, require_cluster_settings
 from .credentials import mask_webhook_tokens
@@ -141,14 +141,8 @@ def save() -> PageResponse:
         if action == "check":
             return _render_settings_page(form, status, current, checklist=run_preflight(form, wanted))
         result = review.propose(current, wanted, url_for(".index", tab="settings"), editable=True)
-    except ChecksFailed as error:
-        form.attach(error.findings)
-        return _render_settings_page(form, status, current, code=422)
-    except AgentUnavailable:
-        raise
     except ClusterError as error:
-        form.attach([Finding(error.code, error.message, error.remedy)])
-        return _render_settings_page(form, status, current, code=get_http_status(error))
+        return _render_settings_page(form, status, current, code=attach_error(form, error))
     review.flash_save_result(result, bool(form.peer_id))
     # After an address change, show the addresses that both gateways really have.
     if wanted.get("interfaces") != current["settings"].get("interfaces"):
@@ -306,9 +300,8 @@ def restore_revision(number: int) -> PageResponse:
 
 
 def _get_confirm_timeout(dry_run: api.SaveResult) -> int | None:
-    return (
-        review.CONFIRM_TIMEOUT_S if dry_run.get("can_lock_out", True) else None
-    )  # an agent of version 0.2.0 does not report can_lock_out
+    # An agent of version 0.2.0 does not report can_lock_out.
+    return review.CONFIRM_TIMEOUT_S if dry_run.get("can_lock_out", True) else None
 
 
 @requires_permission("view")

@@ -14,6 +14,7 @@ from flask import Flask
 
 from flask_hsmx_cluster import signals
 from flask_hsmx_cluster.core.settings.notify import Target
+from flask_hsmx_cluster.core.values import read
 from flask_hsmx_cluster.errors import ChecksFailed, ConfigError
 from flask_hsmx_cluster.firewall.named_ports import PortRequirement, RuleOrServiceNamingPort
 from flask_hsmx_cluster.settings import differences
@@ -302,9 +303,9 @@ def test_masked_webhook_url_gets_its_stored_path_back_only_for_the_same_webhook(
     [row] = viewer.get(f"{PREFIX}/api/settings").json["settings"]["notify"]
     for change in ({"name": "other"}, {"kind": "syslog"}, {"address": "https://other.example/…"}):
         with pytest.raises(ChecksFailed) as refused:
-            save_targets(world, Target.from_dict(row | change))
+            save_targets(world, read(Target, row | change))
         assert "s3cret" not in str(refused.value.as_dict())
-    save_targets(world, Target.from_dict(row | {"least": "info"}))
+    save_targets(world, read(Target, row | {"least": "info"}))
     assert world.b.agent.cluster.require_settings().notify == (replace(hook, least="info"),)
 
 

@@ -175,8 +175,5 @@ def write_sysctl(path: Path | str, value: str) -> None:
 
 def forwards(name: str, version: int) -> bool | None:
     """Return whether the port forwards this IP version; None if the port does not exist."""
-    try:
-        with open(f"/proc/sys/net/ipv{version}/conf/{name}/forwarding", "rb", buffering=0) as setting:
-            return setting.read(1) != b"0"
-    except OSError:
-        return None
+    setting = read_sysctl(f"ipv{version}/conf/{name}/forwarding")
+    return None if setting is None else setting != "0"

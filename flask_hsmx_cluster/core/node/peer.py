@@ -6,6 +6,7 @@ import json
 import logging
 import threading
 from collections import Counter, deque
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -87,9 +88,8 @@ class PeerRPC:
         self._lock = threading.Lock()
         self._receiver: Receiver | None = None
         self._incarnations: dict[str, bytes] = {}
-        self._answered: deque[tuple[bytes, str, bytes]] = deque(
-            maxlen=MAX_CACHED_ANSWERS
-        )  # each entry: request, source address, answer
+        # Each entry has the request, its source address and the answer.
+        self._answered: deque[tuple[bytes, str, bytes]] = deque(maxlen=MAX_CACHED_ANSWERS)
         #: Counts the refused peer messages, by the reason for the refusal.
         self.refused: Counter[MessageRefusalReason] = Counter()
         self.handlers: Dispatcher[PeerRequest[Any]] = Dispatcher(PeerRequest)
@@ -272,7 +272,7 @@ class PeerRPC:
 
     def _is_member(self, node_id: str) -> bool:
         settings = self._cluster.settings()
-        return settings is not None and any(node.node_id == node_id for node in settings.nodes)
+        return settings is not None and node_id in settings.node_names
 
     def _get_request_decrypter(self, node_id: str) -> Receiver:
         with self._lock:
@@ -292,9 +292,10 @@ class PeerRPC:
 
     def _store_peer_info(self, sender: str, data: Json) -> None:
         """Store the self-description that the peer attaches to each message."""
-        info = parse_peer_info(data.get("facts"))
-        if info is not None and info.node_id == sender and self._is_member(sender):
-            self._store.store_or_cache_peer_info(info)
+        with suppress(ValueError):
+            info = read(PeerInfo, data.get("facts"))
+            if info.node_id == sender and self._is_member(sender):
+                self._store.store_or_cache_peer_info(info)
 
 
 def list_peer_routes(settings: Settings, own_id: str, peer_id: str) -> dict[str, PeerRoute]:
@@ -305,14 +306,6 @@ def list_peer_routes(settings: Settings, own_id: str, peer_id: str) -> dict[str,
         for link in sorted(settings.links, key=lambda link: order[link.kind])
         if own_id in link.ends and peer_id in link.ends
     }
-
-
-def parse_peer_info(data: Any) -> PeerInfo | None:
-    """Parse the peer's information about itself; None if it is malformed."""
-    try:
-        return read(PeerInfo, data)
-    except ValueError:
-        return None
 
 
 def _build_error_reply(error: ClusterError) -> Json:

@@ -184,7 +184,9 @@ class ReadinessManager(AgentPart, Manager):
             return "the other gateway is not heard"
         self._requested_at = requested_at = boot_time_s()
         try:
-            report = self._fetch_peer_readiness_report()
+            report: api.ProofReport | None = self._rpc.send(api.GetProofs())
+        except UnknownRequest:
+            report = None
         except ClusterError as error:
             if not self._failure:
                 self._failing_since = requested_at
@@ -203,12 +205,6 @@ class ReadinessManager(AgentPart, Manager):
         with suppress(StoreError):  # Ignore a failed write, because a failing state disk has its own alarm.
             self._store.takeovers.merge(report.takeovers)
         return f"{len(report.evidence)} proofs"
-
-    def _fetch_peer_readiness_report(self) -> api.ProofReport | None:
-        try:
-            return self._rpc.send(api.GetProofs())
-        except UnknownRequest:
-            return None
 
     @handles(api.GetProofs)
     def get_proofs(self) -> api.ProofReport:

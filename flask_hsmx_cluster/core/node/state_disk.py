@@ -11,6 +11,7 @@ from ...errors import cause_of
 from ..health.alarms import Alarm
 from ..health.proofs import Proof
 from ..i18n.sentence import Sentence
+from ..linux import file_io
 from ..linux.clock import boot_time_s
 from .manager import Manager
 from .part import AgentCore, AgentPart
@@ -88,8 +89,4 @@ def _make_test_write(store: Path) -> None:
         with tempfile.TemporaryFile(dir=store.parent, buffering=0) as file:
             file.write(bytes(512))
     os.utime(store.parent)
-    directory = os.open(store.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+    file_io.flush(store.parent)

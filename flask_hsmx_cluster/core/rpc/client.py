@@ -109,18 +109,8 @@ class ControlClient:
             connection.settimeout(timeout_s)
             connection.connect(str(self.path))
             connection.sendall(request)
-            return _read_line(connection)
-
-
-def _read_line(connection: socket.socket) -> bytes:
-    chunks: list[bytes] = []
-    size = 0
-    while chunk := connection.recv(65536):
-        chunks.append(chunk)
-        size += len(chunk)
-        if chunk.endswith(b"\n") or size > MAX_LINE:
-            break
-    return b"".join(chunks)
+            with connection.makefile("rb") as answer:
+                return answer.readline(MAX_LINE)
 
 
 def _parse_result(answer: bytes) -> dict[str, Any]:

@@ -8,17 +8,16 @@ from __future__ import annotations
 import http.client
 import select
 import socket
-import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from ipaddress import ip_address
 
 from ...errors import PeerUnavailable, RequestRefused, cause_of
 from ..i18n.sentence import Sentence, join_sentences
 from .client import MAX_MESSAGE
-from .http_tls import read_body
+from .http_tls import limit_time, read_body
 
 CONNECT_TIMEOUT_S = 1.0
 #: Maximum TCP segment size, in bytes.
@@ -151,7 +150,7 @@ class _RouteAttempts(ExitStack):
             end = (until + deadline) / 2
             try:
                 connection.sock.settimeout(_seconds_until_deadline(end))
-                with _cut_off_at(end, connection.sock), connection.getresponse() as response:
+                with limit_time(connection.sock, max(end - time.monotonic(), 0)), connection.getresponse() as response:
                     return route, _read_response(response)
             except (OSError, http.client.HTTPException) as error:
                 self._errors[route] = error
@@ -178,17 +177,12 @@ class _RouteAttempts(ExitStack):
         )
 
 
-def reachable(route: PeerRoute, port: int, timeout_s: float = CONNECT_TIMEOUT_S) -> str:
+def reachable(route: PeerRoute, port: int) -> str:
     """Try a TCP connection to the peer's web app. Return '' on success, or else the reason for the failure."""
-    connection = http.client.HTTPConnection(
-        route.remote, port, timeout=timeout_s, source_address=_get_source_address(route)
-    )
     try:
-        connection.connect()
+        socket.create_connection((route.remote, port), CONNECT_TIMEOUT_S, (route.local, 0)).close()
     except OSError as error:
         return _describe_error(error)
-    finally:
-        connection.close()
     return ""
 
 
@@ -221,38 +215,8 @@ def parse_address(text: str, default_port: int) -> tuple[str, int]:
     return str(address), port
 
 
-@contextmanager
-def _cut_off_at(deadline: float, connection: socket.socket) -> Iterator[None]:
-    """Shut a connection down at a deadline. A socket timeout applies per read, so it misses a trickling answer.
-
-    :raises TimeoutError: the deadline has passed.
-    """
-    timer = threading.Timer(max(deadline - time.monotonic(), 0), _shut_down_socket, (connection,))
-    timer.daemon = True
-    timer.start()
-    try:
-        yield
-    except (OSError, http.client.HTTPException, PeerUnavailable):
-        if time.monotonic() >= deadline:
-            raise TimeoutError from None
-        raise
-    finally:
-        timer.cancel()
-    if time.monotonic() >= deadline:
-        raise TimeoutError
-
-
 def _seconds_until_deadline(until: float) -> float:
     return max(until - time.monotonic(), 0.05)
-
-
-def _shut_down_socket(connection: socket.socket) -> None:
-    with suppress(OSError):
-        connection.shutdown(socket.SHUT_RDWR)
-
-
-def _get_source_address(route: PeerRoute) -> tuple[str, int] | None:
-    return (route.local, 0) if route.local else None
 
 
 def _read_response(response: http.client.HTTPResponse) -> bytes:

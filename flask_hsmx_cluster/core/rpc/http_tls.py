@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
-from http.client import HTTPResponse
+import socket
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from http.client import HTTPException, HTTPResponse
 
+from ...errors import ClusterError
 from ..i18n.sentence import Sentence
 
 #: OpenSSL reports these reasons when client and server have no TLS version in common.
@@ -19,6 +24,34 @@ def read_body(response: HTTPResponse, most: int) -> bytes:
     """
     buffer = bytearray(most)
     return bytes(memoryview(buffer)[: response.readinto(buffer)])
+
+
+@contextmanager
+def limit_time(connection: socket.socket, seconds: float) -> Iterator[None]:
+    """Limit the total time spent on a socket. Its own timeout applies per read, so it misses a trickling answer.
+
+    :raises TimeoutError: it took longer.
+    """
+    late = threading.Event()
+
+    def shut_down() -> None:
+        late.set()
+        with suppress(OSError):
+            # Shutting down the underlying socket, below any TLS layer, wakes the blocked call.
+            socket.socket.shutdown(connection, socket.SHUT_RDWR)
+
+    timer = threading.Timer(seconds, shut_down)
+    timer.daemon = True
+    timer.start()
+    try:
+        yield
+    except (OSError, HTTPException, ClusterError):
+        if not late.is_set():
+            raise
+    finally:
+        timer.cancel()
+    if late.is_set():
+        raise TimeoutError
 
 
 def describe_handshake_failure(error: OSError) -> str:

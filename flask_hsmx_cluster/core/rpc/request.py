@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, is_dataclass
+from functools import cache
 from types import NoneType
 from typing import (
     Any,
@@ -24,6 +25,7 @@ from typing import (
     Literal,
     Self,
     TypeVar,
+    cast,
     dataclass_transform,
     get_args,
     get_origin,
@@ -32,7 +34,7 @@ from typing import (
 
 from ...errors import RequestRefused
 from .. import values
-from ..i18n.sentence import Sentence
+from ..i18n.sentence import Sentence, add_translation_keys, restore_translatable_texts
 from ..values import Json
 from .schema import Schema, build_argument_schema
 
@@ -87,14 +89,10 @@ class Arguments:
 
 def get_arguments(declaration: type[Arguments]) -> Mapping[str, Argument]:
     """Return the declared arguments by name."""
-    if declaration not in _ARGUMENTS:
-        _ARGUMENTS[declaration] = _read_argument_type_hints(declaration)
-    return _ARGUMENTS[declaration]
+    return _read_argument_type_hints(cast(type, declaration))  # mypy takes such a class for unhashable
 
 
-_ARGUMENTS: dict[type, dict[str, Argument]] = {}
-
-
+@cache
 def _read_argument_type_hints(declaration: type) -> dict[str, Argument]:
     return {
         name: Argument(hint, not hasattr(declaration, name), getattr(declaration, name, None))
@@ -114,6 +112,7 @@ class Request(Arguments, Generic[Reply]):
 
         :raises RequestRefused: an argument is missing, or does not fit its type.
         """
+        data = restore_translatable_texts(data, data.get("sentences"))
         arguments = {}
         for name, argument in get_arguments(cls).items():
             if name in data:
@@ -138,16 +137,32 @@ class Request(Arguments, Generic[Reply]):
         return next(get_args(base)[0] for base in bases if get_args(base))
 
 
-class PeerRequest(Request[Reply]):
-    """A request to the other gateway's agent. Its reply is checked against the declared type.
+class GatewayRequest(Request[Reply]):
+    """A request from one gateway to another. Its reply is checked against the declared type.
 
     :ivar sender: on a received request, the node id of the gateway that sent it.
     """
 
+    sender = ""
+
+    def note_sender(self, node_id: str) -> None:
+        vars(self)["sender"] = node_id
+
+    def read_reply(self, data: Json) -> Reply:
+        """Return a received reply as its declared type.
+
+        :raises ValueError: the reply does not match the declared type.
+        """
+        reply_type = self.reply_type()
+        return cast_reply(self, None if reply_type is NoneType else values.read(reply_type, data))
+
+
+class PeerRequest(GatewayRequest[Reply]):
+    """A request to the other gateway's agent, sealed with the cluster key."""
+
     default_timeout_s: ClassVar[float]
     is_repeatable: ClassVar[bool]
     admits_strangers: ClassVar[bool]
-    sender = ""
 
     def __init_subclass__(
         cls, name: str, timeout_s: float = 5.0, repeatable: bool = True, from_strangers: bool = False
@@ -164,16 +179,12 @@ class PeerRequest(Request[Reply]):
         cls.is_repeatable = repeatable
         cls.admits_strangers = from_strangers
 
-    def note_sender(self, node_id: str) -> None:
-        vars(self)["sender"] = node_id
 
-    def read_reply(self, data: Json) -> Reply:
-        """Return a received reply as its declared type.
+class SentenceArguments(Arguments):
+    """For a request whose arguments hold sentences: their translation keys travel with them."""
 
-        :raises ValueError: the reply does not match the declared type.
-        """
-        reply_type = self.reply_type()
-        return cast_reply(self, None if reply_type is NoneType else values.read(reply_type, data))
+    def to_json(self) -> Json:
+        return dict(add_translation_keys(super().to_json()))
 
 
 class WorkerRequest(Request[Reply]):
@@ -324,5 +335,4 @@ class WebRequest(Request[Reply]):
 
 def cast_reply(_request: Request[Reply], data: Any) -> Reply:
     """Cast a reply from a process on this machine to the request's reply type, without validating it."""
-    reply: Reply = data
-    return reply
+    return cast(Reply, data)

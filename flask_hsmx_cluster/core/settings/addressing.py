@@ -12,6 +12,8 @@ from ..values import Interface
 
 #: Port names that Linux accepts and that are safe to display and pass on.
 PORT_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}")
+#: The name of a PPPoE connection or of a notification target.
+ENTRY_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
 ADDRESS_REMEDY = Sentence("Enter the address of a host with its prefix length, for example 192.0.2.10/24.")
 UNKNOWN_GATEWAY_REMEDY = Sentence("Remove it, or name a gateway of the cluster.")
 LINK_NAMES = {

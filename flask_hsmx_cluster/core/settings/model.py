@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Annotated, Literal
+from typing import Annotated, Literal, get_args
 
 from ...errors import ChecksFailed, Finding, cause_of
 from ..decision.model import NEVER, Timing
@@ -21,6 +21,7 @@ from .notify import MAX_TARGETS, URL_PROTOCOL, Target
 from .pppoe import MAX_CONNECTIONS, Connection
 
 LinkKind = Literal["sync", "backup", "service"]
+LINK_KINDS: tuple[LinkKind, ...] = get_args(LinkKind)
 #: Bounds of the advanced settings: (lowest, default, highest).
 HEARTBEAT_MS = (10, 100, 5000)
 PING_PONGS = (3, 5, 20)
@@ -159,6 +160,11 @@ class Settings:
             return 3
         waits_otherwise = self.advanced.stale_wait_s != STALE_WAIT_S[1]
         return 2 if self.networks or self.aliases or self.routes or waits_otherwise else 1
+
+    @property
+    def node_names(self) -> dict[str, str]:
+        """The gateways' names, by node id."""
+        return {node.node_id: node.name for node in self.nodes}
 
     def link(self, kind: LinkKind) -> Link | None:
         """Return the link of a kind, or None."""

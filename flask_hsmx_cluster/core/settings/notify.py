@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Annotated, Final
 from urllib.parse import SplitResult, urlsplit
 
-from ..values import Count, max_length, printable, read, write
+from ..values import Count, max_length, printable, write
 from .json_form import NotificationTargetJson
 
 KEY: Final = "notify"
@@ -82,10 +82,6 @@ class Target:
         """Return the dict form, with the password."""
         row: NotificationTargetJson = write(self)
         return row
-
-    @classmethod
-    def from_dict(cls, row: object) -> Target:
-        return read(cls, row)
 
 
 def mask_address(row: NotificationTargetJson) -> str:

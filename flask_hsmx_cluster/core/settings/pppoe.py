@@ -6,12 +6,12 @@ stored one.
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass, field
 from typing import Annotated, Final
 
 from ...errors import ConfigError
 from ..values import printable, read
+from .addressing import ENTRY_NAME, PORT_NAME
 
 KEY: Final = "pppoe"
 MAX_CONNECTIONS = 16
@@ -57,9 +57,9 @@ class Connection:
             connection = read(cls, row)
         except ValueError as error:
             raise ConfigError(f"A PPPoE connection is malformed: {error}.") from None
-        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}", connection.name):
+        if not ENTRY_NAME.fullmatch(connection.name):
             raise ConfigError("A PPPoE connection has an invalid name.")
-        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}", connection.port):
+        if not PORT_NAME.fullmatch(connection.port):
             raise ConfigError(f"{connection.name}: the interface name is invalid.")
         for key in ("user", "password", "service", "concentrator"):
             if len(getattr(connection, key).encode()) > MAX_TEXT_LENGTH:

@@ -9,16 +9,16 @@ from __future__ import annotations
 import logging
 import queue
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Protocol
+from typing import Any
 
 from ...errors import ClusterError
 from ..health import log as event_log
-from ..health.data_freshness import DataFreshness
 from ..linux.clock import boot_time_s, wall_time
 from ..logs import FailureLog
 from ..quiet_period import QuietPeriod
+from .store import NodeStore
 
 log = logging.getLogger(__name__)
 #: Maximum length of the queue. Further jobs (events) are dropped and counted, so that the caller never blocks.
@@ -27,31 +27,10 @@ MAX_WAITING = 1000
 RETRY_INTERVAL_S = 5.0
 
 
-class Terms(Protocol):
-    def reserve(self, counter: int) -> None: ...
-
-    def highest_reserved(self) -> int: ...
-
-
-class Store(Protocol):
-    """The part of the node store that the heartbeat loop uses."""
-
-    @property
-    def terms(self) -> Terms: ...
-    def data_freshness(self) -> DataFreshness: ...
-    def save_data_freshness(self, data_freshness: DataFreshness) -> None: ...
-    def peer_macs(self) -> dict[str, str]: ...
-    def remember_peer_macs(self, macs: Mapping[str, str]) -> None: ...
-    def count_takeover(self) -> None: ...
-    def has_failed_takeover(self) -> bool: ...
-    def set_failed_takeover(self, failed: bool) -> None: ...
-    def store_event(self, kind: str, severity: str, text: str, evidence: list[str], at: str) -> Any: ...
-
-
 class StoreWriter:
     """Runs writes to the node store in order on a background thread, so that callers never wait for the disk."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: NodeStore) -> None:
         self.store = store
         self.quiet_period = QuietPeriod()  #: events are written after it
         self.dropped = 0

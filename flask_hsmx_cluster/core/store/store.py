@@ -10,6 +10,7 @@ import logging
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 from uuid import uuid4
@@ -232,20 +233,11 @@ class NodeStore:
     def keys(self) -> tuple[Key, ...]:
         """Return the cluster's keys. The first key signs messages."""
 
-        def read(session: Session) -> tuple[Key, ...]:
-            rows = session.scalars(select(m.ClusterKey).order_by(m.ClusterKey.position))
-            return tuple(Key(row.key_id, row.secret) for row in rows)
-
-        return self.file.cached("keys", read)
+        return self.file.cached("keys", partial(_read_keys, m.ClusterKey))
 
     def retired_keys(self) -> tuple[Key, ...]:
         """Return the cluster's former keys, newest first. Replaced gateways still use them."""
-        return self.file.cached("retired_keys", self._read_retired_keys)
-
-    @staticmethod
-    def _read_retired_keys(session: Session) -> tuple[Key, ...]:
-        rows = session.scalars(select(m.RetiredKey).order_by(m.RetiredKey.position))
-        return tuple(Key(row.key_id, row.secret) for row in rows)
+        return self.file.cached("retired_keys", partial(_read_keys, m.RetiredKey))
 
     def retire_own_keys(self) -> None:
         """Mark this gateway's cluster keys as retired, because the gateway was replaced.
@@ -322,9 +314,8 @@ class NodeStore:
     @staticmethod
     def _write_keys(session: Session, keys: Sequence[Key]) -> None:
         """Store the cluster keys, and mark the previous keys as retired in the same transaction."""
-        rows = session.scalars(select(m.ClusterKey).order_by(m.ClusterKey.position))
-        former = [key for row in rows if (key := Key(row.key_id, row.secret)) not in keys]
-        NodeStore._write_retired_keys(session, (*former, *NodeStore._read_retired_keys(session)))
+        former = [key for key in _read_keys(m.ClusterKey, session) if key not in keys]
+        NodeStore._write_retired_keys(session, (*former, *_read_keys(m.RetiredKey, session)))
         session.execute(delete(m.ClusterKey))
         session.flush()
         session.add_all(m.ClusterKey(key_id=key.key_id, position=at, secret=key.secret) for at, key in enumerate(keys))
@@ -407,8 +398,7 @@ class NodeStore:
     def store_or_cache_peer_info(self, peer: PeerInfo) -> None:
         """Store the self-description that the peer sends with each request.
 
-        If the write fails, the description is cached and written next time. After a failed write, cache it and retry
-        next time.
+        If the write fails, the description is cached and written next time.
         """
         with self.file.lock:
             if self.file.cache.get("peer") == peer == self._stored_peer:
@@ -571,6 +561,10 @@ class NodeStore:
         query = select(m.Event).where(m.Event.id.in_(latest), m.Event.severity != "info").order_by(m.Event.id.desc())
         with self.file.session() as session:
             return events_from_rows(session, session.scalars(query).all())
+
+
+def _read_keys(table: type[m.ClusterKey | m.RetiredKey], session: Session) -> tuple[Key, ...]:
+    return tuple(Key(*row) for row in session.execute(select(table.key_id, table.secret).order_by(table.position)))
 
 
 def _hash_machine_id(machine: str) -> str:

@@ -7,7 +7,7 @@ from typing import Any, Literal
 from flask import Response, flash, get_flashed_messages, jsonify, request
 from werkzeug.wrappers import Response as BaseResponse
 
-from ...errors import AgentUnavailable, ChecksFailed, ClusterError, RequestRefused
+from ...errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from ..health.ports import PortJson
 from ..health.text import get_active_gateway
 from ..i18n.translate import gettext as _
@@ -129,6 +129,15 @@ def _build_action_forms() -> dict[str, forms.BaseForm]:
 def get_http_status(error: ClusterError) -> int:
     """Return the HTTP status for an error."""
     return HTTP_STATUS.get(error.code, 500)
+
+
+def attach_error(form: forms.ClusterForm, error: ClusterError, field: str = "") -> int:
+    """Show in a form why it was refused, and return the HTTP status. A missing agent has a page of its own."""
+    if isinstance(error, AgentUnavailable):
+        raise error
+    finding = Finding(error.code, error.message, error.remedy, field)
+    form.attach(error.findings if isinstance(error, ChecksFailed) else [finding])
+    return get_http_status(error)
 
 
 def build_json_error(error: ClusterError, code: int | None = None) -> Response:

@@ -69,12 +69,8 @@ def _build_field_path(port: str, node: str) -> str:
     return f"interfaces.{port}.{node}"
 
 
-def _map_node_names(settings: Settings) -> dict[str, str]:
-    return {node.node_id: node.name for node in settings.nodes}
-
-
 def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    names = _map_node_names(settings)
+    names = settings.node_names
     cables = {
         (node, end.port): link.kind
         for link in settings.links
@@ -141,7 +137,7 @@ def _check_addresses(settings: Settings) -> Iterator[Finding]:
 
 
 def _check_duplicate_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    names = _map_node_names(settings)
+    names = settings.node_names
     shared: dict[Address, str] = {alias.address.ip: Sentence("an IP alias") for alias in settings.aliases}
     shared |= {network.address.ip: Sentence("a network's gateway address") for network in settings.networks}
     shared |= {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
@@ -196,7 +192,7 @@ def _check_gateways_share_subnets(settings: Settings, known: KnownPorts) -> Iter
 
     A mismatch with addresses that the cluster does not manage is only a warning.
     """
-    names = _map_node_names(settings)
+    names = settings.node_names
     for entry in (entry for entry in settings.interfaces if not entry.apart):
         by_node = {node: _get_node_addresses(entry, node, known) for node in names}
         for node in entry.addresses:

@@ -9,6 +9,7 @@ import json
 from collections import Counter
 from collections.abc import Iterator
 from ipaddress import ip_interface
+from itertools import chain
 
 from ...core.i18n.sentence import Sentence
 from ...core.settings.addressing import PORT_NAME, NetworkIndex, build_address_finding, find_address_fault
@@ -25,14 +26,10 @@ from ...core.settings.networks import (
 )
 from ...core.values import Address, Interface
 from ...errors import Finding
-from ..ports import KnownPorts, parse_own_addresses
+from ..ports import KnownPorts, collect_own_addresses, parse_own_addresses
 
 #: Maximum number of reported validation findings of the same kind.
 MAX_REPORTED = 10
-
-_NO_OVERLAP = Sentence("Use networks that do not overlap.")
-#: Prefix length of a single host, by IP version.
-_HOST_PREFIX_LENGTH = {4: 32, 6: 128}
 
 
 def check(settings: Settings, known: KnownPorts) -> list[Finding]:
@@ -42,7 +39,16 @@ def check(settings: Settings, known: KnownPorts) -> list[Finding]:
     """
     if not (settings.networks or settings.aliases or settings.routes):
         return []
-    return list(_limit_findings(_check_networks_aliases_and_routes(settings, known)))
+    findings = chain(
+        _check_size_limits(settings),
+        _check_network_and_alias_fields(settings),
+        _check_ports(settings, known),
+        _check_duplicate_shared_addresses(settings, known),
+        _check_overlapping_shared_networks(settings, known),
+        _check_routes(settings),
+        _check_router_advertisement_settings(settings),
+    )
+    return list(_limit_findings(findings))
 
 
 def list_networks_and_aliases(settings: Settings) -> list[tuple[str, Network | Alias]]:
@@ -51,16 +57,6 @@ def list_networks_and_aliases(settings: Settings) -> list[tuple[str, Network | A
         *((f"networks.{at}", network) for at, network in enumerate(settings.networks)),
         *((f"aliases.{at}", alias) for at, alias in enumerate(settings.aliases)),
     ]
-
-
-def _check_networks_aliases_and_routes(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    yield from _check_size_limits(settings)
-    yield from _check_network_and_alias_fields(settings)
-    yield from _check_ports(settings, known)
-    yield from _check_duplicate_shared_addresses(settings, known)
-    yield from _check_overlapping_shared_networks(settings, known)
-    yield from _check_routes(settings)
-    yield from _check_router_advertisement_settings(settings)
 
 
 def _limit_findings(findings: Iterator[Finding]) -> Iterator[Finding]:
@@ -131,7 +127,7 @@ def _check_network_and_alias_fields(settings: Settings) -> Iterator[Finding]:
                 Sentence("Shorten or correct it."),
                 f"{where}.{'name' if isinstance(entry, Network) else 'note'}",
             )
-        if isinstance(entry, Network) and entry.address.network.prefixlen == _HOST_PREFIX_LENGTH[entry.address.version]:
+        if isinstance(entry, Network) and entry.address.network.num_addresses == 1:
             yield Finding(
                 "network_size",
                 Sentence("%(address)s is a single address, not a network.", address=entry.address),
@@ -142,7 +138,7 @@ def _check_network_and_alias_fields(settings: Settings) -> Iterator[Finding]:
 
 def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     """Warn of a port that one gateway lacks. Refuse a port that both lack: it is a typo."""
-    names = {node.node_id: node.name for node in settings.nodes}
+    names = settings.node_names
     cables = {end.port: link.kind for link in settings.links if link.kind != "service" for end in link.ends.values()}
     first = {
         entry.port: (where, entry)
@@ -183,8 +179,7 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
 
 
 def _check_duplicate_shared_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    own = {end.address.ip for link in settings.links for end in link.ends.values()}
-    own |= {address.ip for ports in known.values() for port in ports.values() for address in parse_own_addresses(port)}
+    own = collect_own_addresses(settings, known)
     # An unreachable gateway is assumed to have its configured addresses.
     own |= {address.ip for entry in settings.interfaces for listed in entry.addresses.values() for address in listed}
     owners: dict[Address, str] = {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
@@ -243,7 +238,7 @@ def _check_overlapping_shared_networks(settings: Settings, known: KnownPorts) ->
                     whose=whose,
                     other_port=port,
                 ),
-                _NO_OVERLAP,
+                Sentence("Use networks that do not overlap."),
                 f"{where}.address",
             )
             break

@@ -9,11 +9,11 @@ from ipaddress import IPv4Address
 
 from ...core.i18n.sentence import Sentence
 from ...core.settings import notify as config
+from ...core.settings.addressing import ENTRY_NAME
 from ...core.settings.model import Settings
 from ...core.settings.notify import KEY, Target
 from ...errors import Finding
 
-NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
 #: Matches an e-mail address. It allows no character that could end a mail header.
 MAILBOX = re.compile(r"[A-Za-z0-9.!#$%&'*+/=?^_`{|}~-]{1,64}@[A-Za-z0-9.-]{1,253}")
 #: Matches a typo in an e-mail address: an extra dot, or a dash at the edge of a domain label.
@@ -106,7 +106,7 @@ def check_passwords(settings: Settings) -> list[Finding]:
 def _check_target_name(at: int, settings: Settings) -> Iterator[Finding]:
     target = settings.notify[at]
     where = f"{KEY}.{at}.name"
-    if not NAME.fullmatch(target.name):
+    if not ENTRY_NAME.fullmatch(target.name):
         yield Finding(
             "name",
             Sentence("%(name)s is not a valid name for a notification target.", name=f"{target.name!r:.40}"),

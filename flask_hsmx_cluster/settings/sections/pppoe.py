@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from ...core.i18n.sentence import Sentence
-from ...core.settings.addressing import PORT_NAME
+from ...core.settings.addressing import ENTRY_NAME, PORT_NAME
 from ...core.settings.model import Settings
 from ...core.settings.pppoe import KEY, MAX_TEXT_LENGTH, MTU, Connection
 from ...errors import Finding
 from ..ports import KnownPorts
 
-NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
 _LABELS = {
     "user": Sentence("User name"),
     "password": Sentence("Password"),
@@ -52,7 +50,7 @@ def check_passwords(settings: Settings) -> list[Finding]:
 
 
 def _check_connection(where: str, connection: Connection) -> Iterator[Finding]:
-    if not NAME.fullmatch(connection.name):
+    if not ENTRY_NAME.fullmatch(connection.name):
         yield Finding(
             "name",
             Sentence("%(name)s is not a valid connection name.", name=f"{connection.name!r:.40}"),
@@ -122,7 +120,7 @@ def _check_against_other_connections(at: int, settings: Settings) -> Iterator[Fi
 
 def _check_port(at: int, settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     connection = settings.pppoe[at]
-    names = {node.node_id: node.name for node in settings.nodes}
+    names = settings.node_names
     if not PORT_NAME.fullmatch(connection.port):
         return
     lacking = [

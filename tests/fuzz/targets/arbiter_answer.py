@@ -95,7 +95,7 @@ class FuzzTarget(Target):
         # What ends a wait needs a real socket, and a thread for each question.
         with (
             patch_connections(_PlaintextConnection(answers)),
-            mock.patch.object(etcd, "_limit_time", lambda *_: nullcontext()),
+            mock.patch.object(etcd, "limit_time", lambda *_: nullcontext()),
         ):
             process.acquire_grant(_REQUEST)
             process.acquire_grant(_REQUEST)

@@ -40,7 +40,7 @@ class FuzzTarget(Target):
         # What ends a wait needs a real socket, and a thread for each question.
         with (
             patch_connections(Connection(repeat(data))),
-            mock.patch.object(http_client, "_cut_off_at", lambda *_: nullcontext()),
+            mock.patch.object(http_client, "limit_time", lambda *_: nullcontext()),
         ):
             try:
                 body = http_client.post(routes, 80, "/peer", b"", 5.0)

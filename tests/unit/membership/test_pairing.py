@@ -35,7 +35,6 @@ def connect_joiner(inviter: PairingServer, node: str = B) -> JoiningPairingClien
 def test_requests_are_handled_after_the_joiner_proves_the_pairing_code() -> None:
     inviter = make_offerer()
     joiner = connect_joiner(inviter)
-    assert joiner.peer_id == A
     for word in (b"one", b"two", b"three"):
         assert joiner.on_answer(inviter.receive(joiner.request(word), 1, echo)) == b"answer to " + word
 

@@ -17,6 +17,7 @@ from flask_hsmx_cluster.core.node.peer import list_peer_routes
 from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.core.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
 from flask_hsmx_cluster.core.settings.networks import MAX_NETWORKS
+from flask_hsmx_cluster.core.values import read, write
 from flask_hsmx_cluster.errors import Finding, NetworkError
 from flask_hsmx_cluster.membership.cloned_image import digest, warn_of_cloned_identifiers
 from flask_hsmx_cluster.settings import address_conflicts, checks
@@ -98,9 +99,9 @@ def test_gateways_cloned_from_one_image_are_reported() -> None:
 
 
 def test_gateway_info_without_machine_id_and_host_key_digests_is_accepted() -> None:
-    data = FACTS_A.to_dict()
+    data = write(FACTS_A)
     del data["machine"], data["host_key"]
-    assert GatewayInfo.from_dict(data) == FACTS_A
+    assert read(GatewayInfo, data) == FACTS_A
 
 
 def test_virtual_ip_in_use_is_reported() -> None:
@@ -138,10 +139,9 @@ def test_same_network_check_requires_an_answer_from_the_cluster_creators_mac() -
 
 
 def test_gateway_already_in_a_cluster_is_refused() -> None:
-    assert_no_findings(checks.check_not_already_clustered(False, FACTS_B))
-    assert "This gateway" in get_only_finding(checks.check_not_already_clustered(True, FACTS_B)).text
+    assert_no_findings(checks.check_not_already_clustered(FACTS_B))
     assert (
-        get_only_finding(checks.check_not_already_clustered(False, replace(FACTS_B, in_cluster=True))).key
+        get_only_finding(checks.check_not_already_clustered(replace(FACTS_B, in_cluster=True))).key
         == "already_in_cluster"
     )
 
@@ -265,17 +265,15 @@ def test_preflight_check_with_only_a_warning_counts_as_passed() -> None:
 
 
 def test_node_info_survives_a_json_round_trip() -> None:
-    assert GatewayInfo.from_dict(FACTS_A.to_dict()) == FACTS_A
+    assert read(GatewayInfo, write(FACTS_A)) == FACTS_A
 
 
 @given(
-    st.dictionaries(
-        st.sampled_from(list(FACTS_A.to_dict())), st.none() | st.integers() | st.text() | st.lists(st.none())
-    )
+    st.dictionaries(st.sampled_from(list(write(FACTS_A))), st.none() | st.integers() | st.text() | st.lists(st.none()))
 )
 def test_malicious_gateway_info_is_refused_or_parsed_safely(changes: dict[str, Any]) -> None:
     try:
-        node_info = GatewayInfo.from_dict({**FACTS_A.to_dict(), **changes})
+        node_info = read(GatewayInfo, {**write(FACTS_A), **changes})
     except ValueError:
         return
     assert len(node_info.node_id) == 32
