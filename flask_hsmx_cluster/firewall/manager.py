@@ -168,15 +168,13 @@ class FirewallManager(AgentPart, Manager):
 
     def _check_ports(self) -> Iterator[Finding]:
         """Probe the ports in both directions over every link."""
-        cluster = self._cluster
-        settings = cluster.require_settings()
-        own_id = cluster.node_id
-        peer = settings.peer_of(own_id)
+        settings = self._cluster.require_settings()
+        peer = settings.peer_of(self._cluster.node_id)
         assert peer is not None
         own = self._config.node_name
         port = self._config.heartbeat_port
-        routes_to_peer = list_peer_routes(settings, own_id, peer.node_id)
-        routes_from_peer = list_peer_routes(settings, peer.node_id, own_id)
+        routes_to_peer = list_peer_routes(settings, self._cluster.node_id, peer.node_id)
+        routes_from_peer = list_peer_routes(settings, peer.node_id, self._cluster.node_id)
         peer_services = self._list_services_to_probe()
         heard = None
         try:

@@ -22,15 +22,14 @@ def build_report(
 
     :param error: why the other gateway's ports are not known.
     """
-    settings = current["settings"]
-    rows = interface_edit.build_interface_rows(settings, current["node_id"], ports)
+    rows = interface_edit.build_interface_rows(current["settings"], current["node_id"], ports)
     peer = interface_edit.match_peer_addresses(
-        settings, get_peer_id(current), [row.port for row in rows], peer_ports or []
+        current["settings"], get_peer_id(current), [row.port for row in rows], peer_ports or []
     )
     return InterfaceReport(
         interfaces=rows,
         read_back=interface_edit.compare_configured_with_actual_addresses(
-            settings, current["node_id"], ports, peer_ports
+            current["settings"], current["node_id"], ports, peer_ports
         ),
         fetched=peer.addresses,
         unmatched=list(peer.unmatched) if peer_ports is not None else [],

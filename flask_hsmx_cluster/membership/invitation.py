@@ -189,25 +189,23 @@ class InvitationManager(AgentPart, Manager):
 
     @handles(pairing_api.Introduce)
     def introduce(self, request: pairing_api.Introduce) -> pairing_api.Introduction:
-        joiner_info = request.facts
-        joiner_id = request.sender
-        if joiner_info.node_id != joiner_id:
+        if request.facts.node_id != request.sender:
             raise ValueError("the node id is not the sender's")
         revision_state = self._cluster.require_revision_state()
         own = describe_this_gateway(self._cluster, self._heartbeat, self._config)
         members = revision_state.applied.settings.node_names
-        if len(members) == 2 and joiner_id not in members:
+        if len(members) == 2 and request.sender not in members:
             raise ChecksFailed(list(checks.check_not_already_clustered(own)))
         # The joiner is too old to read the settings in the reply.
-        if joiner_info.protocol < revision_state.applied.settings.protocol:
-            raise ChecksFailed(list(checks.check_versions(own, joiner_info)))
-        self._joiner = _JoiningGateway(joiner_info, request.ends)
+        if request.facts.protocol < revision_state.applied.settings.protocol:
+            raise ChecksFailed(list(checks.check_versions(own, request.facts)))
+        self._joiner = _JoiningGateway(request.facts, request.ends)
         # A joining gateway that is already a member is only retrying after a lost reply, so the cluster is not full.
         own_facts = replace(own, in_cluster=False)
         return {
             "facts": own_facts,
             "settings": to_dict(revision_state.applied.settings),
-            "member": joiner_id in members,
+            "member": request.sender in members,
         }
 
     @handles(pairing_api.GetInventory)
@@ -304,18 +302,16 @@ class InvitationManager(AgentPart, Manager):
     @handles(pairing_api.CommitJoin)
     def commit_join(self, request: pairing_api.CommitJoin) -> pairing_api.CommitResult:
         joiner = self._require_current_joining_gateway(request.sender)
-        cluster = self._cluster
-        joiner_id = request.sender
         digest = request.digest
         joiner_info = joiner.facts
-        with cluster.change(), cluster.state_lock:
-            revision_state = cluster.require_revision_state()
+        with self._cluster.change(), self._cluster.state_lock:
+            revision_state = self._cluster.require_revision_state()
             if revision_state.applied.digest != digest:
                 former_peer = self._store.peer()
                 applied = revisions.record_peer_revision(revisions.apply(revision_state, digest), digest)
                 self._store.set_peer(
                     PeerInfo(
-                        joiner_id,
+                        request.sender,
                         joiner_info.name,
                         joiner_info.firmware,
                         joiner_info.version,
@@ -324,7 +320,7 @@ class InvitationManager(AgentPart, Manager):
                     )
                 )
                 try:
-                    cluster.apply_settings(applied)
+                    self._cluster.apply_settings(applied)
                 except BaseException:
                     self._store.set_peer(former_peer)
                     self._store.save_revision_state(revisions.abort(revision_state, digest))
@@ -332,7 +328,7 @@ class InvitationManager(AgentPart, Manager):
                 self._store.record(
                     "joined", "info", Sentence("%(name)s has joined the cluster.", name=joiner_info.name)
                 )
-            self._reserve_pairing_code_for_gateway(joiner_id)
+            self._reserve_pairing_code_for_gateway(request.sender)
         return {"done": True}
 
     @handles(pairing_api.AbortJoin)
@@ -346,12 +342,11 @@ class InvitationManager(AgentPart, Manager):
     @handles(peer_api.ConfirmJoin)
     def confirm_join(self, request: peer_api.ConfirmJoin) -> peer_api.JoinConfirmation:
         """Tell a joiner that lost the commit reply whether the join was committed. If not, abort the join."""
-        digest = request.digest
         with self._cluster.state_lock:
             revision_state = self._cluster.require_revision_state()
-            if revision_state.knows(digest):
+            if revision_state.knows(request.digest):
                 return {"member": True}
-            self._store.save_revision_state(revisions.abort(revision_state, digest))
+            self._store.save_revision_state(revisions.abort(revision_state, request.digest))
         return {"member": False}
 
     def _reserve_pairing_code_for_gateway(self, joiner_id: str) -> None:

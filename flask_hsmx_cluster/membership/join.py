@@ -122,8 +122,7 @@ class JoinManager(AgentPart, Manager):
         return {"finish joining": (FINISH_INTERVAL_S, self.finish)}
 
     def alarms(self) -> Iterator[Alarm]:
-        cluster = self._cluster
-        if cluster.revision_state() is None and not cluster.foreign and self._store.joining() is not None:
+        if self._cluster.revision_state() is None and not self._cluster.foreign and self._store.joining() is not None:
             yield Alarm(
                 "joining",
                 "warning",
@@ -186,11 +185,10 @@ class JoinManager(AgentPart, Manager):
 
     def _connect(self, address: str, code: str, ends: Ends) -> _PairingClient:
         """Check the request and this gateway, and open the pairing channel."""
-        cluster = self._cluster
-        cluster.require_standalone()
+        self._cluster.require_standalone()
         host, port = parse_address(address, self._config.http_port)
         secret = pairing.code_hash(code)
-        cluster.reset_cloned_identity()
+        self._cluster.reset_cloned_identity()
         self._run_local_checks(self._describe_this_gateway(), ends)
         return self._open_pairing_client(PeerRoute(_choose_source_address(host, ends), host), port, secret)
 
@@ -200,10 +198,9 @@ class JoinManager(AgentPart, Manager):
         If both gateways have the same node id because one was cloned, this gateway takes a new id. An equal id cannot
         mean that this gateway has reached itself, because a gateway outside a cluster answers no pairing messages.
         """
-        cluster = self._cluster
 
         def exchange_keys() -> _PairingClient:
-            joiner = pairing.JoiningPairingClient(cluster.node_id, secret)
+            joiner = pairing.JoiningPairingClient(self._cluster.node_id, secret)
             client = _PairingClient(joiner, self._post, route, port, self._config.pair_path)
             client.exchange_keys()
             return client
@@ -211,7 +208,7 @@ class JoinManager(AgentPart, Manager):
         try:
             return exchange_keys()
         except pairing.SameNodeIdError:
-            cluster.renew_identity()
+            self._cluster.renew_identity()
             return exchange_keys()
 
     def finish(self) -> str:
@@ -227,10 +224,9 @@ class JoinManager(AgentPart, Manager):
 
     def _run_local_checks(self, own: GatewayInfo, ends: Ends) -> None:
         """Run the checks that need no peer: disk space, link ports and addresses, and the heartbeat port."""
-        state_dir = self._config.state_dir
         addresses = [str(end.address.ip) for end in ends.values()]
         findings = [
-            *checks.check_disk(state_dir),
+            *checks.check_disk(self._config.state_dir),
             *(
                 finding
                 for kind, end in ends.items()
@@ -270,10 +266,9 @@ class JoinManager(AgentPart, Manager):
         report.add("same_network", list(checks.check_gateways_share_network(settings, inviter, probe)))
         routes = list_peer_routes(settings, own.node_id, inviter.node_id)
         report.add("http", list(checks.check_peer_web_app_reachable(routes, inviter)))
-        config = self._config
-        report.add("files", list(check_files(config)))
+        report.add("files", list(check_files(self._config)))
         if not report.blocking:
-            report.add("ports", list(port_probes.check_files(routes, own, inviter, config)))
+            report.add("ports", list(port_probes.check_files(routes, own, inviter, self._config)))
         report.add("database", list(self._check_database(client, own, inviter, settings)))
         if not is_member:  # Skip the port test on a cluster member: its own heartbeat is using the port.
             heard, peer_heard = self._test_links_with_echo_packets(client, routes, own.heartbeat_port)
@@ -335,27 +330,25 @@ class JoinManager(AgentPart, Manager):
             raise PairingFailed(
                 Sentence("The other gateway's settings changed in the meantime."), Sentence("Join again.")
             )
-        digest = revision.digest
         retired_keys = proposal.get("retired_keys", ())[:MAX_RETIRED_KEYS]
         lineage = tuple(ancestor[:64] for ancestor in proposal["lineage"][: revisions.MAX_LINEAGE])
         self._store.begin_joining(revision, keys, retired_keys, proposal["facts"], host, port)
         try:
-            client.send(pairing_api.CommitJoin(digest=digest), COMMIT_TRIES)
+            client.send(pairing_api.CommitJoin(digest=revision.digest), COMMIT_TRIES)
         except ClusterError as error:
             # The commit may have succeeded with only its reply lost. Only the peer knows.
             log.warning("The answer to the commit is missing: %s", error.message)
             if self._ask_peer_whether_join_committed(revision, host, port) != "joined":
                 raise
             return
-        self._apply_settings_revision(RevisionState(revision, lineage, peer_digest=digest))
+        self._apply_settings_revision(RevisionState(revision, lineage, peer_digest=revision.digest))
 
     def _ask_peer_whether_join_committed(self, revision: Revision, host: str, port: int) -> str:
-        cluster = self._cluster
         peer_info = self._store.peer()
         if peer_info is None:
             self._store.forget_cluster()
             return "given up: the other gateway is unknown"
-        link_routes = list_peer_routes(revision.settings, cluster.node_id, peer_info.node_id)
+        link_routes = list_peer_routes(revision.settings, self._cluster.node_id, peer_info.node_id)
         routes = (PeerRoute("", host), *link_routes.values())
         target = Recipient(peer_info.node_id, port, routes, self._store.keys())
         try:
@@ -375,10 +368,9 @@ class JoinManager(AgentPart, Manager):
         return "joined"
 
     def _apply_settings_revision(self, revision_state: RevisionState) -> None:
-        cluster = self._cluster
-        with cluster.state_lock:
+        with self._cluster.state_lock:
             try:
-                self._heartbeat.apply(cluster.membership(revision_state))
+                self._heartbeat.apply(self._cluster.membership(revision_state))
             except ClusterError:
                 # The settings that the peer has applied fail on this gateway.
                 # Leave, so that the peer does not wait for it.

@@ -142,9 +142,8 @@ class LeaveHandler(AgentPart):
 
         :raises RequestRefused: there is no other gateway, or it shows a sign of life.
         """
-        cluster = self._cluster
-        with cluster.change():
-            peer = cluster.require_settings().peer_of(cluster.node_id)
+        with self._cluster.change():
+            peer = self._cluster.require_settings().peer_of(self._cluster.node_id)
             if peer is None:
                 raise RequestRefused(
                     Sentence("There is no other gateway in the cluster."), Sentence("Show a pairing code instead.")
@@ -168,7 +167,6 @@ class LeaveHandler(AgentPart):
 
     def _find_evidence_peer_is_alive(self) -> str:
         """Return evidence that the peer is alive; empty if there is none."""
-        cluster = self._cluster
         snapshot = self._heartbeat.snapshot()
         live_paths = [path["name"] for path in snapshot["paths"] if path["state"] == "up"]
         if live_paths or (snapshot["peer"] and snapshot["peer"]["role"] != "unknown"):
@@ -177,7 +175,7 @@ class LeaveHandler(AgentPart):
                 if live_paths
                 else Sentence("its heartbeats arrive")
             )
-        for vip in cluster.require_settings().virtual_ips:
+        for vip in self._cluster.require_settings().virtual_ips:
             address = str(vip.address.ip)
             if self._heartbeat.probe_address(vip.port, address, PROBE_TIMEOUT_S):
                 return Sentence("another machine answers at %(address)s", address=address)

@@ -294,10 +294,9 @@ class PathMtuMonitor(AgentPart, Manager):
     def _refresh_paths(self) -> dict[str, Probe]:
         """Update the path list from the heartbeat, and return a probe for each path that is not down."""
         snapshot = self._heartbeat.snapshot()
-        udp_port = self._config.heartbeat_port
         paths = snapshot["paths"]
         probes: dict[str, Probe] = {
-            path["name"]: UdpProbe(path["port"], path["local"], path["remote"], udp_port)
+            path["name"]: UdpProbe(path["port"], path["local"], path["remote"], self._config.heartbeat_port)
             for path in paths
             if path["remote"]
         }

@@ -52,12 +52,11 @@ class LocalPreflight(AgentPart):
 
         If no settings are given, the checks that need settings are skipped.
         """
-        config = self._config
         report = Report()
         node_id = self._cluster.node_id
         ports = self._heartbeat.ports()
-        report.add("disk", list(checks.check_disk(config.state_dir)))
-        report.add("files", list(check_files(config)))
+        report.add("disk", list(checks.check_disk(self._config.state_dir)))
+        report.add("files", list(check_files(self._config)))
         if self._arbiter is not None:
             report.add("arbiter", list(self._arbiter.preflight()))
         if settings is None:
@@ -73,7 +72,7 @@ class LocalPreflight(AgentPart):
             report.add("virtual_mac", findings)
         if revision_state is None:
             own = [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
-            report.add("heartbeat_port", list(checks.check_heartbeat_port(own, config.heartbeat_port)))
+            report.add("heartbeat_port", list(checks.check_heartbeat_port(own, self._config.heartbeat_port)))
             if self._replication is not None:
                 report.add("database", self._replication.preflight(settings))
         report.add(

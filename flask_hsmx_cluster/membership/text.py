@@ -30,12 +30,11 @@ def compare_inventories(preview: JoinPreview) -> list[InventoryRow]:
         "database_bytes": _("Size of the shared tables"),
         "files": _("Shared files"),
     }
-    own = preview["own"]
     peer = preview["peer"]
     return [
-        InventoryRow(label, _format_inventory_amount(own, key), _format_inventory_amount(peer, key))
+        InventoryRow(label, _format_inventory_amount(preview["own"], key), _format_inventory_amount(peer, key))
         for key, label in labels.items()
-        if own[key] is not None or peer[key] is not None
+        if preview["own"][key] is not None or peer[key] is not None
     ]
 
 

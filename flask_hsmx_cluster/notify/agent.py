@@ -7,5 +7,4 @@ from .manager import NotifyManager
 
 
 def register(agent: Agent) -> None:
-    status = agent.status
-    agent.add(NotifyManager(agent, status.get_summary, status.get_verdict))
+    agent.add(NotifyManager(agent, agent.status.get_summary, agent.status.get_verdict))

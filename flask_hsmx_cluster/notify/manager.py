@@ -310,29 +310,27 @@ class NotifyManager(AgentPart, Manager):
             self._state_file.targets[name].failed(_describe_start_failure(error), boot_time_s())
 
     def _build_message(self, news: tuple[Notice, ...], timestamp: str, dropped: int = 0) -> Message:
-        config = self._config
         settings = self._cluster.require_settings()
         verdict = self._get_verdict()
         return Message(
-            config.node_name,
+            self._config.node_name,
             settings.cluster_id,
             timestamp,
             news,
             dropped,
-            config.language,
+            self._config.language,
             self._build_status_page_url(),
             verdict["text"] if verdict else "",
         )
 
     def _build_status_page_url(self) -> str:
         """Return the URL of the status page. Only an active gateway uses the virtual IP in that URL."""
-        cluster = self._cluster
         config = self._config
-        settings = cluster.require_settings()
+        settings = self._cluster.require_settings()
         addresses = [virtual_ip.address.ip for virtual_ip in settings.virtual_ips]
         link = settings.link("service")
-        if cluster.role() != "active" and link is not None and cluster.node_id in link.ends:
-            addresses.insert(0, link.ends[cluster.node_id].address.ip)
+        if self._cluster.role() != "active" and link is not None and self._cluster.node_id in link.ends:
+            addresses.insert(0, link.ends[self._cluster.node_id].address.ip)
         if not addresses:
             return ""
         host = f"[{addresses[0]}]" if addresses[0].version == 6 else str(addresses[0])
@@ -448,9 +446,8 @@ class NotifyManager(AgentPart, Manager):
                 Sentence("Check the list of targets."),
             )
         timestamp = wall_time()
-        gateway = self._config.node_name
         text = Sentence("This is a test. Nothing is wrong.")
-        notice = Notice("test", "test", "test", gateway, "info", text, at=timestamp).named()
+        notice = Notice("test", "test", "test", self._config.node_name, "info", text, at=timestamp).named()
         began = boot_time_s()
         try:
             result = self._send(target, self._build_message((notice,), timestamp)).wait()
@@ -467,7 +464,7 @@ class NotifyManager(AgentPart, Manager):
             "delivered": complete,
             "answer": result.answer,
             "took_ms": round((boot_time_s() - began) * 1000),
-            "gateway": gateway,
+            "gateway": self._config.node_name,
         }
 
     @provides(api.STATUS)

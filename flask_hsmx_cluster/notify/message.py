@@ -168,14 +168,13 @@ class Layout:
 
     def body(self) -> str:
         """Return the whole text, each alarm with its remedy."""
-        message = self.message
-        parts = [self.paragraph(notice) for notice in _sort_by_urgency(message.news)]
-        if message.dropped:
+        parts = [self.paragraph(notice) for notice in _sort_by_urgency(self.message.news)]
+        if self.message.dropped:
             parts.append(
                 [
                     Sentence(
                         "Notifications dropped while delivery was failing: %(n)s. See the cluster's events.",
-                        n=message.dropped,
+                        n=self.message.dropped,
                     )
                 ]
             )

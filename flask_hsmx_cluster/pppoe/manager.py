@@ -172,21 +172,19 @@ class PPPoEManager(Manager):
 
     @handles(PeerSetConnection)
     def peer_set_connection(self, request: PeerSetConnection) -> api.ConnectionResult:
-        name = request.name
-        connect = request.connect
         if self._cluster.role() != "active":
             raise RequestRefused(
                 Sentence("Connections are dialled on the active gateway only."),
                 Sentence("Do this on the active gateway."),
             )
-        self._services.send(WorkerSetConnection(participant="pppoe", name=name, connect=connect))
+        self._services.send(WorkerSetConnection(participant="pppoe", name=request.name, connect=request.connect))
         text = (
-            Sentence("An operator connected PPPoE connection %(name)s.", name=name)
-            if connect
-            else Sentence("An operator disconnected PPPoE connection %(name)s.", name=name)
+            Sentence("An operator connected PPPoE connection %(name)s.", name=request.name)
+            if request.connect
+            else Sentence("An operator disconnected PPPoE connection %(name)s.", name=request.name)
         )
         self._store.record("pppoe_command", "info", text)
-        return {"name": name, "connect": connect}
+        return {"name": request.name, "connect": request.connect}
 
     def _record_state_change(self, row: api.ConnectionStatus) -> None:
         before = self._states.get(row["name"], "down")

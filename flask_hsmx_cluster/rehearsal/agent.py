@@ -9,7 +9,6 @@ from .manager import RehearsalManager
 
 
 def register(agent: Agent) -> None:
-    get_status = agent.status.get_status
-    local = agent.add(LocalGateway(agent, get_status, agent.failover.hand_over))
+    local = agent.add(LocalGateway(agent, agent.status.get_status, agent.failover.hand_over))
     comparer = agent.find(ComparisonManager)
-    agent.add(RehearsalManager(agent, local, comparer, get_status))
+    agent.add(RehearsalManager(agent, local, comparer, agent.status.get_status))

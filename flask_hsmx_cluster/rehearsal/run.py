@@ -96,14 +96,10 @@ class Run:
         return replace(self.sheet, active=self._find_active_gateway_name())
 
     def _run_steps(self) -> None:
-        local = self._local
-        peer = self._peer
-        first = self.sheet.first
-        second = self.sheet.second
         self._enter_step("failover")
-        self._fail_over(local, peer, second)
+        self._fail_over(self._local, self._peer, self.sheet.second)
         self._enter_step("services")
-        self._check_services(peer, second)
+        self._check_services(self._peer, self.sheet.second)
         if self.sheet.shared and self._comparer is not None:
             self._enter_step("data")
             self._wait_until_ready()
@@ -111,10 +107,10 @@ class Run:
         if self.sheet.fail_back:
             self._enter_step("failback")
             self._wait_until_ready()
-            self._fail_over(peer, local, first)
-            self._check_services(local, first)
+            self._fail_over(self._peer, self._local, self.sheet.first)
+            self._check_services(self._local, self.sheet.first)
         else:
-            self._require_active(peer, second)
+            self._require_active(self._peer, self.sheet.second)
 
     def _end_early(self, fail_back: bool, result: Result, cause: str = "", remedy: str = "") -> None:
         """End a failed or stopped rehearsal, and give the role back to the previously active gateway."""

@@ -198,12 +198,11 @@ class RenewalManager(AgentPart, Manager):
     # -- probing ------------------------------------------------------------------------------------------------
 
     def _read_certificate(self) -> None:
-        where = self._config.https
-        if not where:
+        if not self._config.https:
             return
         with self._read_lock:
             try:
-                certificate = self._fetch(where)
+                certificate = self._fetch(self._config.https)
                 problem = ""
             except ClusterError as error:
                 certificate = None
@@ -222,16 +221,15 @@ class RenewalManager(AgentPart, Manager):
 
     def build_report(self) -> GatewayReport:
         """Return this gateway's current report."""
-        config = self._config
         settings = self._cluster.settings()
         return GatewayReport(
             self._cluster.node_id,
-            config.node_name,
+            self._config.node_name,
             self._boot_id,
-            bool(config.https),
+            bool(self._config.https),
             self._certificate,
             self._problem,
-            config.firmware_version,
+            self._config.firmware_version,
             __version__,
             PROTOCOL,
             max(MIN_PROTOCOL, settings.protocol if settings else 0),
@@ -426,9 +424,8 @@ class RenewalManager(AgentPart, Manager):
     @handles(api.GetRenewal)
     @provides(api.STATUS)
     def get_renewal(self) -> api.RenewalStatus:
-        own_id = self._cluster.node_id
-        reports = {own_id: self.build_report()}
-        reported_at = {own_id: self._read_at}
+        reports = {self._cluster.node_id: self.build_report()}
+        reported_at = {self._cluster.node_id: self._read_at}
         if self._peer_report is not None:
             peer, received_at = self._peer_report
             reports[peer.node_id] = peer
@@ -444,7 +441,7 @@ class RenewalManager(AgentPart, Manager):
             passive = next((gateway.node_id for gateway in renewal.before if gateway.node_id != active), "")
             if active in reports and progress.is_failover_step_due:
                 findings = self._check_failover(renewal, reports.get(passive), reports[active])
-        return build_status(renewal, progress, findings, reports, reported_at, active, own_id, now)
+        return build_status(renewal, progress, findings, reports, reported_at, active, self._cluster.node_id, now)
 
     def alarms(self) -> Iterator[Alarm]:
         peer = self._peer_report[0] if self._peer_report else None

@@ -200,7 +200,6 @@ def _list_gateway_steps(
 
     :param has_turn: whether it is this gateway's turn.
     """
-    node = before.node_id
     pending: State = "now" if has_turn else "next"
     restarted = _has_gateway_rebooted(kind, before, report)
     changed = _has_certificate_or_version_changed(kind, before, report)
@@ -209,12 +208,12 @@ def _list_gateway_steps(
         _explain_why_gateway_is_not_renewed(kind, report, changed, now) if has_turn and restarted and not done else ""
     )
     reboot_done = restarted and note != "same"
-    yield Step("install", node, "done" if changed else pending, "same" if note == "same" else "")
+    yield Step("install", before.node_id, "done" if changed else pending, "same" if note == "same" else "")
     if kind != "extension":
-        yield Step("reboot", node, "done" if reboot_done else pending)
+        yield Step("reboot", before.node_id, "done" if reboot_done else pending)
     yield Step(
         "seen",
-        node,
+        before.node_id,
         "done" if done else pending if reboot_done else "next",
         "" if note == "same" else note,
     )

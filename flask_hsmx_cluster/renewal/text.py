@@ -116,11 +116,10 @@ def describe_steps(renewal: RenewalStatus) -> list[StepText]:
 
 def _describe_step(renewal: RenewalStatus, step: StepStatus) -> StepText:
     kind = _require_renewal_kind(renewal)
-    name = step["name"]
     key = step["key"]
     state = step["state"]
     other = next((gateway["name"] for gateway in renewal["gateways"] if gateway["node"] != step["node"]), "")
-    title, text = _describe_step_instruction(kind, key, name, other)
+    title, text = _describe_step_instruction(kind, key, step["name"], other)
     state_text = {"done": _("done"), "now": _("now"), "next": _("later")}[state]
     return StepText(key, state, state_text, title, text if state == "now" else "", _describe_obstacle(renewal, step))
 
@@ -183,15 +182,14 @@ def _describe_step_instruction(kind: str, key: str, name: str, other: str) -> tu
 
 def _describe_obstacle(renewal: RenewalStatus, step: StepStatus) -> str:
     name = step["name"]
-    note = step["note"]
-    if note == "same":
+    if step["note"] == "same":
         if renewal["kind"] == "certificate":
             return _(
                 "%(name)s was rebooted but still serves the old certificate. Install the new one, then reboot.",
                 name=name,
             )
         return _("%(name)s was rebooted but still runs the old version. Install the new one, then reboot.", name=name)
-    if note == "unseen":
+    if step["note"] == "unseen":
         why = next(
             (gateway.get("problem", "") for gateway in renewal["gateways"] if gateway["node"] == step["node"]), ""
         )
@@ -208,7 +206,7 @@ def _describe_obstacle(renewal: RenewalStatus, step: StepStatus) -> str:
             "certificate and reboot.",
             name=name,
         ),
-    }[note]
+    }[step["note"]]
 
 
 def compare_gateways(renewal: RenewalStatus) -> Iterator[TableRow]:

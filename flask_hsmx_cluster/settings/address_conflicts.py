@@ -143,7 +143,6 @@ def check_own_addresses(
         for address in parse_own_addresses(port)
     }
     macs = {port["mac"] for node_ports in ports.values() for port in node_ports}
-    names = settings.node_names
     probes_left = MAX_PROBED_OWN
     for interface in settings.interfaces:
         for node, addresses in interface.addresses.items():
@@ -156,7 +155,7 @@ def check_own_addresses(
                         "address_in_use",
                         Sentence(
                             "%(names)s is not reachable and may still have %(ip)s on %(port)s.",
-                            names=names[owner],
+                            names=settings.node_names[owner],
                             ip=ip,
                             port=port,
                         ),
@@ -168,7 +167,7 @@ def check_own_addresses(
                         "address_in_use",
                         Sentence(
                             "%(names)s still has %(ip)s on %(port)s.",
-                            names=names.get(owner, Sentence("The other gateway")),
+                            names=settings.node_names.get(owner, Sentence("The other gateway")),
                             ip=ip,
                             port=port,
                         ),

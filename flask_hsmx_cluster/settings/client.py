@@ -25,8 +25,7 @@ class ClusterMemberSettings(CurrentRevision):
 
 def get_settings_if_clustered(current: CurrentSettings) -> ClusterMemberSettings | None:
     """Return the current settings, or None if the gateway is not in a cluster."""
-    settings = current["settings"]
-    return {**current, "settings": settings} if current["formed"] and settings else None
+    return {**current, "settings": current["settings"]} if current["formed"] and current["settings"] else None
 
 
 def require_cluster_settings(current: CurrentSettings) -> ClusterMemberSettings:

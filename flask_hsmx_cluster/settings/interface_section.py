@@ -82,18 +82,16 @@ def build_template_context(current: ClusterMemberSettings, ports: Ports, *, comp
 
     :param compare: whether to compare the settings with the current addresses of both gateways.
     """
-    settings = current["settings"]
-    node_id = current["node_id"]
     section: dict[str, object] = {
         "leased": interface_edit.list_ports_with_dynamic_addresses(ports),
         "crowded": interface_edit.list_ports_over_address_limit(ports),
-        "cables": interface_edit.list_direct_link_ports(settings, node_id),
+        "cables": interface_edit.list_direct_link_ports(current["settings"], current["node_id"]),
         "left_out": len(_build_page_rows(current, ports)[interfaces.MAX_INTERFACES :]),
     }
     if compare:
         peer_ports, error = interface_edit.fetch_peer_ports(send)
         section["read_back"] = interface_edit.compare_configured_with_actual_addresses(
-            settings, node_id, ports, peer_ports
+            current["settings"], current["node_id"], ports, peer_ports
         )
         section["unanswered"] = error
     return {"section": section}

@@ -166,15 +166,14 @@ class SettingsManager(AgentPart, Manager):
     @handles(api.RestoreRevision)
     def restore_revision(self, request: api.RestoreRevision) -> api.SaveResult:
         """Save the settings of an earlier revision, including its passwords, as a new revision."""
-        number = request.revision
         present = self._cluster.require_revision_state().applied
         digests = self._read_stored_revision_digests()
-        if number not in digests:
+        if request.revision not in digests:
             raise RequestRefused(
-                Sentence("This gateway does not have revision %(n)s.", n=number),
+                Sentence("This gateway does not have revision %(n)s.", n=request.revision),
                 Sentence("Choose one from the list of revisions."),
             )
-        wanted = self._store.revisions.revision(digests[number])
+        wanted = self._store.revisions.revision(digests[request.revision])
         if obstacle := _describe_why_not_restorable(wanted, present):
             raise RequestRefused(obstacle, Sentence("Choose a later revision, or enter its values in the settings."))
         base_revision = present.number if request.base_revision is None else request.base_revision
@@ -188,13 +187,12 @@ class SettingsManager(AgentPart, Manager):
         """
         present = self._cluster.require_revision_state().applied
         digests = self._read_stored_revision_digests()
-        limit = request.limit
         numbers = sorted(
             (number for number in digests if request.before is None or number < request.before), reverse=True
         )
-        newest = [self._store.revisions.revision(digests[number]) for number in numbers[: limit + 1]]
+        newest = [self._store.revisions.revision(digests[number]) for number in numbers[: request.limit + 1]]
         summaries: list[api.RevisionSummary] = []
-        for revision, older in zip(newest[:limit], [*newest[1:], None], strict=False):
+        for revision, older in zip(newest[: request.limit], [*newest[1:], None], strict=False):
             origin = self._store.revisions.origin(revision.digest)
             summaries.append(
                 {
@@ -212,7 +210,7 @@ class SettingsManager(AgentPart, Manager):
                     ),
                 }
             )
-        return {"revisions": summaries, "more": len(numbers) > limit}
+        return {"revisions": summaries, "more": len(numbers) > request.limit}
 
     def _read_stored_revision_digests(self) -> dict[int, str]:
         revision_state = self._cluster.require_revision_state()

@@ -214,13 +214,12 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
             Sentence("Remove one."),
             f"links.{kind}",
         )
-    members = settings.node_names
     for link in settings.links:
         for node_id in link.ends:
-            if node_id not in members:
+            if node_id not in settings.node_names:
                 where = f"links.{link.kind}.{node_id}"
                 yield Finding("link_end", Sentence("A link ends on an unknown gateway."), UNKNOWN_GATEWAY_REMEDY, where)
-        for node_id, name in members.items():
+        for node_id, name in settings.node_names.items():
             if node_id not in link.ends:
                 yield Finding(
                     "link_end_missing",
@@ -281,12 +280,11 @@ def _check_link_ends_match(link: Link) -> Iterator[Finding]:
 
 
 def _check_link_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    names = settings.node_names
     for link in settings.links:
         for node_id, end in link.ends.items():
             if node_id in known and PORT_NAME.fullmatch(end.port):
                 where = f"links.{link.kind}.{node_id}"
-                name = names.get(node_id, Sentence("The gateway"))
+                name = settings.node_names.get(node_id, Sentence("The gateway"))
                 yield from _check_link_end_port(known[node_id], name, end, where)
 
 

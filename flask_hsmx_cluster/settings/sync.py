@@ -167,17 +167,15 @@ class SettingsSync(AgentPart):
     def _draft_revision(
         self, revision_state: RevisionState, settings: Settings, overrules: Revision | None = None
     ) -> Revision:
-        cluster = self._cluster
         name = self._config.node_name
         return revisions.draft_revision(
-            revision_state, settings, cluster.node_id, name, wall_time(), cluster.signing_key(), overrules
+            revision_state, settings, self._cluster.node_id, name, wall_time(), self._cluster.signing_key(), overrules
         )
 
     def _check(self, settings: Settings, present: Settings) -> PortsByNode:
         """Raise :class:`ChecksFailed` if new settings are invalid on either gateway."""
-        cluster = self._cluster
         peer_info = self._store.peer()
-        if settings.peer_of(cluster.node_id) and peer_info is not None and peer_info.protocol < settings.protocol:
+        if settings.peer_of(self._cluster.node_id) and peer_info is not None and peer_info.protocol < settings.protocol:
             # The peer would drop the unknown fields, and then refuse the signature.
             text = Sentence(
                 "%(name)s has an older version that does not know all of these settings.", name=peer_info.name
@@ -186,11 +184,11 @@ class SettingsSync(AgentPart):
                 check_peer_protocol(settings, peer_info.name, peer_info.protocol)
                 or [Finding("protocol_incompatible", text, Sentence("Update %(name)s first.", name=peer_info.name))]
             )
-        ports: dict[str, Sequence[PortJson]] = {cluster.node_id: self._heartbeat.ports()}
-        peer = settings.peer_of(cluster.node_id)
+        ports: dict[str, Sequence[PortJson]] = {self._cluster.node_id: self._heartbeat.ports()}
+        peer = settings.peer_of(self._cluster.node_id)
         if peer is not None:
             self._allow_peer_addresses_in_firewall(_list_link_addresses(settings, peer.node_id))
-            request = api.ReportPorts(expect=_list_link_addresses(settings, cluster.node_id))
+            request = api.ReportPorts(expect=_list_link_addresses(settings, self._cluster.node_id))
             with suppress(PeerUnavailable, UnreadableReply):  # the peer validates the settings when it receives them
                 ports[peer.node_id] = self._rpc.send(request, timeout_s=3.0)["ports"]
         findings = rules.check(settings, ports) + rules.check_missing_passwords(settings)
@@ -219,11 +217,10 @@ class SettingsSync(AgentPart):
         :param ports: the gateways' ports as far as they are known, by node id.
         :param peer: the peer, if it answers now.
         """
-        node_id = self._cluster.node_id
         yield from address_conflicts.check_new_ports_have_carrier(settings, present, ports)
         if peer is not None:
-            former = list_peer_routes(present, node_id, peer.node_id)
-            routes = list_peer_routes(settings, node_id, peer.node_id)
+            former = list_peer_routes(present, self._cluster.node_id, peer.node_id)
+            routes = list_peer_routes(settings, self._cluster.node_id, peer.node_id)
             configured = {
                 str(address.ip)
                 for node_ports in ports.values()
@@ -267,16 +264,15 @@ class SettingsSync(AgentPart):
     def _commit(self, revision: Revision) -> bool:
         """Run the two-phase commit, and return whether every gateway has the revision."""
         cluster = self._cluster
-        digest = revision.digest
         with cluster.state_lock:
             revision_state = self._drop_expired_revision(cluster.require_revision_state())
             self._store.save_revision_state(revisions.prepare(revision_state, revision))
         try:
             reached = cluster.has_peer(revision_state) and self._prepare_revision_on_peer(revision)
             with cluster.state_lock:
-                cluster.apply_settings(revisions.apply(cluster.require_revision_state(), digest))
+                cluster.apply_settings(revisions.apply(cluster.require_revision_state(), revision.digest))
         except BaseException:
-            self._abort(digest)
+            self._abort(revision.digest)
             raise
         self._store.record(
             "settings",
@@ -287,7 +283,7 @@ class SettingsSync(AgentPart):
                 author_name=revision.author_name,
             ),
         )
-        return (reached and self._apply_revision_on_peer(digest)) or not cluster.has_peer(revision_state)
+        return (reached and self._apply_revision_on_peer(revision.digest)) or not cluster.has_peer(revision_state)
 
     def _prepare_revision_on_peer(self, revision: Revision) -> bool:
         """Ask the peer to prepare a revision. Return False if the peer is unreachable."""
@@ -336,15 +332,14 @@ class SettingsSync(AgentPart):
 
     @handles(PrepareRevision)
     def prepare_revision(self, request: PrepareRevision) -> Acknowledgement:
-        cluster = self._cluster
         revision = Revision.from_dict(request.revision)
         revision.verify(self._store.keys())
         if revision.author != request.sender and not self.is_rollback(revision):
             raise RevisionRefused(
                 "malformed", Sentence("A new settings revision must come from the gateway that made it.")
             )
-        with cluster.state_lock:
-            prepared = revisions.prepare(self._drop_expired_revision(cluster.require_revision_state()), revision)
+        with self._cluster.state_lock:
+            prepared = revisions.prepare(self._drop_expired_revision(self._cluster.require_revision_state()), revision)
             self._validate_settings_for_this_gateway(revision.settings)
             self._store.save_revision_state(prepared)
             self._allow_peer_addresses_in_firewall([])
@@ -354,15 +349,13 @@ class SettingsSync(AgentPart):
 
     @handles(ApplyRevision)
     def apply_revision(self, request: ApplyRevision) -> Acknowledgement:
-        cluster = self._cluster
-        digest = request.digest
-        with cluster.state_lock:
-            revision_state = cluster.require_revision_state()
-            applied = revisions.record_peer_revision(revisions.apply(revision_state, digest), digest)
+        with self._cluster.state_lock:
+            revision_state = self._cluster.require_revision_state()
+            applied = revisions.record_peer_revision(revisions.apply(revision_state, request.digest), request.digest)
             if applied.applied is revision_state.applied:
                 self._store.save_revision_state(applied)
                 return {"applied": True}
-            cluster.apply_settings(applied)
+            self._cluster.apply_settings(applied)
         self._record_revision_received(applied.applied)
         return {"applied": True}
 

@@ -206,13 +206,12 @@ class SettingsTrialManager(AgentPart, Manager):
     @handles(api.ConfirmSettings)
     def confirm_settings(self, request: api.ConfirmSettings) -> api.SaveResult:
         """Confirm the settings on trial. Nothing changes if they are already confirmed or permanent."""
-        number = request.revision
         with self._lock:
             revision_state = self._cluster.require_revision_state()
             state = self._states.get(revision_state.applied.digest)
             if (
                 state is None
-                and number in (None, revision_state.applied.number)
+                and request.revision in (None, revision_state.applied.number)
                 and not self._is_trial_reverted(revision_state)
             ):
                 return {
@@ -221,10 +220,10 @@ class SettingsTrialManager(AgentPart, Manager):
                 }
             if (
                 state is None
-                or number not in (None, state.trial.number)
+                or request.revision not in (None, state.trial.number)
                 or (state is self._get_unconfirmed_trial() and state.left_s() <= 0)
             ):
-                raise self._build_no_unconfirmed_settings_error(number)
+                raise self._build_no_unconfirmed_settings_error(request.revision)
             state = self._merge_trial_update(replace(state.trial, confirmed=True, confirmed_by=user.current()))
         return {
             "revision": state.trial.number,
@@ -250,10 +249,9 @@ class SettingsTrialManager(AgentPart, Manager):
     @handles(api.RevertSettings)
     def revert_settings(self, request: api.RevertSettings) -> api.SaveResult:
         """Restore the former settings now, as an ordinary revision."""
-        number = request.revision
         state = self._get_unconfirmed_trial()
-        if state is None or number not in (None, state.trial.number):
-            raise self._build_no_unconfirmed_settings_error(number)
+        if state is None or request.revision not in (None, state.trial.number):
+            raise self._build_no_unconfirmed_settings_error(request.revision)
         return self._sync.propose(state.trial.way_back.settings, state.trial.number)
 
     def _build_no_unconfirmed_settings_error(self, number: int | None) -> RequestRefused:

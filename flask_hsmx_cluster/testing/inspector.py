@@ -47,10 +47,9 @@ class Inspector:
 
     def _call(self, function: Callable[[Agent], Result]) -> Result | None:
         """Call a function on a thread of the agent. The result is None if the agent does not answer."""
-        machine = self._machine
         results: list[Result] = []
-        with machine.scheduler.enter():
-            if self._attached is None or not machine.is_listening or machine.is_agent_frozen:
+        with self._machine.scheduler.enter():
+            if self._attached is None or not self._machine.is_listening or self._machine.is_agent_frozen:
                 return None
             agent, process = self._attached
 
@@ -59,5 +58,5 @@ class Inspector:
                     results.append(function(agent))
 
             task = process.spawn(work)
-            machine.scheduler.wait(lambda: task.has_ended, TIMEOUT_S)
+            self._machine.scheduler.wait(lambda: task.has_ended, TIMEOUT_S)
         return results[0] if results else None

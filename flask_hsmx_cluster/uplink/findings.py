@@ -27,7 +27,6 @@ _REMEDIES = {
 
 def describe_failure(step: Step, path: GuestInternetPath, trace: UplinkTestResult) -> str:
     network = str(path.address.network)
-    port = path.port
     uplink = trace.uplink
     match step:
         case Step.CARRIER:
@@ -37,9 +36,9 @@ def describe_failure(step: Step, path: GuestInternetPath, trace: UplinkTestResul
         case Step.ROUTE:
             return Sentence("The kernel does not route packets from %(network)s to the uplink.", network=network)
         case Step.LOCAL_ROUTE:
-            return Sentence("Packets to %(network)s do not leave through %(port)s.", network=network, port=port)
+            return Sentence("Packets to %(network)s do not leave through %(port)s.", network=network, port=path.port)
         case Step.ARP:
-            return Sentence("The kernel does not answer ARP or neighbour discovery on %(port)s.", port=port)
+            return Sentence("The kernel does not answer ARP or neighbour discovery on %(port)s.", port=path.port)
         case Step.FORWARD:
             return Sentence(
                 "A test packet from %(network)s does not leave through %(uplink)s.", network=network, uplink=uplink
@@ -63,7 +62,7 @@ def describe_failure(step: Step, path: GuestInternetPath, trace: UplinkTestResul
         case Step.PING:
             return Sentence("Pings and TCP port 80 from %(network)s get no answer.", network=network)
         case Step.PEER:
-            return Sentence("The active gateway does not answer on %(port)s.", port=port)
+            return Sentence("The active gateway does not answer on %(port)s.", port=path.port)
 
 
 def summarise_tests(watches: Sequence[PathWatch]) -> tuple[bool | None, str]:

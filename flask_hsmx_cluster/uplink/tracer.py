@@ -165,7 +165,6 @@ class _UplinkTestRun:
     # -- between guest and gateway ----------------------------------------------------------------------------
 
     def _test_gateway_answers_guest(self, gateway: bytes) -> None:
-        capture = self._capture
         guest = self._path.guest
         self._test_route_from_gateway_to_guest()
         if not gateway:
@@ -180,14 +179,14 @@ class _UplinkTestRun:
             return self._is_packet_sent_to_guest(packet, Kind.ECHO_REPLY, Kind.TCP_REPLY) and packet.source == gateway
 
         request = build_neighbour_request(guest, self._port.mac, gateway)
-        ping = capture.build_echo(Kind.ECHO_REQUEST, guest, gateway, HOPS)
+        ping = self._capture.build_echo(Kind.ECHO_REQUEST, guest, gateway, HOPS)
         self._results[Step.ARP] = bool(
             self._send_and_wait(lambda: self._inject_guest_packets(request, ping), is_arp_reply)
         )
         self._results[Step.PING] = bool(
-            capture.wait_for(is_gateway_reply_to_guest, SHORT_TIMEOUT_S)
+            self._capture.wait_for(is_gateway_reply_to_guest, SHORT_TIMEOUT_S)
             or self._send_and_wait(
-                lambda: self._inject_guest_packets(ping, capture.build_syn(guest, gateway, HOPS)),
+                lambda: self._inject_guest_packets(ping, self._capture.build_syn(guest, gateway, HOPS)),
                 is_gateway_reply_to_guest,
             )
         )
@@ -302,7 +301,6 @@ class _UplinkTestRun:
                 self._results[Step.NAT] = departure.source != source
 
     def _test_internet_reply_reaches_guest(self, departure: Packet, simulated: bool) -> None:
-        capture = self._capture
         public = departure.source
         self._results[Step.NAT] = public != self._path.guest
         link = self._find_uplink_port(departure.device)
@@ -311,7 +309,7 @@ class _UplinkTestRun:
         self._trace.uplink = self._path.uplink or link.name
         is_ethernet = len(link.mac) == len(departure.mac) == 6
         source_mac, target_mac = (link.mac, departure.mac) if is_ethernet else (_NO_MAC, _NO_MAC)
-        reply = capture.build_echo(Kind.ECHO_REPLY, self._outside, public, HOPS, departure.identifier)
+        reply = self._capture.build_echo(Kind.ECHO_REPLY, self._outside, public, HOPS, departure.identifier)
         frames = [build_frame(target_mac, source_mac, reply)]
         lacks_address = simulated or (not self._active and public in self._path.shared)
         asks_arp = is_ethernet and len(public) == 4 and self._results[Step.NAT] and not lacks_address
@@ -329,7 +327,7 @@ class _UplinkTestRun:
 
         self._results[Step.REPLY] = self._send_and_wait(send, is_reply) is not None
         if asks_arp:
-            answer = capture.wait_for(is_arp_reply, SHORT_TIMEOUT_S) or self._send_and_wait(send, is_arp_reply)
+            answer = self._capture.wait_for(is_arp_reply, SHORT_TIMEOUT_S) or self._send_and_wait(send, is_arp_reply)
             self._results[Step.UPLINK_ARP] = answer is not None
         elif lacks_address and len(public) == 4 and self._results[Step.NAT]:
             # If the uplink has no address, ``masquerade`` uses the address of another port.

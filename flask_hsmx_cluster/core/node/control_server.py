@@ -192,12 +192,11 @@ class ControlServer:
         return _RequestSource.PEER if self._is_peer_address(arguments.get("address", "")) else _RequestSource.NETWORK
 
     def _dispatch(self, request: ControlRequest[object]) -> object:
-        verb = request.wire_name
         bound: threading.Semaphore | None = None
-        if VERBS[verb].relayed:
+        if VERBS[request.wire_name].relayed:
             bound = self._relays
             what = Sentence("Too many messages are arriving from the network.")
-        elif VERBS[verb].patient:
+        elif VERBS[request.wire_name].patient:
             bound = self._slow_requests
             what = Sentence("Too many requests are waiting for the other gateway or the database.")
         if bound is not None and not bound.acquire(blocking=False):
@@ -208,7 +207,7 @@ class ControlServer:
         except ClusterError:
             raise
         except Exception:
-            log.exception("The verb %s failed", verb)
+            log.exception("The verb %s failed", request.wire_name)
             raise RequestRefused(Sentence("The request failed in the agent."), SEE_LOG) from None
         finally:
             if bound is not None:

@@ -102,11 +102,9 @@ class PeerRPC:
         :param revision_state: the settings in which to look up the peer. The default is the applied settings.
         :raises RequestRefused: the cluster has no peer.
         """
-        cluster = self._cluster
-        revision_state = revision_state or cluster.require_revision_state()
+        revision_state = revision_state or self._cluster.require_revision_state()
         settings = revision_state.applied.settings
-        node_id = cluster.node_id
-        peer = settings.peer_of(node_id)
+        peer = settings.peer_of(self._cluster.node_id)
         if peer is None:
             raise RequestRefused(
                 Sentence("There is no other gateway in the cluster."),
@@ -117,8 +115,8 @@ class PeerRPC:
         snapshot = self._heartbeat.snapshot()
 
         def routes(of: Settings) -> list[PeerRoute]:
-            by_kind = list_peer_routes(of, node_id, peer.node_id)
-            return [by_kind[kind] for kind in cluster.sort_links_by_health(by_kind, snapshot["paths"])]
+            by_kind = list_peer_routes(of, self._cluster.node_id, peer.node_id)
+            return [by_kind[kind] for kind in self._cluster.sort_links_by_health(by_kind, snapshot["paths"])]
 
         candidates = routes(settings)
         if revision_state.there is not None:  # the peer accepts requests from the link addresses in its own settings
@@ -164,12 +162,10 @@ class PeerRPC:
 
     def _send_sealed(self, target: Recipient, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
         key = target.keys[0]
-        own_id = self._cluster.node_id
-        path = self._config.peer_path
         for _ in range(MAX_CHALLENGES + 1):
             incarnation = self._incarnations.get(target.node_id, NO_INCARNATION)
-            sealed, request = seal_request(key, own_id, target.node_id, incarnation, payload)
-            answer = self._post(target.routes, target.http_port, path, sealed, timeout_s, repeatable)
+            sealed, request = seal_request(key, self._cluster.node_id, target.node_id, incarnation, payload)
+            answer = self._post(target.routes, target.http_port, self._config.peer_path, sealed, timeout_s, repeatable)
             try:
                 return open_answer(answer, request)
             except ReceiverRestarted as stale:
@@ -198,15 +194,14 @@ class PeerRPC:
         :param address: the source address. It must be one of the peer's link addresses, except for the verb ``joined``.
         :raises RequestRefused: the request does not come from this cluster. The error gives no details.
         """
-        store = self._store
         foreign = self._cluster.foreign or self._cluster.replaced
         try:
             receiver = self._get_request_decrypter(self._cluster.node_id)
-            retired = decrypt_with_retired_key(data, () if foreign else store.retired_keys())
+            retired = decrypt_with_retired_key(data, () if foreign else self._store.retired_keys())
             if retired is not None:
                 self._count_refused_message(MessageRefusalReason.RETIRED_KEY)
                 return receiver.seal_answer(retired, json.dumps(_build_error_reply(Replaced())).encode())
-            request = receiver.open_request(data, () if foreign else store.keys())
+            request = receiver.open_request(data, () if foreign else self._store.keys())
         except EncryptedMessageRefused as refused:
             if refused.refusal is MessageRefusalReason.REPLAY and (answer := self._find_cached_answer(data, address)):
                 return answer

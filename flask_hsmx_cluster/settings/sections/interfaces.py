@@ -70,7 +70,6 @@ def _build_field_path(port: str, node: str) -> str:
 
 
 def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    names = settings.node_names
     cables = {
         (node, end.port): link.kind
         for link in settings.links
@@ -91,8 +90,8 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
             )
         for node in entry.addresses:
             where = _build_field_path(entry.port, node)
-            name = names.get(node, _UNKNOWN)
-            if node not in names:
+            name = settings.node_names.get(node, _UNKNOWN)
+            if node not in settings.node_names:
                 yield Finding(
                     "interface_node",
                     Sentence("An address belongs to an unknown gateway."),
@@ -137,7 +136,6 @@ def _check_addresses(settings: Settings) -> Iterator[Finding]:
 
 
 def _check_duplicate_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    names = settings.node_names
     shared: dict[Address, str] = {alias.address.ip: Sentence("an IP alias") for alias in settings.aliases}
     shared |= {network.address.ip: Sentence("a network's gateway address") for network in settings.networks}
     shared |= {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
@@ -175,7 +173,7 @@ def _check_duplicate_addresses(settings: Settings, known: KnownPorts) -> Iterato
                 Sentence(
                     "%(ip)s is in use: %(names)s has it on %(there)s.",
                     ip=ip,
-                    names=names.get(other, _UNKNOWN),
+                    names=settings.node_names.get(other, _UNKNOWN),
                     there=other_port,
                 ),
                 Sentence("Enter another address."),
@@ -192,9 +190,8 @@ def _check_gateways_share_subnets(settings: Settings, known: KnownPorts) -> Iter
 
     A mismatch with addresses that the cluster does not manage is only a warning.
     """
-    names = settings.node_names
     for entry in (entry for entry in settings.interfaces if not entry.apart):
-        by_node = {node: _get_node_addresses(entry, node, known) for node in names}
+        by_node = {node: _get_node_addresses(entry, node, known) for node in settings.node_names}
         for node in entry.addresses:
             others = [address for other in by_node if other != node for address in by_node[other]]
             for address in by_node.get(node, []):
@@ -210,7 +207,7 @@ def _check_gateways_share_subnets(settings: Settings, known: KnownPorts) -> Iter
                         ),
                         Sentence("Correct one of the two addresses, or allow different subnets."),
                         _build_field_path(entry.port, node),
-                        blocking=len(entry.addresses) == len(names),
+                        blocking=len(entry.addresses) == len(settings.node_names),
                     )
 
 

@@ -120,11 +120,10 @@ def _check_against_other_connections(at: int, settings: Settings) -> Iterator[Fi
 
 def _check_port(at: int, settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     connection = settings.pppoe[at]
-    names = settings.node_names
     if not PORT_NAME.fullmatch(connection.port):
         return
     lacking = [
-        names.get(node) or Sentence("The other gateway")
+        settings.node_names.get(node) or Sentence("The other gateway")
         for node, ports in known.items()
         if connection.port not in ports
     ]

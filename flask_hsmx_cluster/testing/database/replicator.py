@@ -75,14 +75,13 @@ class Replicator:
 
     @handles(worker_api.SetConfig)
     def configure(self, request: worker_api.SetConfig) -> worker_api.ConfigureResult:
-        server = self._server
         peer = request.setup["peer"]
-        server.node_id = request.setup["node_id"]
-        server.is_fenced = True
-        server.peer_addresses = peer.addresses if peer else ()
+        self._server.node_id = request.setup["node_id"]
+        self._server.is_fenced = True
+        self._server.peer_addresses = peer.addresses if peer else ()
         if not request.keep_lease:
             self.demote()
-        return {"writable": server.has_lease}
+        return {"writable": self._server.has_lease}
 
     @handles(worker_api.StandBy)
     @handles(failover_api.Demote)
@@ -93,11 +92,10 @@ class Replicator:
     @handles(worker_api.LeaveCluster)
     def leave(self) -> None:
         self.demote()
-        server = self._server
-        server.is_fenced = False
-        server.follows = False
-        server.has_copy = False
-        server.quarantine.entries.clear()
+        self._server.is_fenced = False
+        self._server.follows = False
+        self._server.has_copy = False
+        self._server.quarantine.entries.clear()
 
     @handles(worker_api.GetServerInfo)
     def get_server_info(self) -> worker_api.ServerInfo:
@@ -142,10 +140,9 @@ class Replicator:
 
     @handles(failover_api.RenewWriteLease)
     def renew(self, request: failover_api.RenewWriteLease) -> failover_api.LeaseRenewal:
-        server = self._server
-        had_lease = bool(server.lease_until) and server.term == request.term
+        had_lease = bool(self._server.lease_until) and self._server.term == request.term
         self.promote(request)
-        return {"renewed": True} if had_lease else {"renewed": False, "synchronous": server.is_synchronous}
+        return {"renewed": True} if had_lease else {"renewed": False, "synchronous": self._server.is_synchronous}
 
     @handles(failover_api.ExtendWriteLease)
     def extend(self, request: failover_api.ExtendWriteLease) -> failover_api.LeaseExtension:
@@ -217,18 +214,17 @@ class Replicator:
         return {"streams": self._list_subscriptions()}
 
     def _list_subscriptions(self) -> list[api.SubscriptionStatus]:
-        server = self._server
         return [
             api.SubscriptionStatus(
                 name=name,
                 enabled=True,
-                worker_pid=1 if server.reaches_peer else None,
+                worker_pid=1 if self._server.reaches_peer else None,
                 origin_lsn="0/0",
                 reported_lsn="0/0",
                 error_count=0,
                 blocked_by=None,
             )
-            for name in (_SUBSCRIPTIONS if server.follows else ())
+            for name in (_SUBSCRIPTIONS if self._server.follows else ())
         ]
 
     # -- reports ----------------------------------------------------------------------------------------------
@@ -245,8 +241,7 @@ class Replicator:
     @handles(worker_api.StartComparison)
     def compare(self, request: worker_api.StartComparison) -> api.Comparison:
         """Count the rows. Both servers read one database, so a follower has no other rows than its peer."""
-        server = self._server
-        if not (server.follows and server.reaches_peer):
+        if not (self._server.follows and self._server.reaches_peer):
             raise RequestRefused(
                 Sentence("The database does not replicate from the active gateway yet."),
                 Sentence("Try again in a moment."),
@@ -257,7 +252,7 @@ class Replicator:
             )
             for name, rows in self.count_rows()["rows"].items()
         ]
-        now = server.wall_time.isoformat()
+        now = self._server.wall_time.isoformat()
         self._comparison = {
             **self._comparison,
             "mode": request.mode,

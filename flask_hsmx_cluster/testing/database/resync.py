@@ -28,17 +28,16 @@ def move_to_quarantine(server: Server) -> int:
                 winner = theirs.get((change.table, change.key))
                 change.table.write(connection, change.key, winner.new if winner else change.old)
     del server.unreplicated[: len(transactions)]
-    quarantine = server.quarantine
     batch = str(uuid.uuid4())
     now = server.wall_time
     for transaction in transactions:
-        first = quarantine.newest_id + 1
+        first = server.quarantine.newest_id + 1
         for number, change in enumerate(transaction.changes, first):
             note = CHANGED_ON_BOTH if (change.table, change.key) in theirs else ""
-            quarantine.entries[number] = Entry(
+            server.quarantine.entries[number] = Entry(
                 number, change, first, batch, server.node_id, transaction.term, transaction.committed_at, now, note
             )
-            quarantine.newest_id = number
+            server.quarantine.newest_id = number
     return len(changes)
 
 

@@ -66,8 +66,7 @@ class Server:
 
     @property
     def wall_time(self) -> datetime:
-        scheduler = self.machine.scheduler
-        return datetime.fromtimestamp(scheduler.epoch + scheduler.now, UTC)
+        return datetime.fromtimestamp(self.machine.scheduler.epoch + self.machine.scheduler.now, UTC)
 
     @contextmanager
     def begin(self) -> Iterator[Connection]:

@@ -236,7 +236,6 @@ class Bench:
 
     def snapshot(self) -> Json:
         """Return everything that the page draws."""
-        client = self.rig.client
         now = time.monotonic()
         return {
             "formed": self._is_formed(),
@@ -244,8 +243,8 @@ class Bench:
             "virtual_ip": self._virtual_ip,
             "gateways": {name: self._describe_gateway(name) for name in GATEWAYS},
             "pulled": [f"{cable}-{name}" for name, cable in sorted(self._pulled)],
-            "client": client.snapshot() if client else None,
-            "guest": client.describe_guest() if client else None,
+            "client": self.rig.client.snapshot() if self.rig.client else None,
+            "guest": self.rig.client.describe_guest() if self.rig.client else None,
             "log": [self._format_log_entry(entry, now) for entry in self._list_log_entries()],
         }
 

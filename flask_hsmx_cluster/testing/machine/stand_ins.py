@@ -125,19 +125,18 @@ def _open_socket(
     family: int = socket.AF_INET, kind: int = socket.SOCK_STREAM, protocol: int = 0, fileno: int = 0
 ) -> Descriptor:
     process = get_process()
-    machine = process.machine
     if fileno:
         return process.get_descriptor(fileno)
     opened: Socket
     if family == socket.AF_UNIX:
-        opened = Stream(machine, kind)
+        opened = Stream(process.machine, kind)
     elif family == linux.SOCKET.AF_NETLINK:
-        opened = NetlinkSocket(machine, kind)
+        opened = NetlinkSocket(process.machine, kind)
     elif family == linux.SOCKET.AF_PACKET:
-        opened = PacketSocket(machine, kind, protocol)
+        opened = PacketSocket(process.machine, kind, protocol)
     else:
         opened = {socket.SOCK_DGRAM.value: UdpSocket, socket.SOCK_STREAM.value: TcpSocket}.get(kind & 0xF, Socket)(
-            machine, kind
+            process.machine, kind
         )
     process.own(opened)
     return opened
