@@ -32,7 +32,7 @@ HARD_CASES_TEXT = """\
 ## Hard cases
 
 Each row is a way in which two-node clusters fail, the rule that prevents it, and the tests that prove it. Comments in
-the source cite a hard case by its key. *Judge* names the [faults](../../README.md#the-judge) that cause it. If the
+the source cite a hard case by its key. *Judge* names the [faults](../judge/README.md) that cause it. If the
 [simulator](../../README.md#simulation) or the judge can't show a case, the row gives the reason.
 """
 
