@@ -95,7 +95,13 @@ def _forget_bulk_action(agent: Any) -> None:
 
 def _recount(pair: SimulatedPair) -> None:
     """Let each agent count its own quarantine, and then fetch the other one's count."""
-    for job in QUARANTINE_JOBS:
-        for gateway in pair.gateways:
-            gateway.inspector.poll_now([job])
-        pair.wait(0.05)
+    kept = [sum(entry.state == "kept" for entry in each.server.quarantine.entries.values()) for each in pair.gateways]
+
+    def is_counted() -> bool:
+        for job in QUARANTINE_JOBS:
+            for gateway in pair.gateways:
+                gateway.inspector.poll_now([job])
+            pair.wait(0.05)
+        return [count["waiting"] for count in pair.a.status()["data"]["quarantine"]] == kept
+
+    pair.wait_until(is_counted)

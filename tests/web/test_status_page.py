@@ -181,6 +181,7 @@ def test_status_poll_without_changes_returns_204_without_asking_the_agent(
     client: Any, paired: RealAgent, monkeypatch: Any
 ) -> None:
     monkeypatch.setattr(views, "MAX_VERSION_AGE_S", 3600)
+    paired.dictate(status=paired.status())
     (version,) = re.findall(r'data-version="(\w+)"', client.get(PREFIX + "/").text)
     paired.amend("status", node=lambda status: {"since_s": status["node"]["since_s"] + 5})
     paired.calls.clear()
