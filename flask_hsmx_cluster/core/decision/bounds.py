@@ -339,10 +339,17 @@ def _lan_port_receives_nothing_bound(site: Site) -> Bound:
 
 
 def _planned_handover_bound(fault: Fault) -> Callable[[Site], Bound]:
-    """Return the bound of a handover in which the active gateway serves until it releases."""
-    return lambda site: Bound(
-        fault, (), (message_transit_delay(site), repeated_message_delay(False), *delays_before_address_claim(site))
-    )
+    """Return the bound of a handover in which the active gateway serves until it releases.
+
+    A drain, which is one of the services, silences the addresses before the last writes are confirmed.
+    """
+
+    def bound(site: Site) -> Bound:
+        silent = delays_before_address_release(site)[1:]
+        messages = (message_transit_delay(site), repeated_message_delay(False))
+        return Bound(fault, (), (*silent, *messages, *delays_before_address_claim(site)))
+
+    return bound
 
 
 def _no_outage_bound(fault: Fault) -> Callable[[Site], Bound]:
