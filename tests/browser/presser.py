@@ -22,7 +22,7 @@ _LIST_CONTROLS = r"""() => {
   const within = document.querySelector("dialog[open]") || document;
   const found = {};
   window.controls = {};
-  for (const node of within.querySelectorAll("a[href], button, [role=button]")) {
+  for (const node of within.querySelectorAll("a[href]:not([href^='#']), button, [role=button]")) {
     if (!node.checkVisibility()) continue;
     const isLink = node.matches("a:not([data-dialog], dialog [data-close])");
     const label = general(node.id || node.textContent).replace(/gateway-[ab]/g, "G");
@@ -104,9 +104,12 @@ class Presser:
         self._within, self._pressing = within, pressing
         self._restore(restore)
         self._load(self._page, start)
-        at_hand = self._collect(self._page, Way(start))
+        self._collect(self._page, Way(start))
+        at_hand: list[str] = []
         while self._waiting:
-            key, way = self._waiting.popitem()  # the newest, because it may soon be gone
+            # What has just appeared may soon be gone. What upsets the pair comes last, because it ends other pages.
+            key = max(reversed(self._waiting), key=lambda each: (each in at_hand, not self._upsetting.search(each)))
+            way = self._waiting.pop(key)
             with self._noting_errors(key, self._page):
                 is_fresh, at_hand = key in at_hand, []
                 if not (is_fresh and key in self._list_controls(self._page)):
@@ -135,6 +138,8 @@ class Presser:
                     self._note_problems(key, self._tab)
                     if is_page:
                         self._collect(self._tab, Way(self._tab.url, way.presses))
+        if page is self._page and any(new.values()):
+            self._tab.goto("about:blank")  # an open page would ask for what a later press removes
         buttons = [key for key, url in new.items() if not url]
         self._waiting.update(dict.fromkeys(buttons, way))
         return buttons
@@ -145,11 +150,15 @@ class Presser:
             self._restore(restore)
         if self._find(way.url, key):
             return
-        for url, earlier in way.presses:
-            if self._find(url, earlier):
-                self._press(earlier)
-        if not self._find(way.url, key):
-            raise Error(f"it is not there again after {way.presses}")
+        for _ in range(2):
+            for url, earlier in way.presses:
+                if self._find(url, earlier):
+                    self._press(earlier)
+            if self._find(None, key) or self._find(way.url, key):
+                return
+            # What those presses have entered may exist already.
+            self._numbers.update({earlier: self._numbers.get(earlier, 0) + 100 for _, earlier in way.presses})
+        raise Error(f"it is not there again after {way.presses}")
 
     def _find(self, url: str | None, key: str) -> bool:
         if url:
