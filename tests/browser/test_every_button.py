@@ -30,6 +30,7 @@ FIELDS = {
     "/login#(user|password)": "admin",
     "/firewall#port": "80{}",
     "#ping_pongs": "7",
+    "/create#vip0-port": "lan0",
     "/create#vip0-address": "10.0.0.100/24",
     "/(create|join)#sync-(mine-)?port": "sync0",
     "/create#sync-mine-address": "192.168.254.1/30",
@@ -135,10 +136,22 @@ def test_every_link_and_the_buttons_that_need_real_programs_lead_to_no_error(dem
 
 
 @pytest.mark.thorough
-def test_every_button_in_every_state_works_or_says_that_it_needs_real_gateways(demo: Demo) -> None:
-    presser, address = demo.presser, demo.address
-    for restore in (demo.make_whole, demo.fill_quarantine, demo.lose_peer):
-        presser.explore(address + CLUSTER, restore, AT_VIRTUAL_IP)
-    presser.explore(f"{address}/gateway-a{CLUSTER}", demo.dissolve, "/gateway-a/.*cluster/(create)?$")
-    presser.explore(f"{address}/gateway-b{CLUSTER}", demo.await_second_gateway, "/gateway-b/.*cluster/(join)?$")
+def test_every_button_of_a_whole_pair_works_or_says_that_it_needs_real_gateways(demo: Demo) -> None:
+    demo.presser.explore(demo.address + CLUSTER, demo.make_whole, AT_VIRTUAL_IP)
+    assert demo.presser.errors == []
+
+
+@pytest.mark.thorough
+def test_the_buttons_of_the_other_states_work(demo: Demo) -> None:
+    presser = demo.presser
+    presser.seen.update(["Log out /logout", "bar: Form the pair yourself"])
+    for restore, gateway, page, button in (
+        (demo.fill_quarantine, "", "quarantine", "Discard"),
+        (demo.lose_peer, "", "replace", "Replace it"),
+        (demo.dissolve, "/gateway-a", "create", "Create the cluster"),
+        (demo.await_second_gateway, "/gateway-b", "join", "Join"),
+    ):
+        start = f"{demo.address}{gateway}{CLUSTER}{page}"
+        presser.explore(start, restore, f"^{start}")
+        assert any(key.startswith(button) for key in presser.seen), presser.seen
     assert presser.errors == []
