@@ -88,6 +88,8 @@ class Presser:
         self._numbers: dict[str, int] = {}
         self._is_upset = False
         self._responses: list[Any] = []
+        #: The page and the key of the link that led to each URL.
+        self._sources: dict[str, tuple[str | None, str]] = {}
         self._waiting: dict[str, Way] = {}
         self._within = self._pressing = ""
         page.context.on("response", lambda response: self._responses.append(response))
@@ -137,6 +139,7 @@ class Presser:
                     is_page = self._load(self._tab, url)
                     self._note_problems(key, self._tab)
                     if is_page:
+                        self._sources[self._tab.url] = way.url, key
                         self._collect(self._tab, Way(self._tab.url, way.presses))
         if page is self._page and any(new.values()):
             self._tab.goto("about:blank")  # an open page would ask for what a later press removes
@@ -158,6 +161,9 @@ class Presser:
                 return
             # What those presses have entered may exist already.
             self._numbers.update({earlier: self._numbers.get(earlier, 0) + 100 for _, earlier in way.presses})
+        source, link = self._sources.get(way.url or "", (None, ""))
+        if self._find(source, link) and self._find(self._list_controls(self._page)[link], key):
+            return  # a page of the same kind, about another row
         raise Error(f"it is not there again after {way.presses}")
 
     def _find(self, url: str | None, key: str) -> bool:
