@@ -93,7 +93,7 @@ def test_errors_are_shown_at_their_fields_without_the_password(
     assert answer.status_code == 422
     assert message in answer.text
     assert "geheim" not in answer.text
-    assert not saved_connections(editable)
+    assert not editable.settings.get("pppoe")
 
 
 def test_pppoe_connection_state_is_shown_without_the_password(client: FlaskClient, with_connection: RealAgent) -> None:
@@ -193,7 +193,7 @@ def test_text_invalid_for_pppd_is_refused_at_its_field(
 ) -> None:
     answer = post_form(client, **{**TYPED, field: text})
     assert answer.status_code == 422
-    assert saved_connections(editable) == []
+    assert not editable.settings.get("pppoe")
     assert "at most 200 bytes" in find_field_messages(answer.text, field)
     assert "cannot be read" not in answer.text
 

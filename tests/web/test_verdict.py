@@ -22,7 +22,7 @@ from flask_hsmx_cluster.testing import Gateway, SimulatedPair
 
 from .conftest import PREFIX
 from .pages import find_texts, primary_buttons
-from .scenes import alarm
+from .replies import alarm
 
 
 @pytest.fixture(scope="module")
