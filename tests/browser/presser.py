@@ -144,6 +144,8 @@ class Presser:
         if page is self._page and any(new.values()):
             self._tab.goto("about:blank")  # an open page would ask for what a later press removes
         buttons = [key for key, url in new.items() if not url]
+        # A confirmation that a link has shown before is pressed here, because its row may be gone later.
+        buttons += [key for key in found if key in self._waiting and key.endswith("/many") and "/many" in page.url]
         self._waiting.update(dict.fromkeys(buttons, way))
         return buttons
 
