@@ -31,7 +31,7 @@ def register(agent: Agent) -> None:
         agent.status.registry,
     )
     agent.add(manager)
-    newest.compare_rows = agent.add(RowComparison(agent.rpc, worker)).compare
+    newest.compare_rows = agent.add(RowComparison(agent.cluster, agent.rpc, worker)).compare
     newest.waiting_jobs.append(FOLLOW_JOB)
     agent.add(ServerReadinessChecks(agent.cluster, manager, agent.config.synchronous))
     agent.get(SettingsSync).link_checks.append(manager.check_links)

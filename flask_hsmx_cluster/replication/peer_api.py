@@ -105,6 +105,7 @@ class RowsReply(TypedDict):
     lsn: _Lsn
     bulk_lsn: _Lsn
     has_own_writes: bool
+    lacks_copy: NotRequired[bool]  #: no initial copy has joined the two databases
 
 
 class CompareRows(PeerRequest[RowsReply], name="data_compare"):

@@ -529,7 +529,8 @@ class Replicator:
     def get_received_positions(self) -> worker_api.OwnReceivedPositions:
         connection = self.connection()
         may_be_newest = own_writes.may_be_newest(connection, self._require_peer().system)
-        return {**own_writes.read_received_positions(connection), "may_be_newest": may_be_newest}
+        copy = own_writes.read_copy_state(connection)
+        return {**own_writes.read_received_positions(connection), "may_be_newest": may_be_newest, "copy": copy}
 
     @handles(worker_api.FindOwnWrites)
     def find_own_writes(self, request: worker_api.FindOwnWrites) -> worker_api.OwnWrites:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ..core.node.cluster import Cluster
 from ..core.node.newest_data import Rows
 from ..core.node.peer import PeerRPC
 from ..core.rpc.dispatch import UnknownRequest, handles
@@ -13,7 +14,8 @@ from .worker_api import FindOwnWrites, GetReceivedPositions
 class RowComparison:
     """The passive gateway asks, and each database searches its own WAL."""
 
-    def __init__(self, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
+        self._cluster = cluster
         self._rpc = rpc
         self._worker = worker
 
@@ -26,11 +28,14 @@ class RowComparison:
             return Rows.SAME
         try:
             own = self._worker.send(GetReceivedPositions())
-            if not own["may_be_newest"]:
+            is_original = own.get("copy") == "served alone" and self._was_here_first()
+            if not (own["may_be_newest"] or is_original):
                 return Rows.OUTDATED
             peer = self._rpc.send(CompareRows(lsn=own["lsn"], bulk_lsn=own["bulk_lsn"]))
         except UnknownRequest:  # a version up to 0.3.0 does not hand its role over for newer data
             return Rows.OUTDATED
+        if is_original:  # a gateway that took over between its join and its copy has none of the hotel's data
+            return Rows.NEWER if peer.get("lacks_copy") else Rows.OUTDATED
         if peer["has_own_writes"]:
             return Rows.OUTDATED
         found = self._worker.send(FindOwnWrites(received={"lsn": peer["lsn"], "bulk_lsn": peer["bulk_lsn"]}))
@@ -38,8 +43,17 @@ class RowComparison:
             return Rows.OUTDATED
         return Rows.NEWER if found["has_own_writes"] else Rows.SAME
 
+    def _was_here_first(self) -> bool:
+        settings = self._cluster.settings()
+        return settings is not None and settings.nodes[0].node_id == self._cluster.node_id
+
     @handles(CompareRows)
     def answer(self, request: CompareRows) -> RowsReply:
         own = self._worker.send(GetReceivedPositions())
         found = self._worker.send(FindOwnWrites(received={"lsn": request.lsn, "bulk_lsn": request.bulk_lsn}))
-        return {"lsn": own["lsn"], "bulk_lsn": own["bulk_lsn"], "has_own_writes": found["has_own_writes"]}
+        return {
+            "lsn": own["lsn"],
+            "bulk_lsn": own["bulk_lsn"],
+            "has_own_writes": found["has_own_writes"],
+            "lacks_copy": own.get("copy", "joined") != "joined",
+        }

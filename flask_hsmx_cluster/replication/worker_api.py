@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from ..core.rpc.request import Arguments, WorkerRequest
 from .api import (
@@ -215,7 +215,11 @@ class ReceivedPositions(TypedDict):
     bulk_lsn: str
 
 
+CopyState = Literal["none", "served alone", "joined"]
+
+
 class OwnReceivedPositions(ReceivedPositions):
+    copy: NotRequired[CopyState]
     may_be_newest: bool  #: it was the active database since it last followed, and could be that again
 
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from sample_app.lab import Gateway, Lab, form
+from sample_app.lab import Gateway, Lab, form, forming
 from tests.support.waiting import wait_until
 
 from .hotel import connect, in_order, needs_postgres, put, same, sell, synchronous, vouchers, writable
@@ -15,14 +17,20 @@ from .hotel import connect, in_order, needs_postgres, put, same, sell, synchrono
 pytestmark = needs_postgres
 
 
-@pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
+@contextlib.contextmanager
+def start_gateways() -> Iterator[Lab]:
     with Lab(sync="switch", backup="switch", app="sample_app.firmware.app:create_app", postgres=True) as lab:
         for gateway in lab.gateways:
             gateway.declare_files(portal=[])
         lab.start()
         for gateway in lab.gateways:  # The firmware makes its tables at the first request.
             gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    with start_gateways() as lab:
         form(lab, "--stale-wait", "never")
         yield lab
 
@@ -116,3 +124,26 @@ def test_role_comes_back_after_a_pulled_cable_moved_it_to_a_gateway_that_had_not
     wait_until(lambda: any("fit to serve" in alarm["remedy"] for alarm in older.call("status")["alarms"]))
     lab.faults.plug(newer, "lan")
     assert_in_service(lab, newer, sold, b"quick")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("moment", ["before its copy", "during its copy"])
+def test_gateway_that_takes_over_just_after_its_join_does_not_replace_the_hotels_data(moment: str) -> None:
+    with start_gateways() as lab, ThreadPoolExecutor(1) as pool:
+        with connect(lab.a) as connection:
+            sold = {sell(connection) for _ in range(20)}
+        put(lab.a.files / "portal" / "prices.html", b"prices")
+        created = forming.create(lab.a, "--virtual-ip", f"{lab.virtual_ip}/24@lan0", *forming.ends(lab, lab.a))
+        pool.submit(forming.join, lab, lab.b, created["code"])
+        wait_until(lambda: lab.b.role() == "passive" and lab.a.call("status")["peer"])
+        if moment == "during its copy":
+            with connect(lab.b) as connection:
+                query = "SELECT copying OR joined_system IS NOT NULL FROM hsmx_cluster.node"
+                wait_until(lambda: connection.execute("SELECT to_regclass('hsmx_cluster.node')").fetchone()[0])
+                wait_until(lambda: connection.execute(query).fetchone() == (True,))
+        lab.faults.power_off(lab.a)
+        wait_until(lambda: is_answered(lab))
+        lab.faults.power_on(lab.a)
+        active = wait_until_ready(lab)
+        assert sold <= vouchers(active)
+        assert (active.files / "portal" / "prices.html").read_bytes() == b"prices"

@@ -12,7 +12,7 @@ from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.names import SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..postgres.pgoutput import AnyMessage, Begin, Change, Decoder, MalformedMessage, Origin, Truncate, lsn_to_int
 from ..storage import migration_state
-from ..worker_api import ReceivedPositions
+from ..worker_api import CopyState, ReceivedPositions
 from . import promotion, subscriptions, timelines
 
 SEARCH_TIMEOUT: Final = "1500ms"
@@ -31,6 +31,9 @@ _FORK: Final = """
 SELECT coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text FROM hsmx_cluster.node"""
 _IS_WHOLE: Final = """
 SELECT NOT copying AND joined_system = %s AND NOT EXISTS (SELECT FROM hsmx_cluster.dirty_key) FROM hsmx_cluster.node"""
+_COPY_STATE: Final = """
+SELECT CASE WHEN copying THEN 'none' WHEN joined_system IS NOT NULL THEN 'joined' WHEN term > 0 THEN 'served alone'
+    ELSE 'none' END FROM hsmx_cluster.node"""
 _SKIP: Final = """
 SELECT pg_replication_slot_advance(slot_name, greatest(confirmed_flush_lsn, least(%s, greatest(own_lsn, %s::pg_lsn))))
 FROM pg_replication_slots, hsmx_cluster.node WHERE slot_name = %s"""
@@ -56,6 +59,12 @@ def may_be_newest(connection: Connection, peer_system: str) -> bool:
         and not subscriptions.was_only_passive(connection)
         and not migration_state.is_pending(connection)
     )
+
+
+def read_copy_state(connection: Connection) -> CopyState:
+    """Return whether an initial copy has joined this database to the peer's, and if not, whether it has served."""
+    state: CopyState = fetch_first_value(connection, _COPY_STATE)
+    return state
 
 
 def has_gone_back(connection: Connection, received: ReceivedPositions) -> bool:
