@@ -34,6 +34,7 @@ from ..core.linux.clock import boot_time_s
 from ..core.node.agent import Agent
 from ..core.node.api import RestartAgent
 from ..core.node.control_server import ControlServer
+from ..core.node.health_checks import DISK_JOB
 from ..core.node.recovery_mode import RecoveryDispatcher
 from ..core.node.scheduler import Jobs, Periodic
 from ..core.rpc.http_client import Post, post
@@ -209,6 +210,8 @@ def run(
     for role in ("active", "passive"):
         writer.on_event(role, on_role_changed)
 
+    # A full disk stops the stream. The role should then move before commits cease to wait for the peer.
+    loop.when_stream_stops(partial(jobs.wake, DISK_JOB))
     loop.withdraw = agent.cluster.withdraw
 
     def restart() -> None:

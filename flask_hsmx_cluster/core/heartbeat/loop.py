@@ -244,6 +244,9 @@ class HeartbeatLoop:
     def block_failback(self, why: str) -> None:
         self.call(lambda: self._runtime.dispatch(events.FailbackBlocked(why)) if self._runtime else None)
 
+    def when_stream_stops(self, call: Callable[[], None]) -> None:
+        self._database.on_stream_stopped = partial(self.writer.submit, call)
+
     def flush_events(self) -> None:
         self.writer.flush()
 

@@ -98,6 +98,8 @@ class DatabaseClient:
         #: the peer's last replication state
         self.follower: FollowerReport | None = None
         self._filling_until = 0.0
+        #: Called when the peer's stream stops; must not block.
+        self.on_stream_stopped: Callable[[], None] = lambda: None
         # Failures by request, because some requests are repeated with each heartbeat.
         self._trouble: dict[str, FailureLog] = {}
 
@@ -201,6 +203,8 @@ class DatabaseClient:
 
     def _store_follower_report(self, message: Json) -> None:
         now = boot_time_s()
+        if self.follower and self.follower["streaming"] and not message["streaming"]:
+            self.on_stream_stopped()
         filled = message.get("filled", True)
         if self.synchronous and not filled:
             self._filling_until = now + FIRST_COMMIT_TIMEOUT_S
