@@ -21,7 +21,7 @@ from pathlib import Path
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io, nftables
-from ..core.linux.clock import boot_time_s
+from ..core.linux.clock import wait_until
 from ..core.logs import FailureLog
 from ..core.values import Address
 from ..errors import ClusterError, cause_of
@@ -465,12 +465,7 @@ class ConnectionTracking(Participant):
 
 
 def _wait_briefly(condition: Callable[[], bool]) -> bool:
-    deadline_s = boot_time_s() + _SHORT_WAIT_TIMEOUT_S
-    while not condition():
-        if boot_time_s() >= deadline_s:
-            return False
-        time.sleep(0.04)
-    return True
+    return wait_until(condition, _SHORT_WAIT_TIMEOUT_S, 0.04)
 
 
 def _read_file_tail(file: Path) -> str:
