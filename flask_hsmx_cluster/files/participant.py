@@ -19,7 +19,7 @@ from .worker_api import FILE_SYNC, FileSyncSetup
 STEP_TIMEOUT_S = 0.45
 #: Activation waits only this many seconds for copying to stop, because guests are offline meanwhile.
 ACTIVATION_TIMEOUT_S = 0.1
-#: This many seconds of a handover are reserved for conntrackd, which must finish before the addresses are removed.
+#: This many seconds of a handover are reserved for the drain and conntrackd, whose steps come later.
 CONNTRACK_RESERVE_S = 0.25
 
 

@@ -100,7 +100,7 @@ class Drain(Participant):
 
 
 def _list_short_leases(ports: Sequence[Port]) -> dict[Address, int]:
-    """Return the shared addresses, each with the seconds that the kernel still keeps it."""
+    """Return the shared addresses with their remaining seconds. The kernel is asked, because a set-up may be stale."""
     return {
         address.interface.ip: address.valid_s
         for port in ports

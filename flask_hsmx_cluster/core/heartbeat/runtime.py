@@ -338,7 +338,7 @@ class NodeRuntime:
         if core.passive.adopting or (core.role is Role.ACTIVE and not self.holds_addresses()):
             return  # the kernel may still hold the addresses from the previous agent
         if self.drained_at() != NEVER:
-            return
+            return  # a draining gateway is passive, but its addresses are no strays
         if self.holds_addresses() and core.is_lease_expired(now + 0.05):
             return  # the lease has expired or is about to; only the core may renew it
         try:
@@ -502,7 +502,7 @@ class NodeRuntime:
         self.announcer.stop()
         self.advertiser.stop()
         self._forget_term()
-        if not boot_time_s() < self.drained_at() < NEVER:
+        if not boot_time_s() < self.drained_at() < NEVER:  # a drain that is under way removes them at its end
             self._remove_addresses()
 
     def _remove_addresses(self) -> None:
