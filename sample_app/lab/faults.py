@@ -13,7 +13,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
@@ -69,13 +69,16 @@ class Faults:
         gateway.die(tidy_after_s)
         return at
 
-    def cut_power(self, gateway: Gateway) -> float:
+    def cut_power(self, gateway: Gateway, wait: Callable[[], None] = lambda: None) -> float:
         """Cut all of a gateway's ports in one step, and freeze its processes. :meth:`power_off` must follow.
 
         The peer sees a power-off. Clearing the dead gateway away takes processors and kernel locks that the peer shares
         here, so a measurement does that after its end.
+
+        :param wait: returns at the moment for the cut. Listing the processes takes too long to follow it.
         """
         pids = gateway.namespace.pids()
+        wait()
         self._off.add(gateway)
         at = self._apply()
         for pid in pids:

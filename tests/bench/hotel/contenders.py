@@ -93,8 +93,7 @@ class Firmware:
         active.call("failover")
 
     def cut_power(self, active: Gateway) -> float:
-        self._phases.wait(self.lab.other(active))
-        return self.lab.faults.cut_power(active)
+        return self.lab.faults.cut_power(active, lambda: self._phases.wait(self.lab.other(active)))
 
     def power_on(self, gateway: Gateway) -> None:
         self.machines.power_on(gateway)
@@ -136,6 +135,7 @@ class KeepalivedWithConntrackd(Keepalived):
             raise LabError(f"{_EXAMPLES} is missing. Install Debian's conntrackd with its documentation.")
         self.crowd = Crowd(lab, guests)
         self._stopped: Gateway | None = None
+        self._phases = Phases(heartbeat_ms)
         super().__init__(lab, heartbeat_ms)
 
     def wait_until_ready(self) -> Gateway:
@@ -150,7 +150,7 @@ class KeepalivedWithConntrackd(Keepalived):
         self._stopped = active
 
     def cut_power(self, active: Gateway) -> float:
-        return self.lab.faults.cut_power(active)
+        return self.lab.faults.cut_power(active, lambda: self._phases.wait(self.lab.other(active)))
 
     def _start_companions(self, gateway: Gateway) -> None:
         gateway.namespace.run("nft", "-f", "-", stdin=_STATEFUL_RULES.format(wan_ip=self.lab.wan_ip))
