@@ -59,6 +59,8 @@ def describe(status: Status) -> FilesSummary | None:
     if files is None or status["cluster"] is None or status["peer"] is None:
         return None
     peer = status["peer"]["name"]
+    if status["peer"]["role"] == "unknown":
+        files = _without_peer(files, peer)
     trees = files["trees"]
     kind, text, remedy = _describe_headline(files, peer)
     progress = files["progress"]
@@ -73,6 +75,12 @@ def describe(status: Status) -> FilesSummary | None:
         _describe_progress(progress) if progress and progress["of_files"] else "",
         files["role"] == "passive",
     )
+
+
+def _without_peer(files: FilesStatus, peer: str) -> FilesStatus:
+    """Return the status without the last comparison, which says nothing of a gateway that is away."""
+    trees = [tree | {"state": "waiting"} if tree["state"] == "synchronised" else tree for tree in files["trees"]]
+    return files | {"trees": trees, "problem": files["problem"] or _("%(peer)s is unreachable.", peer=peer)}
 
 
 def _describe_headline(files: FilesStatus, peer: str) -> tuple[Kind, str, str]:

@@ -50,6 +50,13 @@ def test_each_file_sync_state_has_an_icon_and_a_description(
     assert text in result.output, result.output
 
 
+def test_files_are_not_called_the_same_while_the_other_gateway_is_away(client: Any, paired: RealAgent) -> None:
+    paired.amend("status", files=files(tree("synchronised")), peer={"role": "unknown"})
+    part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["files"]
+    assert "Files are not replicated: gateway-b is unreachable." in part
+    assert "hsmx-ok" not in part
+
+
 def test_the_files_section_is_omitted_without_declared_directories(client: Any, app: Flask, paired: RealAgent) -> None:
     assert not client.get(PREFIX + "/status.json?parts=1").json["parts"]["files"].strip()
     assert "No files are replicated" in client.get(PREFIX + "/files").text
