@@ -11,13 +11,17 @@ Everything in it is real (kernel addresses, ARP, processes with their own users)
         print(pinger.outage_ms(at))
 """
 
-from .conversation import Conversation
-from .faults import Faults
-from .forming import form, join, roles, wait_for_roles
-from .gateway import CommandFailed, Gateway
-from .measure import AddressWatch, ArpWatch, Call, Pinger, Seller, Sweeper, neighbour
-from .namespace import LabError, Namespace
-from .topology import Lab
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from .conversation import Conversation
+    from .faults import Faults
+    from .forming import form, join, roles, wait_for_roles
+    from .gateway import CommandFailed, Gateway
+    from .measure import AddressWatch, ArpWatch, Call, Pinger, Seller, Sweeper, neighbour
+    from .namespace import LabError, Namespace
+    from .topology import Lab
 
 __all__ = [
     "AddressWatch",
@@ -39,3 +43,14 @@ __all__ = [
     "roles",
     "wait_for_roles",
 ]
+
+
+_MODULES = ("namespace", "measure", "gateway", "faults", "topology", "forming", "conversation")
+
+
+def __getattr__(name: str) -> object:
+    """Load a name when it is first used. Otherwise each probe would need half a second to start."""
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    modules = (import_module(f".{module}", __name__) for module in _MODULES)
+    return next(getattr(module, name) for module in modules if hasattr(module, name))

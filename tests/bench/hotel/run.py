@@ -153,9 +153,10 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
         run.steps = [(round((step.at - at) * 1000, 1), step.who, step.what) for step in steps]
     if not passive.holds(lab.virtual_ip):
         raise LabError("the role did not stay on the other gateway")
-    run.figures["connections_lost"] = hotel.crowd.count_lost(passive) + (not survived)
-    if reception:
-        run.figures |= reception.count_losses(passive)
+    with ThreadPoolExecutor(1) as beside:
+        connections_lost = beside.submit(hotel.crowd.count_lost, passive)
+        run.figures |= reception.count_losses(passive) if reception else {}
+    run.figures["connections_lost"] = connections_lost.result() + (not survived)
     _undo(hotel, case, active)
     return run
 
