@@ -48,7 +48,7 @@ class _SetupCommand(Command):
 
 
 @command(HelpSection.MEMBERSHIP, order=5, cls=_SetupCommand)
-@click.option("--sync", type=LINK_END, help="Own address on the sync link, the direct cable between the gateways.")
+@click.option("--sync", type=LINK_END, help="Own address on the sync link: a direct cable, or a VLAN of its own.")
 @click.option("--backup", type=LINK_END, help="Own address on the backup link, a second cable.")
 @click.option(
     "--virtual-ip",

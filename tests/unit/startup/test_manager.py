@@ -27,8 +27,8 @@ sys.exit(3)
 
 
 @dataclass
-class FakeAgent:
-    """The manager with a fake agent."""
+class Startup:
+    """The real manager, with a clock, a peer and a restart that the test controls."""
 
     directory: Path
     now: float = 0.0
@@ -68,24 +68,24 @@ class FakeAgent:
 
 
 @pytest.fixture
-def agent(tmp_path: Path) -> FakeAgent:
-    return FakeAgent(tmp_path)
+def agent(tmp_path: Path) -> Startup:
+    return Startup(tmp_path)
 
 
-def test_app_load_alarm_shows_the_latest_cause_and_suggests_guarding_startup_writes(agent: FakeAgent) -> None:
+def test_app_load_alarm_shows_the_latest_cause_and_suggests_guarding_startup_writes(agent: Startup) -> None:
     assert "KeyError: 'a'" in agent.alarms()["app_not_loaded"]
     agent.attempt(Report(failure=Failure("started is shared data", refused_write=True)))
     assert list(agent.alarms()) == ["app_writes_at_start"]
     assert "may_write" in agent.alarms()["app_writes_at_start"]
 
 
-def test_a_loader_that_ends_without_a_report_is_a_failure(agent: FakeAgent) -> None:
+def test_a_loader_that_ends_without_a_report_is_a_failure(agent: Startup) -> None:
     agent.report.write_text("")
     agent.attempt()
     assert "ended with status 3" in agent.alarms()["app_not_loaded"]
 
 
-def test_retry_interval_grows_up_to_a_limit(agent: FakeAgent) -> None:
+def test_retry_interval_grows_up_to_a_limit(agent: Startup) -> None:
     intervals = []
     for _ in range(5):
         agent.attempt(Report(failure=Failure("broken")))
@@ -93,7 +93,7 @@ def test_retry_interval_grows_up_to_a_limit(agent: FakeAgent) -> None:
     assert intervals == [4, 8, 16, 30, 30]
 
 
-def test_app_that_loads_with_unchanged_config_clears_the_alarm_without_an_agent_restart(agent: FakeAgent) -> None:
+def test_app_that_loads_with_unchanged_config_clears_the_alarm_without_an_agent_restart(agent: Startup) -> None:
     agent.attempt(Report(agent.running))
     agent.manager.stop()
     assert not agent.alarms()
@@ -101,7 +101,7 @@ def test_app_that_loads_with_unchanged_config_clears_the_alarm_without_an_agent_
     assert consume_config_from_previous_agent(agent.directory) is None
 
 
-def test_hanging_app_loader_is_killed_and_the_next_attempt_gets_a_longer_timeout(agent: FakeAgent) -> None:
+def test_hanging_app_loader_is_killed_and_the_next_attempt_gets_a_longer_timeout(agent: Startup) -> None:
     agent.manager.advance()
     agent.now += MIN_LOAD_TIMEOUT_S
     agent.attempt()
@@ -115,7 +115,7 @@ def test_hanging_app_loader_is_killed_and_the_next_attempt_gets_a_longer_timeout
 
 @pytest.mark.parametrize("systemd", [True, False])
 def test_changed_configuration_is_passed_to_the_next_agent(
-    agent: FakeAgent, systemd: bool, monkeypatch: pytest.MonkeyPatch
+    agent: Startup, systemd: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     started = []
     monkeypatch.setattr(os, "execve", lambda path, *_: started.append(path))
@@ -128,7 +128,7 @@ def test_changed_configuration_is_passed_to_the_next_agent(
     assert started == ([] if systemd else [sys.executable])
 
 
-def test_agent_restart_is_postponed_while_the_shared_addresses_could_be_lost(agent: FakeAgent) -> None:
+def test_agent_restart_is_postponed_while_the_shared_addresses_could_be_lost(agent: Startup) -> None:
     agent.peer_role = "unknown"
     agent.attempt(Report(agent.changed))
     assert "unreachable" in agent.alarms()["app_changed"]
