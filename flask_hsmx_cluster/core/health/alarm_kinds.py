@@ -127,9 +127,7 @@ declare_alarms(
 declare_alarms(
     "settings",
     #: Another device uses a virtual IP. Fix: Find it by its MAC and change its address.
-    AlarmKind(
-        "conflict_*", Sentence("address conflict on %(name)s", name=""), stops="some", is_shared=True, is_threat=True
-    ),
+    AlarmKind("conflict_*", Sentence("address conflict on %(name)s", name=""), is_shared=True, is_threat=True),
     #: The kernel rejects an address. Fix: Check whether IPv6 is disabled.
     AlarmKind("refused", Sentence("addresses rejected by the kernel"), stops="some"),
     #: Something keeps setting a shared address. Fix: Remove it from local network settings and scripts.

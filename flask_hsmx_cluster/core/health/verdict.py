@@ -50,7 +50,7 @@ def judge(status: Status) -> VerdictStatus:
     if outage := _find_outage(alarms, path):
         return _explain(outage[0], status, outage[1])
     for key, alarm in alarms.items():
-        if _is_about_uplink(key) and not _is_critical(alarm):  # a test fails, and no guest has tried
+        if _leaves_doubt(key, alarm, path):
             return _explain("unknown", status, alarm)
     if peer and node["role"] != "active" and path["served_s"] is None:  # the active gateway has not reported
         fails_here = any(_is_about_uplink(alarm["key"]) for alarm in list_root_causes(status))
@@ -112,6 +112,14 @@ def _find_outage(alarms: Mapping[str, AlarmStatus], path: GuestPathStatus) -> tu
     # A port can have several networks, of which only one gets no answers.
     partial = (alarm for key, alarm in critical.items() if identify(key).kind.stops == "some" or _is_about_uplink(key))
     return next((("partly_offline", alarm) for alarm in partial), None)
+
+
+def _leaves_doubt(key: str, alarm: AlarmStatus, path: GuestPathStatus) -> bool:
+    """Return whether an alarm may cut guests off, and no guest's traffic has shown whether it does."""
+    kind, port, _ = identify(key)
+    if kind.name == "conflict_*":  # one guest can claim the address without deceiving any other
+        return _list_served_since(alarm, path).isdisjoint([port] if port in path["ports"] else path["ports"])
+    return _is_about_uplink(key) and not _is_critical(alarm)
 
 
 def _list_cut_off_ports(
