@@ -43,6 +43,15 @@ def list_in_quarantine(gateway: Gateway) -> set[str]:
     return names
 
 
+def would_sell(gateway: Gateway) -> bool:
+    """Return whether a gateway accepts a sale, which is then rolled back."""
+    with contextlib.suppress(psycopg.Error), connect(gateway, "hsmx") as connection:
+        with connection.transaction(force_rollback=True):
+            connection.execute("INSERT INTO sale VALUES ('trial', false)")
+        return True
+    return False
+
+
 def _query(gateway: Gateway, query: str) -> set[str]:
     """Return no names if the database or the table is away: nobody can use such a row."""
     with contextlib.suppress(psycopg.Error), connect(gateway) as connection:

@@ -158,9 +158,10 @@ class LabPair:
             name: {key: status.get(key) for key in ("verdict", "guest_path", "alarms")}
             for name, status in statuses.items()
         }
-        return Sight(
-            self._guests.find_served(), states, f"===== at {self.now():.1f} s\n{json.dumps(evidence, indent=1)}"
-        )
+        served = self._guests.find_served()
+        if served == "all" and not self.selling and not ledger.would_sell(self._gateways[self._record.holder]):
+            served = "some"  # nobody tries to buy, but nobody could
+        return Sight(served, states, f"===== at {self.now():.1f} s\n{json.dumps(evidence, indent=1)}")
 
     def find_absent(self, writes: Collection[Write]) -> dict[Write, bool]:
         in_service = ledger.list_in_service(self._gateways[self._record.holder], self._modes)
