@@ -54,10 +54,11 @@ class Migrations:
         """Migrate a gateway's database.
 
         :param connect: opens psycopg's connection to it.
+        :param revision: a negative number undoes so many steps.
         """
         engine = create_engine("postgresql+psycopg://", creator=connect, poolclass=NullPool)
         with engine.connect() as connection:
             self._config.attributes["connection"] = connection
-            command.upgrade(self._config, revision)
+            (command.downgrade if revision.startswith("-") else command.upgrade)(self._config, revision)
             connection.commit()
         engine.dispose()

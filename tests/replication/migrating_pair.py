@@ -152,7 +152,11 @@ class Gateway:
         history.upgrade(self.connect, revision)
 
     def migrate(
-        self, history: Migrations, in_place: bool = False, at: Callable[[str], None] = lambda _phase: None
+        self,
+        history: Migrations,
+        in_place: bool = False,
+        at: Callable[[str], None] = lambda _phase: None,
+        revision: str = "head",
     ) -> StepResult:
         """Run the steps of ``hsmx-cluster migrate``; ``at`` is called in each of the :data:`PHASES`."""
         ticket = secrets.token_hex(16)
@@ -165,13 +169,13 @@ class Gateway:
         try:
             at("begun")
             try:
-                history.upgrade(connect)
+                history.upgrade(connect, revision)
             except DBAPIError:
                 if mode != "follow":
                     raise
                 step("set_aside")
                 at("set aside")
-                history.upgrade(connect)
+                history.upgrade(connect, revision)
             at("migrated")
             changed = step("close")["changed"]
             step("publish")

@@ -103,6 +103,26 @@ def test_interrupted_migration_never_replicates_old_rows_into_migrated_tables(fo
     assert quarantine(gateways) == []
 
 
+@pytest.mark.parametrize("phase", ["migrated", pytest.param("published", marks=pytest.mark.thorough)])
+def test_migration_that_did_not_take_over_is_undone_on_that_gateway_alone(form: Form, phase: str) -> None:
+    cents = sql("ALTER TABLE guest ALTER price TYPE int USING price * 100")
+    gateways, history = form(f"{EUROS}\n\ndef downgrade():\n    {cents}")
+
+    def die(reached: str) -> None:
+        if reached == phase:
+            raise Interrupted
+
+    with pytest.raises(Interrupted):
+        gateways.b.migrate(history, at=die)
+    gateways.expire_deadlines()
+    gateways.a.sql("INSERT INTO guest VALUES (2, NULL, 950)")
+    outcome = gateways.b.migrate(history, revision="-1")
+    assert (outcome["revision"], outcome["active"]) == ("1", False)
+    assert gateways.settle() == ""
+    assert prices(gateways.a) == prices(gateways.b) == ["450", "950"]
+    assert quarantine(gateways) == []
+
+
 @pytest.mark.thorough
 def test_migration_session_is_recognised_by_application_name_and_terminated_afterwards(form: Form) -> None:
     gateways, _ = form()
