@@ -53,7 +53,7 @@ class ConfigVars:
     STATE_DIR = "HSMX_CLUSTER_STATE_DIR"
     #: The agent's control socket, at most 107 bytes long. Default ``agent.sock`` in the state directory.
     CONTROL_SOCKET = "HSMX_CLUSTER_CONTROL_SOCKET"
-    #: Version of the firmware: a text, or a callable that returns one. Required.
+    #: Version of the firmware: a text, or a callable that returns one. Required without ``firmware_version=``.
     FIRMWARE_VERSION = "HSMX_CLUSTER_FIRMWARE_VERSION"
     #: Display name of this gateway. Default: the host name.
     NODE_NAME = "HSMX_CLUSTER_NODE_NAME"
