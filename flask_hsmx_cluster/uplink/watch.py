@@ -155,8 +155,12 @@ class PathWatch:
         )
         return self.traffic.latest._replace(is_silent=is_silent)
 
-    def note_outage(self, now: float) -> None:
-        if self.traffic.latest.unanswered >= SEVERAL_GUESTS or self.judge(now) is not CheckResult.PASSES:
+    def note_outage(self, now: float, was_unanswered_by_peer: bool) -> None:
+        """Note whether guests are not served. A failover ends no outage: only an answer does."""
+        traffic = self.traffic.latest
+        goes_on = was_unanswered_by_peer and self.traffic.served_at == -math.inf
+        waiting = traffic.trying if goes_on else traffic.unanswered
+        if waiting >= SEVERAL_GUESTS or self.judge(now) is not CheckResult.PASSES:
             self._unserved_at = now
 
     def get_state(self, now: float) -> TrafficState:

@@ -63,7 +63,7 @@ class FaultRules:
         self.trial_damping = FailoverDamping(MIN_TRIAL_INTERVAL_S)
         self._may_return = False
         self.began_by: Move | None = None
-        self._peer_failed_guests = False  #: the peer handed over because its guests got no answers
+        self.unanswered_by_peer: set[str] = set()  #: the peer handed over because these ports' guests got no answers
         self._accepted: frozenset[Cause] = frozenset()  #: a refusal that the peer had too, at a planned failover
 
     def choose_move(self) -> Move | None:
@@ -135,10 +135,10 @@ class FaultRules:
         if not self.trial_damping.allows(core.now):
             return None
         # Guests whom only the peer hears have nothing to lose, unless the peer has failed them during this same fault.
-        was_tried = peer.failed_takeover and self._peer_failed_guests and not core.doubts.reached
+        was_tried = peer.failed_takeover and self.unanswered_by_peer and not core.doubts.reached
         if Doubt.GUESTS_UNHEARD in doubts and not was_tried:
             return Move.TRIAL
-        if self._peer_failed_guests and core.now - core.since < TRAFFIC_TRIAL_INTERVAL_S:
+        if self.unanswered_by_peer and core.now - core.since < TRAFFIC_TRIAL_INTERVAL_S:
             doubts.discard(Doubt.TRAFFIC)
         return Move.TRIAL if doubts and has_writes and not peer.failed_takeover else None
 
@@ -176,7 +176,8 @@ class FaultRules:
         self.began_by = _infer_move(grant) if grant else Move.FACT
         self._may_return = self.core.peer_was_active and not resumed and self.began_by is not Move.RETURN
         peer_faults = grant.causes if grant and grant.motive is HandoverReason.HEALTH else ()
-        self._peer_failed_guests = any(cause.kind is CauseKind.UNREACHABLE for cause in peer_faults)
+        unanswered = (cause.port for cause in peer_faults if cause.kind is CauseKind.UNREACHABLE)
+        self.unanswered_by_peer = set(map(self.core.plan.port_name, unanswered))
         self._accepted = grant.causes & {REFUSED} if grant and self.began_by is None else frozenset()
         if grant:
             self._record(self.began_by, grant.motive)

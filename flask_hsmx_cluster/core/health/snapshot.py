@@ -41,7 +41,8 @@ class Snapshot(TypedDict):
     """The heartbeat loop's state. ``arbiter`` is the arbiter's last reply in the pending decision.
 
     ``unanswered_s`` has the ports on which this gateway doubts that it serves, or doubted that when it gave up the
-    role. Each has the time since its guests were last answered.
+    role. Each has the time since its guests were last answered. ``unanswered_by_peer`` has the ports for whose
+    guests the peer has handed the role over.
     """
 
     node: RoleStatus
@@ -51,6 +52,7 @@ class Snapshot(TypedDict):
     router_advertisements: list[AdvertisementStatus]
     guest_path: GuestPathStatus | None
     unanswered_s: dict[str, float]
+    unanswered_by_peer: list[str]
     alarms: list[AlarmStatus]
     pair_proofs: list[Proof]
     preference: PreferenceStatus | None

@@ -89,7 +89,10 @@ class Gateway:
         self.peer = None
         self.table = Table(pair)
         self.due_at = {}
-        heartbeat = SimpleNamespace(report_guests=self.report_guests, peer_revision=lambda: 1)
+        self.snapshot = {"unanswered_by_peer": []}
+        heartbeat = SimpleNamespace(
+            report_guests=self.report_guests, peer_revision=lambda: 1, snapshot=lambda: self.snapshot
+        )
         self.cluster = SimpleNamespace(
             role=lambda: self.role,
             revision_state=lambda: SimpleNamespace(applied=SimpleNamespace(settings=pair.settings, number=1)),
@@ -283,6 +286,20 @@ def test_a_served_guest_whose_dns_fails_only_since_the_failover_is_counted(pair,
     pair.fail_over()
     pair.run(6, resolving=[1])
     assert pair.b.observed.networks[0].formerly_served == formerly_served
+
+
+@pytest.mark.parametrize(
+    ("ports", "guests", "is_outage"),
+    [(["lan0"], [1, 2, 3], True), (["lan0"], [1], False), (["lan1"], [1, 2, 3], False)],
+)
+def test_an_outage_outlasts_its_failover_until_a_guest_is_served(pair, ports, guests, is_outage):
+    pair.b.snapshot["unanswered_by_peer"] = ports
+    pair.fail_over()
+    pair.run(stopped=guests)
+    assert ("critical" in pair.b.alarms()) == is_outage
+    pair.run(2, served=[1])
+    pair.run(stopped=[4, 5, 6])
+    assert pair.alarms() == ""
 
 
 def test_a_sample_counts_for_one_term_only(pair):
