@@ -59,10 +59,10 @@ def describe(status: Status) -> FilesSummary | None:
     if files is None or status["cluster"] is None or status["peer"] is None:
         return None
     peer = status["peer"]["name"]
-    if status["peer"]["role"] == "unknown":
-        files = _without_peer(files, peer)
     trees = files["trees"]
-    kind, text, remedy = _describe_headline(files, peer)
+    if is_peer_away := status["peer"]["role"] == "unknown":  # the last comparison says nothing of it now
+        trees = [tree | {"state": "waiting"} if tree["state"] == "synchronised" else tree for tree in trees]
+    kind, text, remedy = _describe_headline(files, peer, is_peer_away)
     progress = files["progress"]
     return FilesSummary(
         kind,
@@ -77,13 +77,7 @@ def describe(status: Status) -> FilesSummary | None:
     )
 
 
-def _without_peer(files: FilesStatus, peer: str) -> FilesStatus:
-    """Return the status without the last comparison, which says nothing of a gateway that is away."""
-    trees = [tree | {"state": "waiting"} if tree["state"] == "synchronised" else tree for tree in files["trees"]]
-    return files | {"trees": trees, "problem": files["problem"] or _("%(peer)s is unreachable.", peer=peer)}
-
-
-def _describe_headline(files: FilesStatus, peer: str) -> tuple[Kind, str, str]:
+def _describe_headline(files: FilesStatus, peer: str, is_peer_away: bool) -> tuple[Kind, str, str]:
     states = {tree["state"] for tree in files["trees"]}
     if files["problem"]:
         return "warn", _("Files are not replicated: %(why)s", why=files["problem"]), _(files["remedy"])
@@ -99,6 +93,8 @@ def _describe_headline(files: FilesStatus, peer: str) -> tuple[Kind, str, str]:
             _("Many files were deleted here. %(peer)s keeps its copies until you approve there.", peer=peer),
             "",
         )
+    if is_peer_away:
+        return "warn", _("Files are not replicated: %(why)s", why=_("%(peer)s is unreachable.", peer=peer)), ""
     if states & {"failed", "absent", "undeclared"}:
         return "warn", _("Some files differ between the gateways."), ""
     if "copying" in states:

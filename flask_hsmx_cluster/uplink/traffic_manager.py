@@ -118,9 +118,10 @@ class TrafficManager(Manager):
 
     def _report(self, site: Site, dialling: bool, now: float) -> None:
         is_tried = any(watch.traffic.latest.trying for watch in site.watches)
-        unanswered_by_peer = self._heartbeat.snapshot()["unanswered_by_peer"] if is_tried else ()
+        inherited = set(self._heartbeat.snapshot()["unanswered_by_peer"] if is_tried else ())
+        inherited -= {watch.path.port for watch in site.watches if watch.traffic.served_at > -math.inf}
         for watch in site.watches:
-            watch.note_outage(now, watch.path.port in unanswered_by_peer)
+            watch.note_outage(now, watch.path.port in inherited)
         results = {watch.judge(now) for watch in site.watches}
         failures = (result for result in (CheckResult.FAILS_HERE, CheckResult.FAILS_ON_BOTH) if result in results)
         self._heartbeat.report_guests(GuestsChecked(TEST_NAME, next(failures, CheckResult.PASSES)))

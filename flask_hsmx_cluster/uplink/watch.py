@@ -155,11 +155,14 @@ class PathWatch:
         )
         return self.traffic.latest._replace(is_silent=is_silent)
 
-    def note_outage(self, now: float, was_unanswered_by_peer: bool) -> None:
-        """Note whether guests are not served. A failover ends no outage: only an answer does."""
+    def note_outage(self, now: float, is_inherited: bool) -> None:
+        """Note whether guests are not served.
+
+        :param is_inherited: the peer handed over for this port's guests, and none has been served since. If a test
+            fails here too, those who try are not taken for phones behind a portal.
+        """
         traffic = self.traffic.latest
-        goes_on = was_unanswered_by_peer and self.traffic.served_at == -math.inf
-        waiting = traffic.trying if goes_on else traffic.unanswered
+        waiting = traffic.trying if is_inherited and self.failures else traffic.unanswered
         if waiting >= SEVERAL_GUESTS or self.judge(now) is not CheckResult.PASSES:
             self._unserved_at = now
 

@@ -150,7 +150,7 @@ def test_a_gateways_process_has_its_own_user_its_capabilities_and_its_boot_id(la
 
 
 def test_an_unprivileged_process_can_start_another_python_and_read_the_code(lab: Lab) -> None:
-    program = "import os, sys; os.execv(sys.executable, [sys.executable, '-c', 'import flask, sample_app.lab'])"
+    program = "import os, sys; os.execv(sys.executable, [sys.executable, '-c', 'import sample_app.lab.topology'])"
     command = lab.a._command(WEB_UID, NO_CAPABILITIES, sys.executable, "-c", program)
     subprocess.run(command, check=True, env=lab.a._environment(), cwd=lab.a.directory)
 

@@ -118,7 +118,8 @@ def _leaves_doubt(key: str, alarm: AlarmStatus, path: GuestPathStatus) -> bool:
     """Return whether an alarm may cut guests off, and no guest's traffic has shown whether it does."""
     kind, port, _ = identify(key)
     if kind.name == "conflict_*":  # one guest can claim the address without deceiving any other
-        return _list_served_since(alarm, path).isdisjoint([port] if port in path["ports"] else path["ports"])
+        served = {name for name, ago_s in (path["served_s"] or {}).items() if ago_s < _MAX_ANSWER_AGE_S}
+        return served.isdisjoint([port] if port in path["ports"] else path["ports"])
     return _is_about_uplink(key) and not _is_critical(alarm)
 
 

@@ -289,17 +289,25 @@ def test_a_served_guest_whose_dns_fails_only_since_the_failover_is_counted(pair,
 
 
 @pytest.mark.parametrize(
-    ("ports", "guests", "is_outage"),
-    [(["lan0"], [1, 2, 3], True), (["lan0"], [1], False), (["lan1"], [1, 2, 3], False)],
+    ("ports", "guests", "result", "is_outage"),
+    [
+        (["lan0"], [1, 2, 3], failing(Step.FORWARD), True),
+        (["lan0"], [1], failing(Step.FORWARD), False),
+        (["lan1"], [1, 2, 3], failing(Step.FORWARD), False),
+        (["lan0"], [1, 2, 3], PORTAL, False),
+    ],
 )
-def test_an_outage_outlasts_its_failover_until_a_guest_is_served(pair, ports, guests, is_outage):
+def test_an_outage_outlasts_its_failover_until_a_guest_is_served(pair, ports, guests, result, is_outage):
+    pair.settings = replace(SETTINGS, networks=(Network(ip_interface("10.9.0.1/16"), "lan0"),))
+    pair.a.result = NO_UPLINK
+    pair.b.result = result
     pair.b.snapshot["unanswered_by_peer"] = ports
     pair.fail_over()
     pair.run(stopped=guests)
     assert ("critical" in pair.b.alarms()) == is_outage
-    pair.run(2, served=[1])
-    pair.run(stopped=[4, 5, 6])
-    assert pair.alarms() == ""
+    pair.run(2, network=1, served=[9])
+    pair.run(40, stopped=guests)
+    assert "critical" not in pair.b.alarms()
 
 
 def test_a_sample_counts_for_one_term_only(pair):
