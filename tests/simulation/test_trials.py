@@ -247,3 +247,21 @@ def test_one_guest_with_forged_addresses_causes_two_failovers_at_most() -> None:
     internet.forging = True
     world.run(600)
     assert 1 <= len(world.terms) - 1 <= 2, world.log
+
+
+@pytest.mark.parametrize("late_s", [0.3, 0.6])
+def test_late_heartbeat_does_not_make_a_deaf_port_look_repaired(late_s: float) -> None:
+    world, internet = form_hotel()
+    world.lan.deaf.add("b")
+    world.run(5)
+    machine = world.machines["a"]
+    with machine.clocks:
+        machine.runtime.dispatch(HealthReport(Cause(CauseKind.DATABASE), True, 0))
+    world.run(12)
+    world.keep_busy("a", late_s)
+    world.run(3)
+    assert active(world) == ["a"], world.log
+    assert internet.serves_everybody(), world.log
+    world.lan.deaf.clear()
+    world.run(1)
+    assert active(world) == ["b"], world.log

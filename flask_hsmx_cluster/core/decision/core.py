@@ -356,6 +356,7 @@ class Core:
         passive = self.role is Role.PASSIVE
         hears_peer = port.hears_peer(self.now, self.plan.timing.path_down_s)
         silent = port.is_address_silent(hears_peer)
+        has_answered = not port.was_silent and (port.answered_at or -NEVER) >= max(self.since, port.carrier_since)
         return PortReport(
             info.mac if info else bytes(6),
             port.carrier,
@@ -363,7 +364,7 @@ class Core:
             port.hears_other_hosts(self.now),
             peer_seen=hears_peer,
             unseen=passive and silent and self.is_peer_fresh() and port.hears_guests_since_silence(self.now),
-            answered=passive and not silent and (port.answered_at or -NEVER) >= max(self.since, port.carrier_since),
+            answered=passive and not silent and has_answered,
         )
 
     # Events ---------------------------------------------------------------------------------------------

@@ -118,6 +118,8 @@ class PortEvidence:
     probed_at: float | None = None
     #: probes sent since the peer last answered
     unanswered: int = 0
+    #: The regular probes have found the virtual IP silent. Only an answer ends that, not a reset of the count.
+    was_silent: bool = False
     #: when another host was first heard after the virtual IP fell silent here
     heard_since: float | None = None
     #: when a probe last failed to be sent
@@ -146,6 +148,7 @@ class PortEvidence:
 
     def answered(self, now: float) -> None:
         self.answered_at = now
+        self.was_silent = False
         self.heard_since = None
         self.unanswered = 0
 

@@ -219,6 +219,8 @@ class Passive:
             return
         if core.now >= self.next_probe - (PROBE_INTERVAL_S / 4 if core.heartbeat_due else 0):
             self.next_probe = core.now + PROBE_INTERVAL_S
+            for port in core.ports.values():
+                port.was_silent |= port.is_address_silent(port.hears_peer(core.now, core.plan.timing.path_down_s))
             if core.phase is not Phase.WAITING:  # while waiting, only probe rounds are sent
                 core.probe_addresses()
         if core.phase is Phase.LISTENING:
