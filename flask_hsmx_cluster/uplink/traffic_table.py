@@ -46,6 +46,7 @@ _INSIDE = {
 _SYN = "tcp flags & (syn | ack) == syn"
 _SYN_ACK = "tcp flags & (syn | ack) == syn | ack"
 _ACK = "tcp flags & (syn | rst | ack) == ack"
+_VIA_MASTER = 'meta iifkind { "bridge", "bond" }'
 #: Stands for a ping. With ``icmp`` in the same rule, ``nft`` would list its key in a form that it cannot load again.
 _NOT_TCP = "meta l4proto != tcp"
 # From linux/netfilter.h and linux/netfilter/nf_tables.h.
@@ -161,6 +162,7 @@ def render_table(paths: Sequence[GuestInternetPath]) -> str:
     """
     if not paths:
         return ""
+    ports = ", ".join(sorted({f'"{nftables.validate_port(path.port)}"' for path in paths}))
     return "\n".join(
         (
             # Before every rule that could drop or redirect a packet, after all that could stop it, and after NAT.
@@ -168,9 +170,11 @@ def render_table(paths: Sequence[GuestInternetPath]) -> str:
             "chain passing { type filter hook forward priority 1000; }",
             "chain leaving { type filter hook postrouting priority 1000; }",
             "chain from_guests { }\nchain to_outside { }\nchain to_guests { }",
-            "chain to_gateway { }\nchain from_gateway { }",
+            "chain to_gateway { }\nchain from_gateway { }\nchain enslaved { }",
             *(_render_version(version, paths) for version in sorted({path.address.version for path in paths})),
             *(_render_network(number, path) for number, path in enumerate(paths)),
+            # A port that was put into a bridge or bond may still serve its guests, under that device's name.
+            f'chain from_guests {{ {_ACK} {_VIA_MASTER} iifname != {{ {ports} }} goto enslaved; }}',
         )
     )
 
@@ -266,6 +270,7 @@ chain to_{number} {{
     {_NOT_TCP} update {answered} {{ {receiver} }}
 }}
 chain from_guests {{ {ip} saddr {guests} iifname {ports} goto from_{number}; }}
+chain enslaved {{ {ip} saddr {guests} goto from_{number}; }}
 chain to_outside {{ {ip} saddr {guests} iifname {ports} goto outwards_{number}; }}
 chain to_gateway {{
     {ip} saddr {guests} {ip} saddr != {ip_address(path.guest)} iifname {ports} \

@@ -115,6 +115,14 @@ def test_a_guest_who_was_served_is_owed_an_answer_although_nothing_leaves(lab: L
     assert list_sets_with_guest(table, 4) == {"answered", "tried", "owed"}
 
 
+def test_guests_who_are_served_through_a_bridge_are_good_news(lab: Lab, table: TrafficTable) -> None:
+    bridge = "ip link add br0 up type bridge; ip link set lan1 master br0", "ip link del br0"
+    with changed(lab.a.namespace, bridge):
+        wait_until(lambda: connect(lab, 4))
+        wait_until(lambda: table.read_changes()[0] == {0}, timeout_s=2)
+    wait_until(lambda: connect(lab, 4) and connect(lab, 6))
+
+
 def test_an_old_connection_is_no_good_news(lab: Lab, table: TrafficTable) -> None:
     with open_line(lab, 4) as line:
         line.connect((SERVERS[4], 443))
