@@ -11,6 +11,8 @@ import json
 import re
 import sys
 import time
+from collections.abc import Iterator
+from itertools import chain, zip_longest
 from pathlib import Path
 
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
@@ -20,7 +22,7 @@ from .busy import count_false_failovers
 from .contenders import KEEPALIVED, THIS_TREE, Hotel, open_hotel, split_contender
 from .crowd import MAX_GUESTS
 from .report import BUSY, HEADING, Row, format_run, format_shares, format_steps
-from .run import CASES, RUNS_PER_HOTEL, measure
+from .run import CASES, RUNS_PER_HOTEL, measure, wait_for_calm
 
 #: A contender is given up after this many failed runs with one number of guests.
 _MAX_FAILURES = 3
@@ -39,6 +41,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--former", metavar="COMMIT", help="add this commit, with its own sample firmware")
     parser.add_argument("--runs", type=int, default=9, help="of each case (default: %(default)s)")
     parser.add_argument("--minutes", type=float, default=10, help="of the case busy (default: %(default)s)")
+    parser.add_argument("--in-turn", action="store_true", help="build all hotels, and alternate between their runs")
     parser.add_argument("--steps", action="store_true", help="print the steps of every run, not only the median one's")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write all runs here, too")
     options = parser.parse_args()
@@ -58,8 +61,11 @@ def parse_options() -> argparse.Namespace:
     return options
 
 
-def fill(rows: list[Row], runs: int, steps: bool) -> None:
-    """Measure the cases of one hotel in turn, and print each row when it is complete. A broken hotel is rebuilt."""
+def fill(rows: list[Row], runs: int, steps: bool) -> Iterator[None]:
+    """Measure the cases of one hotel in turn, and print each row when it is complete. A broken hotel is rebuilt.
+
+    Yield between two runs, while the hotel is calm.
+    """
 
     def find_next() -> Row | None:
         row = min(rows, key=Row.count_attempts)
@@ -76,6 +82,9 @@ def fill(rows: list[Row], runs: int, steps: bool) -> None:
                     if not (following := find_next()):
                         break
                     row = following
+                    hotel.wait_until_ready()
+                    wait_for_calm(hotel.lab)
+                    yield
         except (LabError, ClusterError, OSError) as error:  # a gateway that loses its role also loses its route
             _add_failure(row, error)
 
@@ -108,11 +117,13 @@ def main() -> int:
     print(HEADING, flush=True)
     try:
         for guests in options.guests:
+            hotels = []
             for contender in options.contenders:
-                rows = [Row(guests, contender, case) for case in options.cases if case != BUSY]
-                table += rows
-                if rows:
-                    fill(rows, options.runs, options.steps)
+                if rows := [Row(guests, contender, case) for case in options.cases if case != BUSY]:
+                    table += rows
+                    hotels.append(fill(rows, options.runs, options.steps))
+            for _turn in zip_longest(*hotels) if options.in_turn else chain(*hotels):
+                pass
         if BUSY in options.cases:
             rows = [Row(min(options.guests), contender, BUSY) for contender in options.contenders]
             table += rows

@@ -167,7 +167,7 @@ def _prepare(hotel: Hotel, run: Run) -> Gateway:
     hotel.crowd.connect(active)
     if lacking := hotel.crowd.wait_until_replicated(hotel.lab.other(active)):
         run.notes.append(f"the passive gateway lacked {lacking} connections before the fault")
-    if not _wait_for_calm(hotel.lab):
+    if not wait_for_calm(hotel.lab):
         run.notes.append("the gateways were busy before the fault")
     if isinstance(hotel, Firmware) and hotel.wait_until_ready() is not active:
         raise LabError("the role moved without a fault")
@@ -212,7 +212,7 @@ def _describe_gap(times: list[float], at: float, end: float, what: str) -> list[
     ]
 
 
-def _wait_for_calm(lab: Lab) -> bool:
+def wait_for_calm(lab: Lab) -> bool:
     deadline = time.monotonic() + _CALM_TIMEOUT_S
     while time.monotonic() < deadline:
         pids = [pid for gateway in lab.gateways for pid in gateway.namespace.pids()]
