@@ -174,7 +174,7 @@ def render_table(paths: Sequence[GuestInternetPath]) -> str:
             *(_render_version(version, paths) for version in sorted({path.address.version for path in paths})),
             *(_render_network(number, path) for number, path in enumerate(paths)),
             # A port that was put into a bridge or bond may still serve its guests, under that device's name.
-            f'chain from_guests {{ {_ACK} {_VIA_MASTER} iifname != {{ {ports} }} goto enslaved; }}',
+            f"chain from_guests {{ {_ACK} {_VIA_MASTER} iifname != {{ {ports} }} goto enslaved; }}",
         )
     )
 
