@@ -61,11 +61,12 @@ def parse_options() -> argparse.Namespace:
     return options
 
 
-def fill(rows: list[Row], runs: int, steps: bool) -> Iterator[None]:
+def fill(rows: list[Row], options: argparse.Namespace) -> Iterator[None]:
     """Measure the cases of one hotel in turn, and print each row when it is complete. A broken hotel is rebuilt.
 
-    Yield between two runs, while the hotel is calm.
+    With ``--in-turn``, yield between two runs, while the hotel is calm.
     """
+    runs = options.runs
 
     def find_next() -> Row | None:
         row = min(rows, key=Row.count_attempts)
@@ -76,15 +77,16 @@ def fill(rows: list[Row], runs: int, steps: bool) -> Iterator[None]:
         try:
             with open_hotel(row.contender, row.guests) as hotel:
                 for number in range(RUNS_PER_HOTEL):
-                    _add_run(row, hotel, number, steps)
+                    _add_run(row, hotel, number, options.steps)
                     if row.count_attempts() == runs:
                         print(row.format(), flush=True)
                     if not (following := find_next()):
                         break
                     row = following
-                    hotel.wait_until_ready()
-                    wait_for_calm(hotel.lab)
-                    yield
+                    if options.in_turn:
+                        hotel.wait_until_ready()
+                        wait_for_calm(hotel.lab)
+                        yield
         except (LabError, ClusterError, OSError) as error:  # a gateway that loses its role also loses its route
             _add_failure(row, error)
 
@@ -121,7 +123,7 @@ def main() -> int:
             for contender in options.contenders:
                 if rows := [Row(guests, contender, case) for case in options.cases if case != BUSY]:
                     table += rows
-                    hotels.append(fill(rows, options.runs, options.steps))
+                    hotels.append(fill(rows, options))
             for _turn in zip_longest(*hotels) if options.in_turn else chain(*hotels):
                 pass
         if BUSY in options.cases:
