@@ -31,6 +31,7 @@ from .privileges import (
     WEB_UID,
     command,
     make_tun,
+    raise_priority,
 )
 from .sshd import Sshd
 
@@ -256,6 +257,7 @@ class Gateway:
     def start_agent(self) -> None:
         argv = (sys.executable, "-m", "flask", "--app", self.app, "cluster", "agent")
         self.agent = self._start("agent", AGENT_UID, AGENT_CAPABILITIES, *argv)
+        raise_priority(self.agent.pid)
 
     def start_web(self) -> None:
         options = ("--config", "python:sample_app.lab.web_server", "--bind", self.web_address)

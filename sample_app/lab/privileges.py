@@ -6,6 +6,7 @@ there, such a closed directory is covered by an empty one that holds what the pr
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
 import stat
@@ -23,6 +24,7 @@ GROUP = 61000
 #: The capabilities of the agent. The web app has none.
 AGENT_CAPABILITIES = "-all,+net_admin,+net_raw"
 NO_CAPABILITIES = "-all"
+_NICENESS = -10
 _TUN = Path("/dev/net/tun")
 
 
@@ -37,6 +39,13 @@ def command(uid: int, capabilities: str, machine: Path, argv: Sequence[str]) -> 
     drop = ["setpriv", f"--reuid={uid}", f"--regid={GROUP}", "--clear-groups", "--no-new-privs"]
     drop += [f"--{kind}={capabilities}" for kind in ("inh-caps", "ambient-caps", "bounding-set")]
     return ["sh", "-euc", "\n".join((*_mounts(machine), 'exec "$@"')), "sh", *drop, *argv]
+
+
+def raise_priority(pid: int) -> None:
+    """Give a process that has just started, and its session, the priority that the agent's unit asks for."""
+    with contextlib.suppress(OSError):  # a container may forbid it, and a kernel may have no autogroups
+        os.setpriority(os.PRIO_PROCESS, pid, _NICENESS)
+        Path(f"/proc/{pid}/autogroup").write_text(str(_NICENESS))
 
 
 def make_tun(machine: Path) -> None:

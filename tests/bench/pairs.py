@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Protocol
 
 from sample_app.lab import Gateway, Lab, LabError, form, wait_for_roles
+from sample_app.lab.privileges import raise_priority
 from sample_app.lab.topology import CableKind
 
 from . import former
@@ -208,6 +209,7 @@ class Keepalived:
             (gateway.directory / files[option]).unlink(missing_ok=True)
         self._start_companions(gateway)
         gateway.agent = gateway.namespace.popen("keepalived", "-n", "-P", "-l", *options)
+        raise_priority(gateway.agent.pid)  # as high as the agent's, although its own unit asks for none
 
     def power_off(self, active: Gateway) -> float:
         return self.lab.faults.power_off(active, TIDY_AFTER_S)

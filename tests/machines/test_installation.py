@@ -2,6 +2,7 @@
 
 import subprocess
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
@@ -15,6 +16,11 @@ import http.client
 connection = http.client.HTTPConnection("10.0.0.100")
 connection.request("GET", "/network/cluster/")
 print(connection.getresponse().getheader("Location"))'"""
+AGENT = "hsmx-cluster-agent"
+DROP_IN = f"/run/systemd/system/{AGENT}.service.d/nice.conf"
+RESTART_WITH_NICENESS_3 = f"""printf '[Service]\\nNice=3\\n' | install -D -m 644 /dev/stdin {DROP_IN}
+systemctl daemon-reload
+systemctl restart {AGENT}"""
 
 
 def reaches_the_provider(pair: Pair) -> bool:
@@ -44,3 +50,15 @@ def test_guests_keep_their_login_and_the_internet_in_the_pages_failover(pair: Pa
         guests.wait_until_served()
     assert pair.active is not former
     assert within(5, lambda: reaches_the_provider(pair))
+
+
+@pytest.mark.skipif(not Path("/proc/self/autogroup").exists(), reason="this kernel has no autogroups")
+def test_agents_session_gets_the_niceness_of_its_unit(pair: Pair) -> None:
+    pair.wait_until_whole()
+    passive = pair.passive
+    try:  # a container may forbid a negative value
+        passive.run(RESTART_WITH_NICENESS_3)
+        assert passive.run(f"cat /proc/$(systemctl show -P MainPID {AGENT})/autogroup").stdout.endswith("nice 3\n")
+    finally:
+        passive.run(f"rm {DROP_IN}; systemctl daemon-reload; systemctl restart {AGENT}")
+        pair.wait_until_whole()

@@ -9,6 +9,7 @@ import pwd
 import shutil
 import subprocess
 from collections.abc import Callable
+from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
@@ -93,6 +94,14 @@ def test_regenerated_systemd_unit_keeps_the_sites_settings(root: Path) -> None:
         assert settings["CapabilityBoundingSet"] == settings["AmbientCapabilities"]
         assert list(unit.find_differences(text)) == []
         unit.INSTALLED.write_text(text)
+
+
+def test_regenerated_unit_keeps_the_sites_commands_beside_the_shipped_one() -> None:
+    [shipped] = unit.read(unit.SHIPPED.read_text())["ExecStartPost"]
+    text = BY_HAND + "ExecStartPost=/usr/bin/logger started\n"
+    for _ in range(2):
+        text = unit.render(replace(SITE, former=text))
+        assert unit.read(text)["ExecStartPost"] == [shipped, "/usr/bin/logger started"]
 
 
 def test_a_dhcp_uplink_gives_the_agent_the_right_to_low_ports(root: Path) -> None:
