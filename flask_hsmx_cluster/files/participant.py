@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from ..core.linux.clock import boot_time_s
 from ..core.values import read
-from ..services.interface import Participant, Transition
+from ..services.interface import Participant, Stage, Transition
 from ..services.orchestrator import BEFORE_STAGE_TIMEOUT_S
 from .worker_api import FILE_SYNC, FileSyncSetup
 
@@ -35,6 +35,9 @@ class FileSync(Participant):
 
     def configure(self, data: Mapping[str, object]) -> None:
         self._socket = read(FileSyncSetup, data).socket
+
+    def is_awaited(self, stage: Stage) -> bool:
+        return stage is not Stage.BEFORE_ACTIVE or self._transition.needs_data
 
     def before_active(self) -> None:
         """Stop all copying. Replacing a file that a service has already opened would lose that service's writes."""

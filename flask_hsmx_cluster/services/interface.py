@@ -110,6 +110,7 @@ class Transition:
     :param drains: whether this gateway is to go on forwarding after the handover.
     :param silenced: whether it has silenced the shared addresses for that.
     :param at: when the agent first reported the role change, in seconds on the boot clock.
+    :param needs_data: whether a service or hook that runs before the claim may use the database or the files.
     """
 
     reason: str = ""
@@ -118,3 +119,4 @@ class Transition:
     drains: bool = False
     silenced: bool = False
     at: float = 0.0
+    needs_data: bool = True

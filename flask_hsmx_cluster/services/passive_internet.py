@@ -17,7 +17,7 @@ from ..core.linux import nftables
 from ..core.linux.nftables import run
 from ..core.values import read
 from ..errors import ClusterError, cause_of
-from .interface import Participant
+from .interface import Participant, Stage
 from .worker_api import PASSIVE_INTERNET, DirectLink, PassiveInternetReport, PassiveInternetSetup
 
 log = logging.getLogger(__name__)
@@ -95,6 +95,9 @@ class PassiveInternet(Participant):
             for version in (4, 6):
                 self._remove_route_and_rules(version)
             Path(setup.marker).unlink(missing_ok=True)
+
+    def is_awaited(self, stage: Stage) -> bool:
+        return self._link is not None and super().is_awaited(stage)
 
     def before_active(self) -> None:
         """Stop routing through the peer."""
@@ -194,7 +197,9 @@ class PassiveInternet(Participant):
             took_ms = round((time.monotonic() - began) * 1000, 1)
             through_peer = f"dev {link.port} " in run("ip", "route", "get", reached)
             result: PassiveInternetReport = {"state": "reachable", "took_ms": took_ms, "through_peer": through_peer}
-        except (ClusterError, OSError) as error:
+        except ClusterError as error:
+            result = {"state": "unreachable", "problem": error.message}
+        except OSError as error:
             result = {"state": "unreachable", "problem": cause_of(error)}
         if result["state"] != self._probe_result.get("state"):
             log.info("The internet is %s (%s port %d)", result["state"], *target)

@@ -212,8 +212,8 @@ def kill_leftovers(*marks: str) -> int:
                 if not wanted.isdisjoint(environment.split(b"\0")):
                     os.kill(int(pid), signal.SIGKILL)
                     ended.add(int(pid))
-            except OSError:
-                continue
-            if environment:
+                if environment:
+                    examined.add(pid)
+            except OSError:  # The process has ended, or belongs to another user.
                 examined.add(pid)
     return len(ended)

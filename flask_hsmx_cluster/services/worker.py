@@ -71,6 +71,7 @@ class ServicesWorker:
                 self._transition.term = request.term
                 self._transition.released = request.released
                 self._transition.drains = request.drains
+                self._transition.needs_data = request.needs_data
                 # A keep-alive repeats the number of the last request, so only a new number means a new request.
                 if request.turn != turn:
                     turn = request.turn

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from ..core.node.agent import Agent
+from ..services.config import read_services_config
 from .manager import UplinkManager
 from .tracer import Tracer
 from .traffic_manager import TrafficManager
@@ -11,5 +14,7 @@ from .traffic_table import TrafficTable
 
 def register(agent: Agent) -> None:
     if tracer := agent.find(Tracer):  # a simulated gateway has no kernel that could forward
-        tests = agent.add(UplinkManager(agent, tracer))
-        agent.add(TrafficManager(agent, tests, TrafficTable()))
+        read_firmware = partial(read_services_config, agent.config.services)
+        tests = UplinkManager(agent.cluster, agent.heartbeat, agent.rpc, tracer, read_firmware, agent.wake)
+        agent.add(tests)
+        agent.add(TrafficManager(tests, TrafficTable(), agent.heartbeat, agent.rpc, agent.wake))

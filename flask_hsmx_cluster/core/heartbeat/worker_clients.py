@@ -309,6 +309,7 @@ class ServicesClient:
             term=self._term.counter,
             released=self._released,
             drains=self._drains,
+            needs_data=self.needs_database,
         )
         return self._link.post(request, at)
 

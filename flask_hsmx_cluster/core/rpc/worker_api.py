@@ -131,6 +131,7 @@ class SetStage(WorkerRequest[None], name="stage"):
     term: int
     released: bool  #: the peer's active-only services have certainly stopped
     drains: bool = False  #: the shared addresses are to be silenced before the handover
+    needs_data: bool = True  #: a service or hook that runs before the claim may use the database or the files
 
 
 class StageReachedEvent(TypedDict):

@@ -11,7 +11,6 @@ from flask_hsmx_cluster.services import conntrack_peer
 from flask_hsmx_cluster.services.conntrack_peer import ConntrackPeerWatcher
 from flask_hsmx_cluster.services.peer_api import OwnAddress, OwnAddresses
 from flask_hsmx_cluster.services.planner import ConntrackPeer
-from tests.unit.agent_core import make_core
 
 PEER_ADDRESSES = (OwnAddress(ip_address("203.0.113.12"), "wan0"),)
 
@@ -34,8 +33,7 @@ def gateway(monkeypatch):
     )
     cluster = SimpleNamespace(settings=lambda: settings, node_id="a")
     store = SimpleNamespace(peer=lambda: gateway)
-    core = make_core(cluster=cluster, store=store, rpc=SimpleNamespace(send=send))
-    gateway.watcher = ConntrackPeerWatcher(core, gateway.known.append)
+    gateway.watcher = ConntrackPeerWatcher(cluster, store, SimpleNamespace(send=send), gateway.known.append)
     return gateway
 
 

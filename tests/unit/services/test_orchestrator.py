@@ -7,10 +7,13 @@ import time
 from typing import Any
 
 from flask_hsmx_cluster import features
-from flask_hsmx_cluster.pppoe.participant import DISCONNECT_TIMEOUT_S
+from flask_hsmx_cluster.files.participant import FileSync
+from flask_hsmx_cluster.pppoe.participant import DISCONNECT_TIMEOUT_S, PPPoE
+from flask_hsmx_cluster.services.hooks import Hooks, Runner
 from flask_hsmx_cluster.services.interface import Participant, Stage, Transition
 from flask_hsmx_cluster.services.managed_services import STOP_TIMEOUT_S
 from flask_hsmx_cluster.services.orchestrator import BEFORE_STEP_TIMEOUT_S, Orchestrator
+from flask_hsmx_cluster.services.passive_internet import PassiveInternet
 from tests.support.waiting import within
 
 from .fakes import LoggingParticipant
@@ -273,3 +276,18 @@ def test_role_change_waits_only_for_the_steps_that_a_component_has() -> None:
             """Start something."""
 
     assert [stage for stage in Stage if Starter().is_awaited(stage)] == [Stage.ACTIVE]
+
+
+def test_guests_wait_for_no_step_that_the_host_has_not_declared() -> None:
+    transition = Transition(needs_data=False)
+    hooks = Hooks(transition, Runner())
+    undeclared = [hooks, PassiveInternet(), PPPoE(transition)]
+    files = FileSync(transition)
+    assert not any(each.is_awaited(stage) for each in undeclared for stage in Stage)
+    assert not files.is_awaited(Stage.BEFORE_ACTIVE)
+    assert files.is_awaited(Stage.ACTIVE), "services must not start while files are copied"
+
+    transition.needs_data = True
+    hooks.configure({"hooks": [{"name": "early", "step": "before_active", "command": ["/bin/true"]}]})
+    assert files.is_awaited(Stage.BEFORE_ACTIVE)
+    assert [stage for stage in Stage if hooks.is_awaited(stage)] == [Stage.BEFORE_ACTIVE]
