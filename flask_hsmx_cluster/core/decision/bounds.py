@@ -7,7 +7,6 @@ broken, no frame lost by chance, and machines that react within :attr:`Site.late
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
@@ -215,212 +214,84 @@ def unlimited_delay(why: str) -> Step:
 # Bounds -----------------------------------------------------------------------------------------------------
 
 
-def _power_off_bound(site: Site) -> Bound:
-    return Bound(
-        Fault.POWER_OFF,
-        (),
-        (message_transit_delay(site), *early_detection_delays(site), *delays_before_address_claim(site)),
-    )
-
-
-def _power_off_with_carrier_loss_bound(site: Site) -> Bound:
-    return Bound(
-        Fault.POWER_OFF_DIRECT,
-        (),
-        (carrier_loss_detection_delay(site), early_detection_delays(site)[1], *delays_before_address_claim(site)),
-    )
-
-
-def _quick_reboot_bound(site: Site) -> Bound:
-    """Return the bound for a quick reboot: the rebooted gateway listens while its peer probes and claims."""
+def _delays_while_neither_serves(fault: Fault, site: Site) -> tuple[Step, ...]:
+    """Return the steps of a fault's longest outage, without those of an arbiter."""
+    timing = site.timing
+    message = message_transit_delay(site)
+    round_trip = message_transit_delay(site, 2)
+    silence = silence_detection_delay(site)
+    probes = probe_round_delay(site)
     discovery = delay_of_heartbeat_intervals(site, 4, "peer discovery")
-    none = (
-        message_transit_delay(site),
-        silence_detection_delay(site),
-        probe_round_delay(site),
-        discovery,
-        probe_round_delay(site),
-        *delays_before_address_claim(site),
-    )
-    return Bound(Fault.POWER_BLINK, (), none)
-
-
-def _power_off_after_stall_bound(site: Site) -> Bound:
-    patience_s = max(site.timing.lease_s, silence_detection_delay(site).seconds + probe_round_duration_s(site))
-    patience = Step("stall allowance", "1.25 × the observed stall, at most the lease", patience_s)
-    return Bound(
-        Fault.POWER_OFF_AFTER_STALL, (), (message_transit_delay(site), patience, *delays_before_address_claim(site))
-    )
-
-
-def _agent_dead_bound(site: Site) -> Bound:
-    return Bound(
-        Fault.AGENT_DEAD,
-        (),
-        (message_transit_delay(site), probing_delay_after_lease_expiry(site), *delays_before_address_claim(site)),
-    )
-
-
-def _frozen_agent_resumes_bound(site: Site) -> Bound:
-    """Return the worst case for a frozen agent that resumes after its lease has expired."""
-    timing = site.timing
-    none = (
-        probing_delay_after_lease_expiry(site),
-        Step(
-            "listening again",
-            "the longer of half a lease and 3 heartbeats",
-            max(timing.lease_s / 2, 3 * timing.pace_s),
-        ),
-        delay_of_heartbeat_intervals(site, 4, "peer discovery"),
-        message_transit_delay(site, 2),
-        *delays_before_address_claim(site),
-    )
-    return Bound(Fault.AGENT_THAWED, (), none)
-
-
-def _machine_pause_bound(site: Site) -> Bound:
-    return Bound(
-        Fault.PAUSE,
-        _delays_until_split_brain_ends(site),
-        (
-            message_transit_delay(site),
-            silence_detection_delay(site),
-            probe_round_delay(site),
-            *delays_before_address_claim(site),
-        ),
-    )
-
-
-def _delays_until_split_brain_ends(site: Site) -> tuple[Step, ...]:
-    """Return the steps that end a split-brain: one gateway steps down at the peer's next message."""
-    return (delay_of_heartbeat_intervals(site, 1, "next heartbeat"), message_transit_delay(site, 2))
-
-
-def _delays_during_handover(site: Site) -> tuple[Step, ...]:
-    """Return the steps of a handover whose outage begins with the fault: offer, answer, grant."""
-    return (
-        message_transit_delay(site, 3),
-        repeated_message_delay(True),
-        *delays_before_address_release(site),
-        *delays_before_address_claim(site),
-    )
-
-
-def _pulled_lan_cable_bound(site: Site) -> Bound:
-    return Bound(Fault.LAN_CABLE, (), (carrier_loss_detection_delay(site), *_delays_during_handover(site)))
-
-
-def _dead_lan_bound(site: Site) -> Bound:
     reported = delay_of_heartbeat_intervals(site, 2, "report and reaction")
-    return Bound(
-        Fault.DEAD_LAN,
-        (),
-        (
-            message_transit_delay(site, 2),
-            silent_address_detection_delay(site),
-            reported,
-            *_delays_during_handover(site),
-        ),
-    )
+    release = delays_before_address_release(site)
+    claim = delays_before_address_claim(site)
+    # A handover whose outage begins with the fault has three messages: offer, answer, grant.
+    handover = (message_transit_delay(site, 3), repeated_message_delay(True), *release, *claim)
+    match fault:
+        case Fault.POWER_OFF:
+            return (message, *early_detection_delays(site), *claim)
+        case Fault.POWER_OFF_DIRECT:
+            return (carrier_loss_detection_delay(site), early_detection_delays(site)[1], *claim)
+        case Fault.POWER_BLINK:  # the rebooted gateway listens while its peer probes and claims
+            return (message, silence, probes, discovery, probes, *claim)
+        case Fault.POWER_OFF_AFTER_STALL:
+            patience_s = max(timing.lease_s, silence.seconds + probes.seconds)
+            patience = Step("stall allowance", "1.25 × the observed stall, at most the lease", patience_s)
+            return (message, patience, *claim)
+        case Fault.AGENT_DEAD:
+            return (message, probing_delay_after_lease_expiry(site), *claim)
+        case Fault.AGENT_THAWED:
+            listen_s = max(timing.lease_s / 2, 3 * timing.pace_s)
+            listening = Step("listening again", "the longer of half a lease and 3 heartbeats", listen_s)
+            return (probing_delay_after_lease_expiry(site), listening, discovery, round_trip, *claim)
+        case Fault.PAUSE:
+            return (message, silence, probes, *claim)
+        case Fault.LAN_CABLE:
+            return (carrier_loss_detection_delay(site), *handover)
+        case Fault.DEAD_LAN:
+            return (round_trip, silent_address_detection_delay(site), reported, *handover)
+        case Fault.DEAF_LAN:
+            return (round_trip, silent_address_delay_despite_heartbeats(), reported, *handover)
+        case Fault.REQUEST | Fault.RETURN | Fault.DATABASE:
+            # The active gateway serves until it releases.
+            # A drain, which is one of the services, silences the addresses before the last writes are confirmed.
+            return (*release[1:], message, repeated_message_delay(False), *claim)
+        case Fault.BOOT_TOGETHER:
+            return (Step("listening", "start-up delay", timing.boot_hold_s), discovery, round_trip, *claim)
+        case Fault.BOOT_ALONE:
+            return (*_delays_before_probing_alone(timing), probes, *claim)
+        case Fault.RESTART | Fault.CABLES | Fault.PASSIVE:
+            return ()
+        case Fault.SILENCED | Fault.TAKE_OVER | Fault.ISOLATION | Fault.HEALED:  # both gateways serve
+            return ()
 
 
-def _lan_port_receives_nothing_bound(site: Site) -> Bound:
-    reported = delay_of_heartbeat_intervals(site, 2, "report and reaction")
-    return Bound(
-        Fault.DEAF_LAN,
-        (),
-        (
-            message_transit_delay(site, 2),
-            silent_address_delay_despite_heartbeats(),
-            reported,
-            *_delays_during_handover(site),
-        ),
-    )
-
-
-def _planned_handover_bound(fault: Fault) -> Callable[[Site], Bound]:
-    """Return the bound of a handover in which the active gateway serves until it releases.
-
-    A drain, which is one of the services, silences the addresses before the last writes are confirmed.
-    """
-
-    def bound(site: Site) -> Bound:
-        silent = delays_before_address_release(site)[1:]
-        messages = (message_transit_delay(site), repeated_message_delay(False))
-        return Bound(fault, (), (*silent, *messages, *delays_before_address_claim(site)))
-
-    return bound
-
-
-def _no_outage_bound(fault: Fault) -> Callable[[Site], Bound]:
-    return lambda site: Bound(fault, (), ())
-
-
-def _boot_together_bound(site: Site) -> Bound:
-    none = (
-        Step("listening", "start-up delay", site.timing.boot_hold_s),
-        delay_of_heartbeat_intervals(site, 4, "peer discovery"),
-        message_transit_delay(site, 2),
-        *delays_before_address_claim(site),
-    )
-    return Bound(Fault.BOOT_TOGETHER, (message_transit_delay(site, 2),), none)
-
-
-def _boot_alone_bound(site: Site) -> Bound:
-    timing = site.timing
+def _delays_before_probing_alone(timing: Timing) -> tuple[Step, Step]:
     listen_s = max(timing.boot_hold_s, GATE_LEASES * timing.lease_s)
     again_s = max(timing.lease_s / 4, timing.round_probes / WAIT_PROBES_PER_S) + min(
         timing.interval_s, PROBE_INTERVAL_S
     )
-    none = (
+    return (
         Step("listening alone", "start-up delay, or 3 leases if that is longer and no guest traffic is seen", listen_s),
         Step("next attempt", "the longer of a quarter of the lease and failed probes ÷ 5 s, plus a heartbeat", again_s),
-        probe_round_delay(site),
-        *delays_before_address_claim(site),
     )
-    return Bound(Fault.BOOT_ALONE, (), none)
 
 
-def _forced_takeover_bound(site: Site) -> Bound:
-    return Bound(Fault.TAKE_OVER, (unlimited_delay("both serve until contact is restored"),), ())
-
-
-def _heartbeats_lost_bound(site: Site) -> Bound:
-    return Bound(Fault.SILENCED, (unlimited_delay("both serve from two leases after the last heartbeat"),), ())
-
-
-def _isolation_bound(site: Site) -> Bound:
-    return Bound(Fault.ISOLATION, (unlimited_delay("both serve, because each appears dead to the other"),), ())
-
-
-def _partition_healed_bound(site: Site) -> Bound:
-    return Bound(Fault.HEALED, _delays_until_split_brain_ends(site), ())
-
-
-BOUNDS: Mapping[Fault, Callable[[Site], Bound]] = {
-    Fault.POWER_OFF: _power_off_bound,
-    Fault.POWER_OFF_DIRECT: _power_off_with_carrier_loss_bound,
-    Fault.POWER_BLINK: _quick_reboot_bound,
-    Fault.POWER_OFF_AFTER_STALL: _power_off_after_stall_bound,
-    Fault.AGENT_DEAD: _agent_dead_bound,
-    Fault.AGENT_THAWED: _frozen_agent_resumes_bound,
-    Fault.PAUSE: _machine_pause_bound,
-    Fault.LAN_CABLE: _pulled_lan_cable_bound,
-    Fault.DEAD_LAN: _dead_lan_bound,
-    Fault.DEAF_LAN: _lan_port_receives_nothing_bound,
-    Fault.REQUEST: _planned_handover_bound(Fault.REQUEST),
-    Fault.RESTART: _no_outage_bound(Fault.RESTART),
-    Fault.RETURN: _planned_handover_bound(Fault.RETURN),
-    Fault.DATABASE: _planned_handover_bound(Fault.DATABASE),
-    Fault.CABLES: _no_outage_bound(Fault.CABLES),
-    Fault.PASSIVE: _no_outage_bound(Fault.PASSIVE),
-    Fault.BOOT_TOGETHER: _boot_together_bound,
-    Fault.BOOT_ALONE: _boot_alone_bound,
-    Fault.SILENCED: _heartbeats_lost_bound,
-    Fault.TAKE_OVER: _forced_takeover_bound,
-    Fault.ISOLATION: _isolation_bound,
-    Fault.HEALED: _partition_healed_bound,
-}
+def _delays_while_both_serve(fault: Fault, site: Site) -> tuple[Step, ...]:
+    """Return the steps of a fault's longest split-brain, without an arbiter."""
+    match fault:
+        case Fault.PAUSE | Fault.HEALED:  # one gateway steps down at the peer's next message
+            return (delay_of_heartbeat_intervals(site, 1, "next heartbeat"), message_transit_delay(site, 2))
+        case Fault.BOOT_TOGETHER:
+            return (message_transit_delay(site, 2),)
+        case Fault.SILENCED:
+            return (unlimited_delay("both serve from two leases after the last heartbeat"),)
+        case Fault.TAKE_OVER:
+            return (unlimited_delay("both serve until contact is restored"),)
+        case Fault.ISOLATION:
+            return (unlimited_delay("both serve, because each appears dead to the other"),)
+        case _:
+            return ()
 
 
 #: The faults in which a gateway claims because the peer is silent, and asks the arbiter first.
@@ -440,7 +311,7 @@ _CLAIMED_UNHEARD = frozenset(
 
 def bound(fault: Fault, site: Site) -> Bound:
     """Return the longest outage and the longest split-brain that a fault can cause."""
-    base = BOUNDS[fault](site)
+    base = Bound(fault, two=_delays_while_both_serve(fault, site), none=_delays_while_neither_serves(fault, site))
     if site.arbiter is ArbiterUse.NONE:
         return base
     answer = Step("the arbiter's answer", "at most 1 s", REPLY_TIMEOUT_S)

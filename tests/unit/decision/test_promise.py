@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.core.decision import tables
-from flask_hsmx_cluster.core.decision.bounds import BOUNDS, Fault, Site, bound
+from flask_hsmx_cluster.core.decision.bounds import Fault, Site, bound
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import Timing
 from flask_hsmx_cluster.status import guarantees as words
@@ -94,7 +94,7 @@ def test_cases_with_the_same_outcome_share_a_decision_table_row() -> None:
 
 
 def test_each_fault_has_a_worst_case_time_and_a_description() -> None:
-    assert set(BOUNDS) == set(Fault) == {Fault(guarantee.fault) for guarantee in words.list_guarantees(Site(Timing()))}
+    assert set(Fault) == {Fault(guarantee.fault) for guarantee in words.list_guarantees(Site(Timing()))}
     assert all(bound(fault, Site(Timing())).fault is fault for fault in Fault)
 
 
