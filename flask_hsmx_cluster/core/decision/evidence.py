@@ -48,8 +48,6 @@ class PathEvidence:
     path: Path
     added_at: float
     heard_at: float | None = None
-    first_at: float | None = None
-    rtt_s: float | None = None
     rtts: deque[float] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
     excused_s: float = 0.0  #: the time in which missing heartbeats were no loss
     #: Arrival times of recent heartbeats, less that time, each with the running count of heartbeat intervals.
@@ -61,12 +59,9 @@ class PathEvidence:
         :param every: the number of heartbeat intervals between regular heartbeats on this path; 0 for other messages.
         """
         self.heard_at = now
-        if self.first_at is None:
-            self.first_at = now
         if every:
             self.beats.append((now - self.excused_s, every + (self.beats[-1][1] if self.beats else 0)))
         if rtt_s is not None:
-            self.rtt_s = rtt_s
             self.rtts.append(rtt_s)
 
     def silent_s(self, now: float) -> float:
@@ -149,8 +144,7 @@ class PortEvidence:
     def answered(self, now: float) -> None:
         self.answered_at = now
         self.was_silent = False
-        self.heard_since = None
-        self.unanswered = 0
+        self.reset_probe_count()
 
     def forget_peer(self) -> None:
         """Discard the evidence about a former peer. Carrier, other hosts and conflicts are kept."""

@@ -73,21 +73,11 @@ def decide_action_on_peer_silence(
     raise AssertionError("the table covers every case")  # pragma: no cover - a test proves it
 
 
-#: Maps (the arbiter's reply, whether the arbiter is required) to whether a gateway may serve without its peer.
-ALONE_TABLE: tuple[tuple[tuple[ArbiterReply, bool | None], bool], ...] = (
-    ((ArbiterReply.GRANTED, None), True),
-    ((ArbiterReply.DENIED, None), False),  # the peer holds the grant: it serves, or is about to
-    ((ArbiterReply.SILENT, False), True),  # decide as if there were no arbiter
-    ((ArbiterReply.SILENT, True), False),
-)
-
-
 def may_serve_alone(reply: ArbiterReply, required: bool) -> bool:
     """Return whether the arbiter's reply lets a gateway serve without hearing its peer."""
-    for (row_reply, want), allowed in ALONE_TABLE:
-        if row_reply is reply and want in (None, required):
-            return allowed
-    raise AssertionError("the table covers every case")  # pragma: no cover - a test proves it
+    if reply is ArbiterReply.SILENT:
+        return not required  # unless it is required, decide as if there were no arbiter
+    return reply is ArbiterReply.GRANTED  # otherwise the peer holds the grant: it serves, or is about to
 
 
 def describe_arbiter_reply(reply: ArbiterReply, peer: str) -> str:

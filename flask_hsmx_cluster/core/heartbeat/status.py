@@ -52,6 +52,24 @@ LINK_NAMES = {
     "service": Sentence("the guest network link"),
 }
 
+HEALTH_ALARMS = {
+    Cause(CauseKind.NO_REFERENCE): Alarm(
+        "reference",
+        "warning",
+        Sentence("No reference address answers."),
+        Sentence("Check the upstream router and the reference addresses in the advanced settings."),
+    ),
+    Cause(CauseKind.DISK): Alarm(
+        "disk", "warning", Sentence("The disk is nearly full."), Sentence("Free some space on this gateway.")
+    ),
+    Cause(CauseKind.DATABASE): Alarm(
+        "database",
+        "critical",
+        Sentence("The database does not answer, or its shared data cannot be used."),
+        Sentence("Check PostgreSQL on this gateway."),
+    ),
+}
+
 
 def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterator[Alarm]:
     """Yield the alarm conditions that hold now."""
@@ -164,24 +182,7 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
             Sentence("Shared routes: %(problem)s.", problem=runtime.lease.route_problem),
             Sentence("Check the router address of each route."),
         )
-    if Cause(CauseKind.NO_REFERENCE) in core.health.causes:
-        yield Alarm(
-            "reference",
-            "warning",
-            Sentence("No reference address answers."),
-            Sentence("Check the upstream router and the reference addresses in the advanced settings."),
-        )
-    if Cause(CauseKind.DISK) in core.health.causes:
-        yield Alarm(
-            "disk", "warning", Sentence("The disk is nearly full."), Sentence("Free some space on this gateway.")
-        )
-    if Cause(CauseKind.DATABASE) in core.health.causes:
-        yield Alarm(
-            "database",
-            "critical",
-            Sentence("The database does not answer, or its shared data cannot be used."),
-            Sentence("Check PostgreSQL on this gateway."),
-        )
+    yield from (alarm for cause, alarm in HEALTH_ALARMS.items() if cause in core.health.causes)
     yield from _list_data_alarms(runtime, now)
     yield from _list_stale_data_alarms(core, freshness)
     if core.phase in (Phase.HOLDING, Phase.WAITING) and not peer_restarting:
@@ -505,7 +506,7 @@ def _build_path_status(runtime: NodeRuntime, path: PathEvidence, now: float) -> 
         "remote": udp.ends.remote if udp else "",
         "state": state,
         "heard_ms": None if path.heard_at is None else round(path.silent_s(now) * 1000, 1),
-        "rtt_ms": None if path.rtt_s is None else round(path.rtt_s * 1000, 3),
+        "rtt_ms": round(path.rtts[-1] * 1000, 3) if path.rtts else None,
         "loss_percent": round(path.loss_percent(core.plan.timing.interval_s), 1),
         "why": why,
     }
