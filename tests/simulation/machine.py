@@ -227,7 +227,6 @@ class Machine:
             "watched": {
                 "lan0": WatchedPort(
                     "lan0",
-                    DEVICE,
                     self.mac,
                     self.wire,
                     frozenset({address}),  # type: ignore[arg-type]

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol
 
 from ..decision.model import NEVER
 from ..linux.frames import FrameRequest, Frames, build_frames
+from ..linux.packet_socket import FrameSender
 from ..linux.ports import Port, forwards
 from ..linux.virtual_mac import virtual_mac
 from . import topology
@@ -102,14 +102,6 @@ class _FrameRequestFactory:
         return FrameRequest(str(shared.address.ip), mac, router, self._port.mac)
 
 
-class Sender(Protocol):
-    """Sends frames on ports. Sending returns False if the port's queue is full."""
-
-    def send(self, port: str, frame: bytes) -> bool: ...
-
-    def close(self) -> None: ...
-
-
 class Announcer:
     """The queue of announcements, on the loop's thread.
 
@@ -117,7 +109,7 @@ class Announcer:
     heartbeat. So aliases go out in batches, and each alias gets its first frame before any gets its second.
     """
 
-    def __init__(self, sender: Sender) -> None:
+    def __init__(self, sender: FrameSender) -> None:
         self._sender = sender
         self._waiting: deque[tuple[str, bytes]] = deque()
         self._batch_size = BATCH_SIZE

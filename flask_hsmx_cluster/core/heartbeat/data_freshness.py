@@ -80,8 +80,6 @@ def recall_position(known: DataFreshness) -> Position | None:
 
 def convert_wall_time_to_boot_clock(wall: str, now: float) -> float | None:
     """Convert a wall-clock time to seconds on the boot clock, for display only. Return None without a valid time."""
-    if not wall:
-        return None
     try:
         return now - max(0.0, (datetime.now(UTC) - datetime.fromisoformat(wall)).total_seconds())
     except (ValueError, TypeError):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import select
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from ipaddress import IPv4Network, ip_address
 
@@ -68,9 +68,8 @@ def ensure_virtual_devices(membership: Membership, ports: dict[str, Port]) -> di
     }
     if leased := membership.leased_port:
         macs[leased.name] = virtual_mac(membership.settings.cluster_id, leased.name)
-    macs = {name: mac for name, mac in macs.items() if name in ports}
     with closing(RequestSocket()) as requests:
-        return {name: ensure_device(requests, ports[name], mac) for name, mac in macs.items() if mac}
+        return {name: ensure_device(requests, ports[name], mac) for name, mac in macs.items() if mac and name in ports}
 
 
 def create_address_lease(
@@ -133,8 +132,18 @@ def find_address_owners(port: str, address: str, timeout_s: float) -> list[str]:
         raise NetworkError(
             Sentence("This gateway has no interface %(port)s.", port=port), Sentence("Choose an existing interface.")
         )
-    with closing(PortSocket(port, device.index, pack_mac(device.mac))) as wire:
-        return sorted(probe_until_answered(wire, _build_probe(device, address), address, timeout_s))
+    probe = _build_probe(device, address)
+    answers: dict[tuple[str, str], set[str]] = {}
+    with _open_socket(device) as wire:
+        end = time.monotonic() + timeout_s
+        while not answers and (left := end - time.monotonic()) > 0:
+            wire.send(probe)
+            _collect_answers({port: wire}, {port: [(address, probe)]}, answers, min(left, 0.2))
+    return sorted(answers.get((port, address), ()))
+
+
+def _open_socket(port: Port) -> closing[PortSocket]:
+    return closing(PortSocket(port.name, port.index, pack_mac(port.mac)))
 
 
 def _build_probe(port: Port, address: str) -> bytes:
@@ -149,14 +158,9 @@ def find_owners_of_addresses(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[
     """
     ports = [port for port in ports_now() if port.name in wanted and port.mac]
     probes = {port.name: [(address, _build_probe(port, address)) for address in wanted[port.name]] for port in ports}
-    wires: dict[str, PortSocket] = {}
-    try:
-        for port in ports:
-            wires[port.name] = PortSocket(port.name, port.index, pack_mac(port.mac))
+    with ExitStack() as stack:
+        wires = {port.name: stack.enter_context(_open_socket(port)) for port in ports}
         return {place: sorted(macs) for place, macs in probe_at_safe_rate(wires, probes).items()}
-    finally:
-        for wire in wires.values():
-            wire.close()
 
 
 def probe_at_safe_rate(
@@ -192,22 +196,3 @@ def _collect_answers(
             for frame in wires[port].receive():
                 if isinstance(frame, AddressClaim) and (port, frame.address) in probed:
                     answers.setdefault((port, frame.address), set()).add(frame.mac.hex(":"))
-
-
-def probe_until_answered(wire: PortSocket, probe: bytes, address: str, timeout_s: float) -> set[str]:
-    """Probe an address until the first answer, and return the MACs that answered."""
-    macs: set[str] = set()
-    end = time.monotonic() + timeout_s
-    while (left := end - time.monotonic()) > 0:
-        wire.send(probe)
-        wait_until = time.monotonic() + min(left, 0.2)
-        while (wait := wait_until - time.monotonic()) > 0:
-            if select.select([wire.fileno()], [], [], wait)[0]:
-                macs |= {
-                    frame.mac.hex(":")
-                    for frame in wire.receive()
-                    if isinstance(frame, AddressClaim) and frame.address == address
-                }
-        if macs:
-            break
-    return macs

@@ -21,7 +21,7 @@ from typing import TypeVar
 from ...errors import ClusterError, NetworkError, RequestRefused, cause_of
 from ..decision import events
 from ..decision.core import Core
-from ..decision.model import NEVER, Cause, HandoverReason, MessageType, Role, Start, Term
+from ..decision.model import NEVER, Cause, HandoverReason, MessageType, Role, Start
 from ..health.alarm_journal import AlarmJournal
 from ..health.alarms import AlarmRegistry
 from ..health.ports import PortJson
@@ -40,6 +40,7 @@ from . import topology
 from .absence import AbsenceTracker
 from .announcements import Announcer, FrameCache, PortFrames
 from .data_freshness import FreshnessTracker
+from .datagram import path_identifier_byte
 from .devices import (
     create_address_lease,
     describe_port,
@@ -54,16 +55,15 @@ from .router_advertiser import create_advertiser
 from .runtime import NodeRuntime, WatchedPort, create_udp_paths, run_loop_iteration
 from .selector import Selector
 from .startup import ActiveTermFile, build_start_conditions, reserve_initial_terms
-from .status import alarms, degraded_since, snapshot
+from .status import NO_CLUSTER, alarms, degraded_since, snapshot
 from .topology import Membership
 from .transport import EthernetPath
 from .uplinks import Uplinks
 from .watchdog import Watchdog
-from .worker_clients import ArbiterClient, DatabaseClient, DatabaseLink, ServicesClient, WorkerLink
+from .worker_clients import ArbiterClient, DatabaseClient, DatabaseLink, ServicesClient, WorkerClient, WorkerLink
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
-Client = DatabaseClient | ServicesClient | ArbiterClient
 #: The loop sleeps for at most this many seconds.
 MAX_SLEEP_S = 0.5
 SLOW_TICK_INTERVAL_S = 1.0
@@ -104,7 +104,7 @@ class HeartbeatLoop:
         self._database = DatabaseClient(link, synchronous)
         self.services = ServicesClient(services, writer.record)
         self._arbiter = arbiter or ArbiterClient(None)
-        clients: list[Client] = [self._database, self.services, self._arbiter]
+        clients: list[WorkerClient] = [self._database, self.services, self._arbiter]
         self._readers = {client: partial(self._dispatch_worker_messages, client) for client in clients}
         self._freshness = FreshnessTracker(writer)
         self._absence = AbsenceTracker(term_memory.path.with_name("absence"))
@@ -124,7 +124,6 @@ class HeartbeatLoop:
         self._terms = (1, 0)
         self._peer_macs: dict[str, str] = {}
         self._failed_takeover = False
-        self._start_adopts: Term | None = None
         self._reapply_failed = ""
         self._reference_check_at = 0.0
         #: Called on a thread of its own when this gateway has been replaced in the cluster.
@@ -155,7 +154,7 @@ class HeartbeatLoop:
         return self._alarms.as_dicts(boot_time_s())
 
     def ports(self) -> list[PortJson]:
-        shared = self.call(self._shared_addresses)
+        shared = self.call(lambda: self._runtime.reconciler.shared if self._runtime else frozenset[str]())
         return [describe_port(port, shared) for port in ports_now() if not is_virtual_mac_device(port)]
 
     def peer_macs(self) -> dict[str, str]:
@@ -367,7 +366,7 @@ class HeartbeatLoop:
             if (descriptor := client.fileno()) is not None:
                 self._selector.reregister(descriptor, reader)
 
-    def _dispatch_worker_messages(self, client: Client) -> None:
+    def _dispatch_worker_messages(self, client: WorkerClient) -> None:
         if (
             worker_events := client.receive()
         ) is None:  # the worker has ended, and its closed descriptor has left the poll
@@ -403,10 +402,11 @@ class HeartbeatLoop:
             if name in ports
         }
         udp, former = create_udp_paths(topology.udp_paths(membership, self._udp_port), old)
-        ethernet: dict[str, EthernetPath] = {}
-        for planned in (path for path in topology.plan_ethernet_paths(membership) if path.port in watched):
-            ethernet[planned.port] = EthernetPath(planned.name, planned.tag, planned.port)
-            ethernet[planned.port].wire = watched[planned.port].wire
+        ethernet = {
+            path.port: EthernetPath(path.name, path_identifier_byte("ethernet", index), watched[path.port].wire)
+            for index, path in enumerate(topology.plan_ethernet_paths(membership))
+            if path.port in watched
+        }
         reference_ports = {
             name: _open_watched_port(ports[name], [], [], "")
             for name in topology.list_reference_addresses(membership.settings, ports)
@@ -461,7 +461,7 @@ class HeartbeatLoop:
                 runtime.record_link(name, link)
         if old is not None:
             self._migrate_addresses(old, runtime)
-        elif core.role is Role.PASSIVE and self._start_adopts is None:
+        elif core.role is Role.PASSIVE and core.start.adopt is None:
             runtime.discard_previous_term_and_addresses()
             lease.switch_off()
         runtime.run_once_a_second_tasks(boot_time_s())
@@ -492,7 +492,6 @@ class HeartbeatLoop:
             membership.claim,
             self._maintenance_until is not None,
         )
-        self._start_adopts = start.adopt
         self._absence.begin(start, boot_time_s())
         return replace(start, failed_takeover=self._failed_takeover)
 
@@ -557,11 +556,6 @@ class HeartbeatLoop:
     def _role(self) -> Role | None:
         return self._runtime.core.role if self._runtime else None
 
-    def _shared_addresses(self) -> frozenset[str]:
-        if self._runtime is None:
-            return frozenset()
-        return frozenset(str(address.interface.ip) for address in self._runtime.lease.addresses)
-
     def _remaining_maintenance_s(self) -> int | None:
         if self._maintenance_until is None:
             return None
@@ -588,9 +582,9 @@ class HeartbeatLoop:
         :raises RequestRefused: it was not possible.
         """
 
-        def dispatch_role_change_request() -> Future[events.HandoverEnded] | None:
+        def dispatch_role_change_request() -> Future[events.HandoverEnded]:
             if self._runtime is None:
-                return None
+                raise RequestRefused(NO_CLUSTER, Sentence("Create or join a cluster first."))
             if self._runtime.core.active.handover is not None:
                 raise RequestRefused(
                     Sentence("A failover is already in progress"), Sentence("Wait a second, then check the status.")
@@ -599,12 +593,7 @@ class HeartbeatLoop:
             self._runtime.dispatch(event)
             return future
 
-        future = self.call(dispatch_role_change_request)
-        if future is None:
-            raise RequestRefused(
-                Sentence("This gateway is not in a cluster."), Sentence("Create or join a cluster first.")
-            )
-        result = future.result(5.0)
+        result = self.call(dispatch_role_change_request).result(5.0)
         if not result.ok and result.took_s and self.role != "active":  # the handover failed after it had begun
             raise RequestRefused(
                 result.text,
@@ -622,9 +611,7 @@ class HeartbeatLoop:
     def set_maintenance(self, on: bool, duration_s: int, force: bool) -> None:
         def read_role_and_peer_maintenance() -> tuple[bool, bool]:
             if self._runtime is None:
-                raise RequestRefused(
-                    Sentence("This gateway is not in a cluster."), Sentence("Create or join a cluster first.")
-                )
+                raise RequestRefused(NO_CLUSTER, Sentence("Create or join a cluster first."))
             peer = self._runtime.core.peer
             return self._runtime.core.role is Role.ACTIVE, bool(peer and peer.maintenance)
 
@@ -652,9 +639,7 @@ class HeartbeatLoop:
                 return
             try:
                 self._apply(membership)
-            except ClusterError as error:
-                text = Sentence("The settings could not be applied after a network change: %(why)s", why=error.message)
-            except (OSError, TimeoutError) as error:
+            except (ClusterError, OSError) as error:
                 text = Sentence(
                     "The settings could not be applied after a network change: %(why)s", why=cause_of(error)
                 )
@@ -683,4 +668,4 @@ def _open_watched_port(
     packed = pack_mac(virtual)
     all_networks = {planned.address.network for planned in shared if not planned.alias}
     networks = tuple(network for network in all_networks if network.version == 4 and network.num_addresses > 1)
-    return WatchedPort(port.name, port.index, pack_mac(port.mac), wire, probed, all_shared, packed, networks)
+    return WatchedPort(port.name, pack_mac(port.mac), wire, probed, all_shared, packed, networks)

@@ -11,7 +11,6 @@ import random
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv6Address
-from typing import Protocol
 
 from ..decision.model import NEVER
 from ..health.alarms import Alarm
@@ -24,7 +23,6 @@ from ..linux.router_advertisement import (
     Advertisement,
     AdvertisingSocket,
     OtherRouter,
-    Solicitation,
     derive_link_local,
     encode,
 )
@@ -45,22 +43,6 @@ PORTS_PER_TURN = 32
 #: Other routers remembered per port, and the longest time that a silent one is shown, in seconds.
 MAX_OTHER_ROUTERS = 8
 MAX_OTHER_ROUTER_AGE_S = 1800.0
-
-
-class Wire(Protocol):
-    """The interface of :class:`~flask_hsmx_cluster.core.linux.router_advertisement.AdvertisingSocket`."""
-
-    def fileno(self) -> int: ...
-
-    def listen(self, index: int) -> None: ...
-
-    def solicit(self, index: int) -> None: ...
-
-    def send(self, message: bytes, source: IPv6Address, index: int) -> str: ...
-
-    def receive(self) -> list[Solicitation | OtherRouter]: ...
-
-    def close(self) -> None: ...
 
 
 @dataclass(frozen=True)
@@ -105,7 +87,7 @@ class Advertiser:
     :param wire: the socket, or None if nothing is advertised.
     """
 
-    def __init__(self, ports: Mapping[str, AdvertisedPort], wire: Wire | None) -> None:
+    def __init__(self, ports: Mapping[str, AdvertisedPort], wire: AdvertisingSocket | None) -> None:
         self._ports = {name: _PortAdvertisingState(plan, plan.advertisement) for name, plan in ports.items()}
         self._names = {plan.index: name for name, plan in ports.items()}
         self._wire = wire
@@ -200,7 +182,7 @@ class Advertiser:
                 port.due = min(port.due, answer)
         self._update_due_time()
 
-    def _advertise(self, port: _PortAdvertisingState, wire: Wire, now: float) -> None:
+    def _advertise(self, port: _PortAdvertisingState, wire: AdvertisingSocket, now: float) -> None:
         # A gateway that does not forward must not be a default router: it would drop guests' packets.
         lifetime_s = ROUTER_LIFETIME_S if forwards(port.plan.device, 6) else 0
         message = encode(port.advertisement, port.plan.mac, lifetime_s)

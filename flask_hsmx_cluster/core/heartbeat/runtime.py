@@ -74,7 +74,6 @@ class WatchedPort:
     """
 
     name: str
-    index: int
     mac: bytes
     wire: PortSocket
     addresses: frozenset[str]

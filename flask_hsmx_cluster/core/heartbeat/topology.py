@@ -74,15 +74,6 @@ class UdpPlan:
 
 
 @dataclass(frozen=True)
-class EthernetPlan:
-    """An Ethernet path on a watched port."""
-
-    name: str
-    tag: int
-    port: str
-
-
-@dataclass(frozen=True)
 class PlannedAddress:
     """An address that only the active gateway holds, and the setting that it comes from.
 
@@ -208,14 +199,11 @@ def _get_link_address_pairs(membership: Membership, settings: Settings, udp_port
     return ends
 
 
-def plan_ethernet_paths(membership: Membership) -> list[EthernetPlan]:
+def plan_ethernet_paths(membership: Membership) -> list[Path]:
     """Return the Ethernet paths: one on each watched port, once there is a peer."""
     if membership.settings.peer_of(membership.node_id) is None:
         return []
-    return [
-        EthernetPlan(f"{port} (Ethernet)", path_identifier_byte("ethernet", index), port)
-        for index, port in enumerate(watched_port_names(membership.settings))
-    ]
+    return [Path(f"{port} (Ethernet)", "ethernet", port) for port in watched_port_names(membership.settings)]
 
 
 def build_core_plan(
@@ -242,7 +230,7 @@ def build_core_plan(
                 Path(path.name, path.name, path.ends.device, direct=path.name in ("sync", "backup"))
                 for path in udp_paths(membership, udp_port)
             ),
-            *(Path(path.name, "ethernet", path.port) for path in plan_ethernet_paths(membership)),
+            *plan_ethernet_paths(membership),
         ),
         ports=ports,
         further_ports=tuple(group_held_addresses_by_port(membership))[len(ports) :],

@@ -47,16 +47,16 @@ class UdpPath:
     def fileno(self) -> int | None:
         return None if self._socket is None else self._socket.fileno()
 
-    def open(self) -> bool:
-        """Open the socket if it is closed. If the kernel refuses, return False and set :attr:`problem`."""
+    def open(self) -> None:
+        """Open the socket if it is closed. If the kernel refuses, set :attr:`problem`."""
         if self._socket is not None:
-            return True
+            return
         family = socket.AF_INET6 if ":" in self.ends.local else socket.AF_INET
         try:
             connection = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         except OSError as error:  # a kernel without IPv6, or no descriptor left
             self.problem = cause_of(error)
-            return False
+            return
         try:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self.ends.device.encode() + b"\0")
@@ -71,11 +71,10 @@ class UdpPath:
                 cause=cause_of(error),
             )
             connection.close()
-            return False
+            return
         self._socket = connection
         self._inbox = Inbox(connection)
         self.problem = ""
-        return True
 
     def close(self) -> None:
         if self._socket is not None:
@@ -95,16 +94,15 @@ class UdpPath:
         return [] if self._socket is None else self._inbox.take(DATAGRAMS_PER_TURN)
 
 
+@dataclass
 class EthernetPath:
     """A heartbeat path of raw Ethernet frames on one port; it needs no address of its own."""
 
-    def __init__(self, name: str, tag: int, port: str) -> None:
-        self.name = name
-        self.tag = tag
-        self.port = port
-        self.wire: PortSocket | None = None
-        self.peer_mac: bytes | None = None
-        self._to_group_at = float("-inf")
+    name: str
+    tag: int
+    wire: PortSocket
+    peer_mac: bytes | None = None
+    _to_group_at: float = float("-inf")
 
     def send(self, data: bytes) -> None:
         """Send to the other gateway, and once a second to the group."""
@@ -112,10 +110,9 @@ class EthernetPath:
         if now - self._to_group_at >= GROUP_INTERVAL_S:
             self.send_to_group(data)
             self._to_group_at = now
-        elif self.wire is not None:
+        else:
             self.wire.send_heartbeat(data, self.peer_mac)
 
     def send_to_group(self, data: bytes) -> None:
         """Send to the multicast group."""
-        if self.wire is not None:
-            self.wire.send_heartbeat(data, None)
+        self.wire.send_heartbeat(data, None)

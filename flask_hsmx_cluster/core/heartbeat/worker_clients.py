@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import logging
 import math
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final, Protocol
 
 from ..decision import events
 from ..decision.events import Severity
-from ..decision.model import NEVER, ArbiterReply, ArbiterUse, Term, Timing
+from ..decision.model import NEVER, NO_TERM, ArbiterReply, ArbiterUse, Term, Timing
 from ..decision.takeover import YIELD_TIMEOUT_S
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
@@ -70,18 +71,33 @@ class DatabaseLink(WorkerLink, Protocol):
         """Whether the database is shared. It may be prepared after the worker's start."""
 
 
-def _receive_events(link: WorkerLink | None, parse: Callable[[Json], list[events.Event]]) -> list[events.Event] | None:
-    """Return a worker's messages as events; None if it has gone or sent a malformed one."""
-    if link is None or (messages := link.receive()) is None:
-        return None
-    try:
-        return [event for message in messages for event in parse(message)]
-    except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
-        link.mark_broken()  # the loop keeps the addresses, so it must not crash
-        return None
+class WorkerClient(ABC):
+    """Posts requests to a worker, and turns its messages into events. ``link`` is None if there is no worker."""
+
+    link: WorkerLink | None
+
+    def fileno(self) -> int | None:
+        return self.link.fileno() if self.link else None
+
+    def receive(self) -> list[events.Event] | None:
+        """Return the worker's messages as events; None if it has gone or sent a malformed one."""
+        if self.link is None or (messages := self.link.receive()) is None:
+            return None
+        try:
+            return [event for message in messages for event in self._parse_message(message)]
+        except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
+            self.link.mark_broken()  # the loop keeps the addresses, so it must not crash
+            return None
+
+    def _post(self, request: WorkerRequest[Any]) -> bool:
+        return self.link is not None and self.link.post(request)
+
+    @abstractmethod
+    def _parse_message(self, message: Json) -> list[events.Event]:
+        """Return the events that follow from one message."""
 
 
-class DatabaseClient:
+class DatabaseClient(WorkerClient):
     """A non-blocking client of the database worker.
 
     :param link: the connection to the replicator process; None if the database is not shared.
@@ -89,10 +105,10 @@ class DatabaseClient:
     """
 
     def __init__(self, link: DatabaseLink | None, synchronous: bool = True) -> None:
-        self._link = link
+        self.link: DatabaseLink | None = link
         self.synchronous = synchronous
-        self._term = Term(0, "")  #: the last term that requested the write lease
-        self._granted = Term(0, "")  #: the last term reported to the core as writable
+        self._term = NO_TERM  #: the last term that requested the write lease
+        self._granted = NO_TERM  #: the last term reported to the core as writable
         self._is_renewing = False  #: no request to stop writes has followed the last renewal
         self._mode_known = True  #: the database has reported its commit mode since the last promotion
         #: the peer's last replication state
@@ -105,10 +121,7 @@ class DatabaseClient:
 
     @property
     def shared(self) -> bool:
-        return self._link is not None and self._link.shared
-
-    def fileno(self) -> int | None:
-        return self._link.fileno() if self._link else None
+        return self.link is not None and self.link.shared
 
     def promote(self, term: Term, lease_s: float) -> bool:
         """Ask for the write lease, then for the commit mode; False if the worker is not running."""
@@ -118,14 +131,13 @@ class DatabaseClient:
         self._post(GetCommitMode(term=term.counter))
         return sent
 
-    def renew(self, term: Term, lease_s: float) -> bool:
+    def renew(self, term: Term, lease_s: float) -> None:
         """Renew the database's write lease together with the address lease. An expired write lease is granted again."""
         self._term = term
         self._is_renewing = True
-        sent = self._post(RenewWriteLease(term=term.counter, until_s=_write_lease_end(lease_s)))
+        self._post(RenewWriteLease(term=term.counter, until_s=_write_lease_end(lease_s)))
         if not self._mode_known:  # With an unknown commit mode, commits could wait for a dead peer forever.
             self._post(GetCommitMode(term=term.counter))
-        return sent
 
     def extend_lease(self, term: Term, lease_s: float) -> bool:
         """Extend the write lease to cover a restart of this agent. An expired write lease is not granted again."""
@@ -133,19 +145,19 @@ class DatabaseClient:
 
     def stop_writes(self, bulk: bool) -> bool:
         """Ask the worker to refuse writes and wait until the peer has the last write. ``bulk`` includes bulk tables."""
-        self._granted = Term(0, "")
+        self._granted = NO_TERM
         self._is_renewing = False
         if bulk:
             return self._post(StopWrites(patience_s=TRANSACTION_TIMEOUT_S, within_s=YIELD_TIMEOUT_S, bulk=True))
         # After a downgrade, the worker refuses the argument ``bulk``.
         return self._post(StopWrites(patience_s=TRANSACTION_TIMEOUT_S, within_s=YIELD_TIMEOUT_S))
 
-    def demote(self) -> bool:
+    def demote(self) -> None:
         """Ask to make the database read-only."""
         self.follower = None
-        self._granted = Term(0, "")
+        self._granted = NO_TERM
         self._is_renewing = False
-        return self._post(Demote())
+        self._post(Demote())
 
     def set_synchronous(self, on: bool) -> bool:
         """Ask the worker to switch synchronous commits on or off."""
@@ -153,13 +165,10 @@ class DatabaseClient:
 
     def receive(self) -> list[events.Event] | None:
         """Return the worker's messages as events; None when the replicator has gone."""
-        received = _receive_events(self._link, self._parse_message)
+        received = super().receive()
         if received is None:
             self._mode_known = False  # a restarted replicator keeps whichever commit mode it finds
         return received
-
-    def _post(self, request: WorkerRequest[Any]) -> bool:
-        return self._link is not None and self._link.post(request)
 
     def _parse_message(self, message: Json) -> list[events.Event]:
         if message.get("event") == "follower":
@@ -237,7 +246,7 @@ def _commit_mode_events(result: Json) -> list[events.Event]:
     return [events.CommitModeChanged(bool(result["synchronous"]))] if "synchronous" in result else []
 
 
-class ServicesClient:
+class ServicesClient(WorkerClient):
     """A non-blocking client of the services worker.
 
     :param link: the connection to the worker process; None if no services depend on the role.
@@ -245,13 +254,13 @@ class ServicesClient:
     """
 
     def __init__(self, link: WorkerLink | None, record: Record) -> None:
-        self._link = link
+        self.link = link
         self._record = record
         self._stage: StageName = PASSIVE
         self._turn = 0
         self._reason = ""
         self._released = self._drains = False
-        self._term = Term(0, "")
+        self._term = NO_TERM
         #: whether any service or hook follows the role
         self.follow = False
         #: whether the firmware has a hook or an active-only service, which may change the kernel's settings
@@ -266,9 +275,6 @@ class ServicesClient:
         self.needs_database = True
         #: the end of the drain, in seconds on the boot clock, once the worker has silenced the addresses
         self.drained_at = NEVER
-
-    def fileno(self) -> int | None:
-        return self._link.fileno() if self._link else None
 
     def send_role_change_stage(
         self, stage: StageName, reason: str, term: Term, released: bool = False, drains: bool = False
@@ -295,13 +301,7 @@ class ServicesClient:
         """
         self._send_stage(at)
 
-    def receive(self) -> list[events.Event] | None:
-        """Return the worker's messages as events; None when the process has gone."""
-        return _receive_events(self._link, self._parse_message)
-
     def _send_stage(self, at: float) -> bool:
-        if self._link is None:
-            return False
         request = SetStage(
             stage=self._stage,
             turn=self._turn,
@@ -311,7 +311,7 @@ class ServicesClient:
             drains=self._drains,
             needs_data=self.needs_database,
         )
-        return self._link.post(request, at)
+        return self.link is not None and self.link.post(request, at)
 
     def _parse_message(self, message: Json) -> list[events.Event]:
         if message["event"] == "failed":
@@ -324,7 +324,7 @@ class ServicesClient:
         return []
 
 
-class ArbiterClient:
+class ArbiterClient(WorkerClient):
     """A non-blocking client of the arbiter worker.
 
     :param link: the connection to the worker process; None if there is no arbiter.
@@ -338,23 +338,19 @@ class ArbiterClient:
         self.text = ""  #: why the arbiter is unreachable
         self.since = boot_time_s()  #: when the reachability last changed, in seconds on the boot clock
 
-    def fileno(self) -> int | None:
-        return self.link.fileno() if self.link else None
-
     def ask(self, turn: int, cluster: str, node: str, timing: Timing) -> bool:
         """Ask the arbiter whether a gateway may serve. Return False if the request cannot be sent."""
         ttl_s = math.ceil(timing.unconfirmed_addresses_gone_after_s) + GRANT_MARGIN_S
         key = f"/hsmx-cluster/{cluster}/active"
-        return self.link is not None and self.link.post(AcquireGrant(turn=turn, key=key, owner=node, ttl_s=ttl_s))
+        return self._post(AcquireGrant(turn=turn, key=key, owner=node, ttl_s=ttl_s))
 
     def leave(self) -> None:
         """Give the arbiter's grant back. If the message is lost, the grant expires by itself."""
-        if self.link is not None:
-            self.link.post(ReleaseGrant())
+        self._post(ReleaseGrant())
 
     def receive(self) -> list[events.Event] | None:
         """Return the worker's messages as events; None when the process has gone."""
-        received = _receive_events(self.link, self._parse_message)
+        received = super().receive()
         if received is None:
             self.record_reachability(None, Sentence("the arbiter client is restarting"))
         return received

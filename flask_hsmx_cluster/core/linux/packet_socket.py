@@ -107,8 +107,6 @@ class PortSocket:
     """
 
     def __init__(self, port: str, index: int, mac: bytes) -> None:
-        self.port = port
-        self.index = index
         self.mac = mac
         try:
             self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)

@@ -79,14 +79,11 @@ class Heartbeats:
         self.udp._socket = self.udp._inbox = self.udp_socket  # type: ignore[assignment]
         self.port = self.runtime.watched["lan0"]
         self.port.wire = wire = object.__new__(PortSocket)
-        wire.port = "lan0"
-        wire.index = 2
         wire.mac = MAC
         wire._socket = wire._inbox = self.wire_socket  # type: ignore[assignment]
         self.port.shared = frozenset({"10.0.0.100", "10.0.0.101", "2001:db8::1"})
         self.runtime.udp["sync"] = self.udp
-        self.runtime.ethernet["lan0"] = EthernetPath("ethernet lan0", TAGS["ethernet"], "lan0")
-        self.runtime.ethernet["lan0"].wire = wire
+        self.runtime.ethernet["lan0"] = EthernetPath("ethernet lan0", TAGS["ethernet"], wire)
         self.runtime.former = {}
         self.runtime.eviction = EvictionNotice(CLUSTER, {1: KEY}, {2: RETIRED})
         self.evicted = 0

@@ -53,7 +53,7 @@ def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRunt
         forget=lambda: None,
         settings=SimpleNamespace(cluster_id="cluster"),
     )
-    lan = WatchedPort("lan0", 2, MAC, anything, frozenset({"10.0.0.100"}))
+    lan = WatchedPort("lan0", MAC, anything, frozenset({"10.0.0.100"}))
     return NodeRuntime(
         membership=anything,
         core=core,

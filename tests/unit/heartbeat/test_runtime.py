@@ -104,7 +104,7 @@ def test_dead_upstream_router_is_a_health_fault(clock: Clock) -> None:
     wire: Any = SimpleNamespace(
         receive=lambda: answers.pop() if answers else [], send=lambda frame: probes.append(frame) is None
     )
-    runtime.reference_ports = {"wan0": WatchedPort("wan0", 3, WAN, wire, frozenset())}
+    runtime.reference_ports = {"wan0": WatchedPort("wan0", WAN, wire, frozenset())}
     runtime.install_prebuilt_frames({**make_frames(), "wan0": PortFrames(references=[b"who has it?"])})
     for _ in range(20):
         answers.append([AddressClaim(WAN, ROUTER)])
@@ -176,9 +176,8 @@ def create_clone(clock: Clock, incarnation: int) -> tuple[NodeRuntime, Wire]:
     runtime.codec = Codec(
         b"c" * 8, b"\xaa" * 16, b"\xbb" * 16, {1: b"k" * 32}, 1, bytes([incarnation] * 8), ChallengeGenerator()
     )
-    path = EthernetPath("lan0 (Ethernet)", path_identifier_byte("ethernet"), "lan0")
     stand_in: Any = wire
-    path.wire = stand_in
+    path = EthernetPath("lan0 (Ethernet)", path_identifier_byte("ethernet"), stand_in)
     path.peer_mac = PEER_MAC
     runtime.ethernet = {"lan0": path}
     return runtime, wire

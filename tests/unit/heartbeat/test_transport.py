@@ -21,7 +21,8 @@ def test_unsupported_address_family_closes_only_that_path(monkeypatch: pytest.Mo
 
     monkeypatch.setattr("flask_hsmx_cluster.core.heartbeat.transport.socket.socket", refuse)
     path = UdpPath("sync", 1, ENDS)
-    assert not path.open()
+    path.open()
+    assert path.fileno() is None
     assert "not supported" in path.problem
 
 
