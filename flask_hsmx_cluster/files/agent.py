@@ -16,10 +16,7 @@ def register(agent: Agent) -> None:
         agent.add(NoDeclaredFilesHandler())
         return
     newest = agent.newest_data
-    files = FilesManager(
-        agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, worker, agent.wake, newest.may_follow
-    )
-    agent.add(files)
+    files = agent.add(FilesManager(agent, worker, newest.may_follow))
     agent.get(NodeRequestHandlers).list_unreadable_files = files.list_unreadable_files
     newest.compare_files = files.has_newer_files
     newest.waiting_jobs.append(FULL_PASS_JOB)

@@ -14,23 +14,20 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NoReturn
 
-from ..core.agent_config import AgentConfig
 from ..core.backoff import describe_situation
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.health.status import provides
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s, wait_until, wall_time
-from ..core.node.cluster import Cluster
 from ..core.node.manager import WorkerManager
-from ..core.node.peer import PeerRPC, UnreadableReply, list_peer_routes
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import UnreadableReply, list_peer_routes
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles, make_method_tag_decorator
 from ..core.rpc.http_client import PeerRoute
 from ..core.rpc.request import PeerRequest, Reply
 from ..core.settings.model import Settings
-from ..core.store.store import NodeStore
 from ..core.values import read
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..services.planner import DIRECT_LINKS, ParticipantPlan
@@ -95,34 +92,18 @@ DELIVERY_POLL_INTERVAL_S = 0.02
 MAX_PENDING_CHANGES = 50
 
 
-class FilesManager(WorkerManager[FilesProcess]):
+class FilesManager(AgentPart, WorkerManager[FilesProcess]):
     """Runs the file replication worker, and makes the passive gateway copy files from the active one.
 
-    :param wake: a function that makes the named periodic job run at once.
     :param may_follow: returns whether this gateway's own changes may be replaced by the active gateway's files.
     """
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        config: AgentConfig,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        rpc: PeerRPC,
-        worker: FilesProcess,
-        wake: Callable[[str], None],
-        may_follow: Callable[[], bool] = lambda: True,
-    ) -> None:
-        super().__init__(worker, self._start_event_reader)
-        self._cluster = cluster
-        self._config = config
-        self._store = store
-        self._heartbeat = heartbeat
-        self._rpc = rpc
-        self._wake = wake
+    def __init__(self, core: AgentCore, worker: FilesProcess, may_follow: Callable[[], bool] = lambda: True) -> None:
+        AgentPart.__init__(self, core)
+        WorkerManager.__init__(self, worker, self._start_event_reader)
         self._may_follow = may_follow
-        self._own_changes = OwnChanges(Path(config.state_dir, "files", DIGESTS_FILE))
-        self._files = Files.from_json(config.files)
+        self._own_changes = OwnChanges(Path(core.config.state_dir, "files", DIGESTS_FILE))
+        self._files = Files.from_json(core.config.files)
         self._configuration: Configure | None = None  # the last configuration that the worker has accepted
         self._configured_at = self._credentials_exchanged_at = float("-inf")
         self._own_keys: OwnKeys | None = None
@@ -156,38 +137,31 @@ class FilesManager(WorkerManager[FilesProcess]):
     def set_up(self) -> str:
         """Start and configure the worker, and exchange keys with the other gateway."""
         with self._lock_worker_for_setup():
-            return self._set_up_worker_and_credentials()
-
-    def _set_up_worker_and_credentials(self) -> str:
-        state_dir = self._config.state_dir
-        if self._cluster.peer() is None:
-            if has_file_sync_keys(state_dir):
-                self._ensure_running()
-                self._worker.send(RevokeAccess(state_dir=state_dir))
-            if self._worker.alive():
-                self._worker.stop()
-            self._configuration = None
-            self._peer_credentials = None
-            self._last_change = None
-            self._state = SyncState()
-            self._own_changes.record_no_peer(self._list_tree_names() if self._cluster.role() == "active" else ())
-            return "there is no other gateway"
-        self._ensure_running()
-        routes = self._list_peer_routes()
-        role = self._cluster.role()
-        if (
-            self._configure_worker_for_role(role, [route.local for route in routes], [route.remote for route in routes])
-            and role == "passive"
-        ):
-            self._wake(FULL_PASS_JOB)
-            self._wake(COMPARE_JOB)
-        for evidence in self._evidence.values():
-            if evidence.retries.delay_s:
-                evidence.retries.reset_if_changed(describe_situation(self._heartbeat.snapshot()))
-        is_alone = self._heartbeat.peer_revision() is None
-        self._own_changes.record(self._state, role == "active", is_alone)
-        self._refresh_credentials()
-        return f"{role}, over {self._choose_transport()}"
+            state_dir = self._config.state_dir
+            if self._cluster.peer() is None:
+                if has_file_sync_keys(state_dir):
+                    self._ensure_running()
+                    self._worker.send(RevokeAccess(state_dir=state_dir))
+                if self._worker.alive():
+                    self._worker.stop()
+                self._configuration = None
+                self._peer_credentials = None
+                self._last_change = None
+                self._state = SyncState()
+                self._own_changes.record_no_peer(self._list_tree_names() if self._cluster.role() == "active" else ())
+                return "there is no other gateway"
+            self._ensure_running()
+            role = self._cluster.role()
+            if self._configure_worker_for_role(role, self._list_peer_routes()) and role == "passive":
+                self._wake(FULL_PASS_JOB)
+                self._wake(COMPARE_JOB)
+            for evidence in self._evidence.values():
+                if evidence.retries.delay_s:
+                    evidence.retries.reset_if_changed(describe_situation(self._heartbeat.snapshot()))
+            is_alone = self._heartbeat.peer_revision() is None
+            self._own_changes.record(self._state, role == "active", is_alone)
+            self._refresh_credentials()
+            return f"{role}, over {self._choose_transport()}"
 
     def _start_event_reader(self) -> None:
         self._configuration = None
@@ -196,7 +170,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._reader_token = token = object()
         threading.Thread(target=self._read_worker_events, args=(token,), name="files", daemon=True).start()
 
-    def _configure_worker_for_role(self, role: str, own: list[str], remote: list[str]) -> bool:
+    def _configure_worker_for_role(self, role: str, routes: list[PeerRoute]) -> bool:
         """Configure the worker if necessary; return whether the role or the peer has changed."""
         credentials = self._peer_credentials or Credentials(key="", host_key="", secret="")
         wanted = Configure(
@@ -204,8 +178,8 @@ class FilesManager(WorkerManager[FilesProcess]):
             state_dir=self._config.state_dir,
             role=role,
             way=self._choose_transport(),
-            own=own,
-            peer=PeerKeys(**credentials, addresses=tuple(remote)),
+            own=[route.local for route in routes],
+            peer=PeerKeys(**credentials, addresses=tuple(route.remote for route in routes)),
         )
         former = self._configuration
         if wanted == former and boot_time_s() - self._configured_at < RECONFIGURE_INTERVAL_S:
@@ -474,7 +448,7 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def _pull_trees_if_due(self, name: str, report: WorkerReport, evidence: SyncEvidence) -> None:
         """Start a directory's next pass if it is due."""
-        awaits_approval = report.results.get(name, PullResult()).asks and not self._state.is_synchronised(name)
+        awaits_approval = report.results.get(name, PullResult()).asks and name not in self._state.synchronised
         if name in report.in_full_pass or awaits_approval or not (due := evidence.begin_pass_if_due(boot_time_s())):
             return
         summary = report.trees[name]
@@ -535,7 +509,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         """On the active gateway: wait a moment for the peer to have the latest changes, and return whether it has."""
         names = self._list_tree_names()
         return wait_until(
-            lambda: all(map(self._state.is_synchronised, names)), DELIVERY_TIMEOUT_S, DELIVERY_POLL_INTERVAL_S
+            lambda: self._state.synchronised.issuperset(names), DELIVERY_TIMEOUT_S, DELIVERY_POLL_INTERVAL_S
         )
 
     @handles(api.SyncFiles)
@@ -602,11 +576,7 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     # -- alarms and events ------------------------------------------------------------------------------------
 
-    def alarms(self) -> list[Alarm]:
-        with self._state.lock:
-            return list(self._find_faults())
-
-    def _find_faults(self) -> Iterator[Alarm]:
+    def alarms(self) -> Iterator[Alarm]:
         problem = self._problem
         if self._cluster.peer() is None:
             return

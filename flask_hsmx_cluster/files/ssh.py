@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 from collections.abc import Sequence
 
 from ..core.i18n.sentence import Sentence
-from ..errors import RequestRefused
+from ..errors import ClusterError, RequestRefused
 
 #: Accepted key types.
 _KEY = re.compile(r"(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa) ([A-Za-z0-9+/]{40,2000}={0,2})", re.ASCII)
@@ -19,6 +20,13 @@ _KEY = re.compile(r"(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa) ([A-Za
 _CONTROL = "/to-%C"
 _CONTROL_MORE = 55
 _MAX_SOCKET_PATH = 107
+
+
+def find_ssh_program(name: str) -> str:
+    """Return the path of one of OpenSSH's programs, or raise :class:`ClusterError`."""
+    if path := shutil.which(name):
+        return path
+    raise ClusterError(Sentence("ssh is not installed: files are not copied."), Sentence("Install openssh-client."))
 
 
 def parse_public_key(text: object) -> str:

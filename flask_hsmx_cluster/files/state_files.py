@@ -28,7 +28,13 @@ from .config import (
     render_path_filter_rules,
 )
 from .rsync import USER, serve_text
-from .ssh import build_ssh_forced_command, parse_public_key, render_authorized_keys, render_known_hosts
+from .ssh import (
+    build_ssh_forced_command,
+    find_ssh_program,
+    parse_public_key,
+    render_authorized_keys,
+    render_known_hosts,
+)
 from .worker_api import PeerKeys
 
 log = logging.getLogger(__name__)
@@ -212,9 +218,7 @@ def _parse_backup_number(backup: Path) -> int:
 
 
 def _run_ssh_keygen(*arguments: str | Path) -> str:
-    if shutil.which("ssh-keygen") is None:
-        raise ClusterError(Sentence("ssh is not installed: files are not copied."), Sentence("Install openssh-client."))
-    argv = ["ssh-keygen", *map(str, arguments)]
+    argv = [find_ssh_program("ssh-keygen"), *map(str, arguments)]
     return subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=20, check=True).stdout
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
@@ -26,6 +25,8 @@ class SyncState:
     :param peer_digests: the peer's digest of each tree, keyed by the tree's name.
     :param details: the further details that the peer reports about each tree, such as its links.
     :param questions: the number of deletions that await approval on the peer, by tree.
+    :param synchronised: the trees that were equal at the last comparison, and have not changed since.
+    :param synchronised_at: the wall time at which each tree was last equal.
     """
 
     report: WorkerReport = field(default_factory=WorkerReport)
@@ -33,9 +34,8 @@ class SyncState:
     details: Mapping[str, TreeDetails] = field(default_factory=dict)
     peer_declares_no_files: bool = False
     questions: Mapping[str, int] = field(default_factory=dict)
-    lock: threading.Lock = field(default_factory=threading.Lock)
-    _equal: dict[str, bool] = field(default_factory=dict)
-    _synchronised_at: dict[str, str] = field(default_factory=dict)
+    synchronised: set[str] = field(default_factory=set)
+    synchronised_at: dict[str, str] = field(default_factory=dict)
     _unreadable_since: dict[str, float] = field(default_factory=dict)
 
     def record_comparison(self, equal: dict[str, bool], now: float, wall: str) -> None:
@@ -44,8 +44,8 @@ class SyncState:
         :param now: the current time, in seconds on the boot clock.
         :param wall: the current wall-clock time.
         """
-        self._synchronised_at.update({name: wall for name, same in equal.items() if same})
-        self._equal = dict(equal)
+        self.synchronised = {name for name, same in equal.items() if same}
+        self.synchronised_at.update(dict.fromkeys(self.synchronised, wall))
         unreadable = [name for name, summary in self.report.trees.items() if summary.unreadable]
         self._unreadable_since = {name: self._unreadable_since.get(name, now) for name in unreadable}
 
@@ -62,16 +62,7 @@ class SyncState:
 
     def record_change(self, names: Iterable[str]) -> None:
         """Record a change on one gateway. The trees count as different until the next comparison."""
-        for name in names:
-            self._equal[name] = False
-
-    def is_synchronised(self, name: str) -> bool:
-        """Return whether both trees were equal at the last comparison."""
-        return self._equal.get(name, False)
-
-    def synchronised_at(self, name: str) -> str:
-        """Return the wall time at which both trees were last equal; empty if they never were."""
-        return self._synchronised_at.get(name, "")
+        self.synchronised.difference_update(names)
 
 
 def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, now: float) -> TreeStatus:
@@ -96,7 +87,7 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
     remedy = result.remedy
     # After a failure, only a pass that really copies files counts as recovery. A mere retry must not end the alarm.
     recovers = bool(progress and progress.of_files)
-    if not error and result.partly and not sync_state.is_synchronised(name):
+    if not error and result.partly and name not in sync_state.synchronised:
         error = result.partly
         remedy = ACCESS_REMEDY
         recovers = False
@@ -119,7 +110,7 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
     elif role == "active" and sync_state.questions.get(name):
         state = "asks_there"
     else:
-        state = "synchronised" if sync_state.is_synchronised(name) else "behind"
+        state = "synchronised" if name in sync_state.synchronised else "behind"
     return {
         "name": name,
         "path": path,
@@ -129,7 +120,7 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
         "left_out": summary.left_out,
         "unreadable": list(summary.unreadable),
         "unreadable_count": summary.unreadable_count,
-        "alike_at": sync_state.synchronised_at(name),
+        "alike_at": sync_state.synchronised_at.get(name, ""),
         "asks": result.asks if passive else sync_state.questions.get(name, 0) if role == "active" else 0,
         "of": result.of,
         "examples": list(result.examples) if passive else [],

@@ -29,7 +29,7 @@ from ..errors import ClusterError
 from .config import STEPS_SOCKET, Files, select_changed_paths_for_peer
 from .puller import MAX_CONCURRENT_PASSES, Puller
 from .rsync import Source, build_daemon_command
-from .ssh import build_ssh_command_for_rsync
+from .ssh import build_ssh_command_for_rsync, find_ssh_program
 from .state_files import StateFiles
 from .tracker import Tracker
 from .worker_api import (
@@ -92,9 +92,8 @@ def _accept_role_change_requests(listener: socket.socket, steps: Steps) -> None:
 class FilesWorker:
     """The worker process that tracks and copies files at the agent's request."""
 
-    def __init__(self, fast_socket: AgentSocket, slow_socket: AgentSocket) -> None:
+    def __init__(self, fast_socket: AgentSocket) -> None:
         self._fast_socket = fast_socket
-        self._slow_socket = slow_socket
         self._incarnation = secrets.token_hex(8)
         self._lock = threading.Lock()
         self._revision = 0
@@ -108,10 +107,6 @@ class FilesWorker:
         self._puller: Puller | None = None
         self._transport = self._role = ""
         self._daemons: dict[str, subprocess.Popen[bytes]] = {}
-
-    def run(self) -> None:
-        """Serve until the agent disconnects."""
-        WorkerDispatcher(self).serve(self._slow_socket)
 
     # -- requests ---------------------------------------------------------------------------------------------
 
@@ -190,20 +185,17 @@ class FilesWorker:
     def pull(self, request: Pull) -> None:
         if self._puller is None or self._state is None or self._files is None:
             raise ClusterError(Sentence("File replication is not set up on this gateway yet."))
-        files = self._files
-        directory = str(self._state.directory)
-        ssh = shutil.which("ssh")
-        sources = []
-        for local, host in request.routes:
-            if self._transport == "ssh":
-                if ssh is None:
-                    raise ClusterError(
-                        Sentence("ssh is not installed: files are not copied."), Sentence("Install openssh-client.")
-                    )
-                sources.append(Source(host, shell=build_ssh_command_for_rsync(ssh, directory, files.ssh_port, local)))
-            else:
-                password = str(self._state.password)
-                sources.append(Source(host, port=files.rsync_port, local=local, password_file=password))
+        if self._transport == "ssh":
+            ssh = find_ssh_program("ssh")
+            sources = [
+                Source(host, build_ssh_command_for_rsync(ssh, str(self._state.directory), self._files.ssh_port, local))
+                for local, host in request.routes
+            ]
+        else:
+            sources = [
+                Source(host, port=self._files.rsync_port, local=local, password_file=str(self._state.password))
+                for local, host in request.routes
+            ]
         self._puller.common_ns = request.common_ns
         self._puller.queue_sync_passes(sources, request.trees, request.repair)
 
@@ -277,11 +269,11 @@ def _run_tracker_or_exit_process(tracker: Tracker) -> None:
 
 
 def main() -> None:
-    sockets = open_agent_sockets()
+    fast_socket, slow_socket = open_agent_sockets()
     os.umask(0o002)  # the firmware's user shares the group and must be able to change received files
     os.nice(NICENESS)
     libc = ctypes.CDLL(None)
     for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # rsync and ssh do not need these capabilities
         libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, capability, 0, 0)
-    FilesWorker(*sockets).run()
+    WorkerDispatcher(FilesWorker(fast_socket)).serve(slow_socket)
     os._exit(0)

@@ -262,7 +262,7 @@ def _add_worker_features(gateway: Gateway) -> None:
     object.__setattr__(config, "files", Files((Tree("portal", "/srv/portal"),)).to_json())
     files_worker: Any = FakeFilesWorker()
     services_worker: Any = FakeServicesWorker()
-    files = agent.add(FilesManager(cluster, config, store, heartbeat, rpc, files_worker, agent.wake))
+    files = agent.add(FilesManager(agent, files_worker))
     files._own_keys = {"key": KEY, "secret": "5" * 64}
     client = ServicesClient(None, store.record)
     services = ServicesManager(cluster, config, heartbeat, rpc, services_worker, client)

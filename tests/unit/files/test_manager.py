@@ -47,10 +47,9 @@ def workers() -> Iterator[list[OfflineWorker]]:
 def start_manager(gateway: Gateway, worker: OfflineWorker, root: Path) -> FilesManager:
     root.mkdir()
     (root / "page").write_text("same")
-    config = replace(gateway.config, files=Files((Tree("portal", str(root)),)).to_json())
-    agent = gateway.agent
-    manager = FilesManager(agent.cluster, config, gateway.store, gateway.heartbeat, agent.rpc, worker, agent.wake)
-    agent.add(manager).set_up()
+    gateway.agent.config = replace(gateway.config, files=Files((Tree("portal", str(root)),)).to_json())
+    manager = gateway.agent.add(FilesManager(gateway.agent, worker))
+    manager.set_up()
     return manager
 
 

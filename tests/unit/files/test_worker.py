@@ -36,8 +36,7 @@ def test_counting_local_files_blocks_until_the_first_scan_has_finished(tmp_path:
     root.mkdir()
     for number in range(3):
         (root / str(number)).write_text("x")
-    agent_socket = cast(AgentSocket, FakeSocket())
-    files_worker = FilesWorker(agent_socket, agent_socket)
+    files_worker = FilesWorker(cast(AgentSocket, FakeSocket()))
     file_count = Future[int]()
     files_worker.configure(
         Configure(
@@ -66,8 +65,7 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
         monkeypatch.setattr(module, limit, 600.0)
     state = tmp_path_factory.mktemp("state")
     root = tmp_path_factory.mktemp("leases")
-    agent_socket = cast(AgentSocket, FakeSocket())
-    files_worker = FilesWorker(agent_socket, agent_socket)
+    files_worker = FilesWorker(cast(AgentSocket, FakeSocket()))
     files = participant.FileSync(Transition(at=float("inf")))
     files_worker.configure(
         Configure(
