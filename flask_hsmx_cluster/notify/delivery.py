@@ -132,22 +132,6 @@ def create_tls_context(fingerprint: str) -> ssl.SSLContext:
     return context
 
 
-def check_fingerprint(connection: Any, fingerprint: str, host: str) -> None:
-    """Check a TLS socket's certificate against the pinned fingerprint, if any. Call this before sending secrets."""
-    if fingerprint and not hmac.compare_digest(actual := _compute_fingerprint(connection), fingerprint):
-        raise DeliveryFailed(
-            Sentence(
-                "The certificate of %(host)s does not match the configured fingerprint. Its fingerprint is %(shown)s.",
-                host=host,
-                shown=actual,
-            ),
-            Sentence(
-                "If the certificate was renewed, enter the new fingerprint. If not, the "
-                "connection is being intercepted."
-            ),
-        )
-
-
 def connect_and_verify_certificate(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str) -> T:
     """Connect and verify the certificate. The error for an untrusted one includes its fingerprint."""
     try:
@@ -162,11 +146,19 @@ def connect_and_verify_certificate(connect: Callable[[ssl.SSLContext], T], finge
         raise DeliveryFailed(
             Sentence("%(why)s Its fingerprint is %(shown)s.", why=refused.message, shown=actual), refused.remedy
         ) from None
-    try:
-        check_fingerprint(connection.sock, fingerprint, host)
-    except DeliveryFailed:
+    if fingerprint and not hmac.compare_digest(actual := _compute_fingerprint(connection.sock), fingerprint):
         connection.close()
-        raise
+        raise DeliveryFailed(
+            Sentence(
+                "The certificate of %(host)s does not match the configured fingerprint. Its fingerprint is %(shown)s.",
+                host=host,
+                shown=actual,
+            ),
+            Sentence(
+                "If the certificate was renewed, enter the new fingerprint. If not, the "
+                "connection is being intercepted."
+            ),
+        )
     return connection
 
 

@@ -103,6 +103,7 @@ def _send_with_ehlo_name(greeting: str, target: Target, mail: EmailMessage) -> s
     host, port = parse_mail_server(target)
     try:
         with closing(_connect(target, host, port, greeting)) as server:
+            server.ehlo_or_helo_if_needed()
             if target.user:
                 _log_in(server, target, host)
             refused = _send_envelope(server, target)
@@ -183,7 +184,6 @@ def build_mail(target: Target, message: Message) -> EmailMessage:
 
 
 def _log_in(server: smtplib.SMTP, target: Target, host: str) -> None:
-    server.ehlo_or_helo_if_needed()
     if not {"PLAIN", "LOGIN", "CRAM-MD5"}.intersection(server.esmtp_features.get("auth", "").split()):
         is_microsoft = re.search(rb"(?i)\.(outlook|office365)\.com\b", server.ehlo_resp or b"")
         raise DeliveryFailed(
@@ -203,7 +203,6 @@ def _send_envelope(server: smtplib.SMTP, target: Target) -> Refusals:
 
     ``send_message`` is avoided because its errors do not show whether the server has the mail.
     """
-    server.ehlo_or_helo_if_needed()
     code, text = server.mail(target.sender)
     if code != 250:
         raise smtplib.SMTPSenderRefused(code, text, target.sender)

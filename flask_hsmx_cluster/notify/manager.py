@@ -28,7 +28,7 @@ from ..errors import ClusterError, RequestRefused, cause_of
 from . import api, policy
 from .message import Message, Notice, SendResult, clean
 from .peer_api import ForwardNotices, NotificationHistory, ReportedAlarm
-from .policy import Limits, TargetState
+from .policy import TargetState
 from .sender import SenderProcess
 from .state import StateFile
 
@@ -261,11 +261,10 @@ class NotifyManager(AgentPart, Manager):
         known = {self._cluster.node_id, *unseen, *([status["peer"]["id"]] if status["peer"] else [])}
         for name, target in targets.items():
             state = self._state_file.targets[name]
-            limits = build_notification_limits(target)
             nodes = {ident.rpartition("@")[2] for ident in state.histories if "@" in ident}
-            state.add_events(self._events, now, limits)
+            state.add_events(self._events, now, target)
             others = {ident: alarm for ident, alarm in alarms.items() if alarm.key != f"notify_{name}"}
-            state.hear(others, now, timestamp, limits, unseen=unseen, gone=nodes - known, grace=grace)
+            state.hear(others, now, timestamp, target, unseen=unseen, gone=nodes - known, grace=grace)
             due = state.due(now)
             if due and self._can_start_sender_process(name):
                 self._start_sender(name, target, due, timestamp)
@@ -426,7 +425,7 @@ class NotifyManager(AgentPart, Manager):
             self._received_ids = dict.fromkeys([*self._received_ids, *new][-MAX_RECEIVED_IDS:])
             for name, target in targets.items():
                 fresh = [notice for notice in (*events, *waiting.get(name, ())) if notice.id in new]
-                self._state_file.targets[name].add_events(fresh, now, build_notification_limits(target))
+                self._state_file.targets[name].add_events(fresh, now, target)
             self._state_file.save()
             return {"told": {name: self._state_file.targets[name].export_history(now) for name in targets}}
 
@@ -539,7 +538,3 @@ def _record_delivery_result(state: TargetState, news: tuple[Notice, ...], result
 
 def _describe_start_failure(error: OSError) -> str:
     return Sentence("The sending process cannot be started: %(why)s.", why=cause_of(error))
-
-
-def build_notification_limits(target: Target) -> Limits:
-    return Limits(target.least, target.repeat_min * 60.0, target.remind_h * 3600.0)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Annotated, NotRequired, TypedDict
 
 from ..core.i18n.sentence import Sentence, join_sentences
-from ..core.settings.notify import SEVERITIES
+from ..core.settings.notify import SEVERITIES, Target
 from ..core.values import between
 from .message import Notice, is_severity_at_least
 
@@ -31,20 +31,6 @@ STARTUP_GRACE_S = 45.0
 DEFERRAL_DELAYS_S = (60.0, 120.0, 240.0, 480.0, 960.0, 1920.0)
 #: Limit on deferred messages. Beyond it the oldest are dropped.
 MAX_DEFERRED = 20
-
-
-@dataclass(frozen=True)
-class Limits:
-    """A target's threshold and rate limits.
-
-    :param least: the lowest severity that is sent to the target.
-    :param repeat_s: the shortest interval between two notices of one alarm, in seconds.
-    :param remind_s: the seconds between reminders while an alarm lasts; 0 disables reminders.
-    """
-
-    least: str
-    repeat_s: float
-    remind_s: float
 
 
 class HistoryEntry(TypedDict):
@@ -133,7 +119,7 @@ class TargetState:
         alarms: Mapping[str, Notice],
         now: float,
         timestamp: str,
-        limits: Limits,
+        target: Target,
         *,
         unseen: Collection[str] = (),
         gone: Collection[str] = (),
@@ -147,10 +133,10 @@ class TargetState:
         :param grace: whether this gateway has just started. If so, no alarm counts as cleared yet.
         """
         current = {
-            ident: alarm for ident, alarm in alarms.items() if is_severity_at_least(alarm.severity, limits.least)
+            ident: alarm for ident, alarm in alarms.items() if is_severity_at_least(alarm.severity, target.least)
         }
         for ident, alarm in current.items():
-            self._on_alarm_present(alarm, now, timestamp, limits)
+            self._on_alarm_present(alarm, now, timestamp, target)
             self.present.add(ident)
         for ident in [ident for ident, history in self.histories.items() if history.open] + list(self.present):
             node = ident.rpartition("@")[2] if "@" in ident else ""
@@ -158,17 +144,17 @@ class TargetState:
                 continue
             self.present.discard(ident)
             self._on_alarm_cleared(ident, now, timestamp, silently=node in gone)
-        self._report_flapping_alarm(now, timestamp, limits)
+        self._report_flapping_alarm(now, timestamp, target)
         self._trim_queue()
 
-    def add_events(self, events: Iterable[Notice], now: float, limits: Limits) -> None:
+    def add_events(self, events: Iterable[Notice], now: float, target: Target) -> None:
         """Queue the events that are severe enough."""
         for event in events:
-            if is_severity_at_least(event.severity, limits.least):
+            if is_severity_at_least(event.severity, target.least):
                 self._enqueue(event, now)
         self._trim_queue()
 
-    def _on_alarm_present(self, alarm: Notice, now: float, timestamp: str, limits: Limits) -> None:
+    def _on_alarm_present(self, alarm: Notice, now: float, timestamp: str, target: Target) -> None:
         history = self.histories.get(alarm.ident)
         if history is None:
             if self._make_room_in_alarm_history(alarm):
@@ -176,12 +162,12 @@ class TargetState:
             return
 
         escalated = history.open and alarm.is_critical and not history.notice.is_critical
-        rate_limited = now - history.queued_at < limits.repeat_s
+        rate_limited = now - history.queued_at < 60 * target.repeat_min
         if alarm.ident not in self.present and not history.open:
             history.recurrences += 1
         if escalated or (not history.open and not rate_limited):
             self._enqueue_alarm("raised", alarm, now, timestamp, times=max(1, history.recurrences))
-        elif history.open and limits.remind_s and now - history.queued_at >= limits.remind_s:
+        elif history.open and target.remind_h and now - history.queued_at >= 3600 * target.remind_h:
             self._enqueue_alarm("reminder", alarm, now, timestamp)
 
     def _on_alarm_cleared(self, ident: str, now: float, timestamp: str, silently: bool) -> None:
@@ -202,13 +188,13 @@ class TargetState:
         if not silently:
             self._enqueue(replace(history.notice, kind="over", at=timestamp, times=1, id=""), now)
 
-    def _report_flapping_alarm(self, now: float, timestamp: str, limits: Limits) -> None:
+    def _report_flapping_alarm(self, now: float, timestamp: str, target: Target) -> None:
         """Once the repeat interval has passed, report how often an alarm came and went.
 
         Forget an alarm that stayed away.
         """
         for ident, history in list(self.histories.items()):
-            if history.open or ident in self.present or now - history.queued_at < limits.repeat_s:
+            if history.open or ident in self.present or now - history.queued_at < 60 * target.repeat_min:
                 continue
             if history.recurrences:
                 self._enqueue(
@@ -324,11 +310,7 @@ class TargetState:
 
     def drop_forwarded_notices(self, forwarded_ids: Collection[str]) -> None:
         """Drop the notices for which the active gateway is now responsible, and reset the delivery state."""
-        self.waiting = [
-            notice
-            for notice in self.waiting
-            if notice.id not in forwarded_ids and notice.kind not in ("raised", "reminder")
-        ]
+        self.waiting = [notice for notice in self.list_notices_to_forward() if notice.id not in forwarded_ids]
         self.failures = 0
         self.error = ""
         self.warning = ""

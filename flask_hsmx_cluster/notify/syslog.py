@@ -20,7 +20,6 @@ from .message import Message, Notice
 #: The syslog facility *daemon* (3), multiplied by 8 as the priority field requires.
 _FACILITY = 3 * 8
 _SEVERITY = {"critical": 2, "warning": 4, "info": 6}
-_MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 #: The local log socket, possibly a symlink.
 LOCAL_LOG = "/dev/log"
 #: Maximum message size, in bytes (RFC 5424, section 6.1).
@@ -71,7 +70,7 @@ def format_for_local_syslog(notice: Notice) -> bytes:
         at = datetime.fromisoformat(notice.at).astimezone()
     except (ValueError, OverflowError):  # an invalid time from the peer
         at = datetime.now()
-    moment = f"{_MONTHS[at.month - 1]} {at.day:2} {at:%H:%M:%S}"
+    moment = at.ctime()[4:19]  # such as "Jan  2 03:04:05", in every locale
     return _truncate(
         f"<{_compute_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.format_log_line(notice)}"
     )

@@ -53,7 +53,14 @@ class TargetForm(SettingsEntryForm):
     defaults = {**vars(config.Target()), "recipients": ""}
     name = StringField(filters=[clean])
     address = StringField(filters=[_trim_url])
-    least = ChoiceField(default="warning")
+    least = ChoiceField(
+        default="warning",
+        choices=[
+            ("warning", Sentence("Warning and critical")),
+            ("critical", Sentence("Critical only")),
+            ("info", Sentence("Info, warning and critical")),
+        ],
+    )
     repeat_min = build_number_field(config.REPEAT_MIN)
     remind_h = build_number_field(config.REMIND_H)
     enabled = BooleanField(default=True)
@@ -62,11 +69,6 @@ class TargetForm(SettingsEntryForm):
         super().__init__(*args, **options)
         for field in self:
             field.id = f"{self.kind}-{field.id}"  # ids must be unique, because three forms share one page
-        self.least.choices = [
-            ("warning", _("Warning and critical")),
-            ("critical", _("Critical only")),
-            ("info", _("Info, warning and critical")),
-        ]
 
     def row(self) -> NotificationTargetJson:
         row: NotificationTargetJson = read(
@@ -77,20 +79,19 @@ class TargetForm(SettingsEntryForm):
 
 class MailForm(TargetForm):
     kind = "mail"
-    security = ChoiceField(default="starttls")
+    security = ChoiceField(
+        default="starttls",
+        choices=[
+            ("starttls", Sentence("STARTTLS, usually port 587")),
+            ("tls", Sentence("Implicit TLS, usually port 465")),
+            ("none", Sentence("None, usually port 25 (no password)")),
+        ],
+    )
     user = StringField(filters=[_trim_text])
     password = PasswordField()
     sender = StringField(filters=[_trim_text])
     recipients = StringField(filters=[_trim_url])
     fingerprint = StringField(filters=[_trim_text])
-
-    def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **options)
-        self.security.choices = [
-            ("starttls", _("STARTTLS, usually port 587")),
-            ("tls", _("Implicit TLS, usually port 465")),
-            ("none", _("None, usually port 25 (no password)")),
-        ]
 
 
 class WebhookForm(TargetForm):

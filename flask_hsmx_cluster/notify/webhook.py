@@ -8,6 +8,7 @@ import http.client
 import json
 import ssl
 import time
+from contextlib import closing
 
 from ..core.i18n.sentence import Sentence
 from ..core.redaction import find_secrets
@@ -48,15 +49,12 @@ def send(target: Target, message: Message) -> str:
     query = "&".join(filter(None, (url.query, request.query)))
     path = (url.path or "/") + (f"?{query}" if query else "")
     try:
-        connection = _connect(target, url.scheme, host, port)
-        try:
+        with closing(_connect(target, url.scheme, host, port)) as connection:
             signed = build_headers(target, request.body, int(time.time()))
             connection.request("POST", path, request.body, {**signed, **request.headers})
             connection.sock.settimeout(REPLY_TIMEOUT_S)
             with connection.getresponse() as answer:
                 text = _read_reply_text(answer, secrets)
-        finally:
-            connection.close()
     except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):  # a server may hang up on a large body
         raise ContentRefused(
             Sentence("%(host)s closed the connection without an answer.", host=host), _SEE_LOG, permanent=False
@@ -151,11 +149,7 @@ def _connect(target: Target, scheme: str, host: str, port: int) -> http.client.H
 
     def connect(context: ssl.SSLContext) -> http.client.HTTPSConnection:
         connection = http.client.HTTPSConnection(host, port, timeout=SOCKET_TIMEOUT_S, context=context)
-        try:
-            connection.connect()
-        except BaseException:
-            connection.close()
-            raise
+        connection.connect()  # a failed handshake closes the socket
         return connection
 
     return connect_and_verify_certificate(connect, target.fingerprint, host)

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.core.values import read, write
 from flask_hsmx_cluster.notify import message as notify_message
 from flask_hsmx_cluster.notify.message import Message, Notice
@@ -19,13 +20,12 @@ from flask_hsmx_cluster.notify.policy import (
     MAX_WAITING,
     MIN_MESSAGE_INTERVAL_S,
     HistoryEntry,
-    Limits,
     StoredTarget,
     TargetState,
 )
 
 alarm = partial(Notice, "raised")
-LIMITS = Limits("warning", 1800.0, 86400.0)
+LIMITS = Target(least="warning", repeat_min=30, remind_h=24)
 DISK = alarm("disk@a", "disk", "gateway-a", "warning", "The disk is nearly full.", "Free some space.")
 PATH = alarm("path_sync", "path_sync", "gateway-a", "warning", "No heartbeats over sync.", "Check its cable.")
 DEAD = alarm("peer@a", "peer", "gateway-a", "critical", "gateway-b is not heard.", "Is it powered on?")
@@ -40,7 +40,7 @@ class SimulatedTarget:
     got: list[list[str]] = field(default_factory=list)
     answers: bool = True
 
-    def run(self, seconds: float, *alarms: Notice, limits: Limits = LIMITS, **options: object) -> list[list[str]]:
+    def run(self, seconds: float, *alarms: Notice, limits: Target = LIMITS, **options: object) -> list[list[str]]:
         """Advance the clock with these alarms raised; return the delivered notices as kind and key."""
         before = len(self.got)
         end = self.now + seconds
@@ -116,7 +116,7 @@ def test_recurring_alarm_is_notified_again_if_still_raised_when_the_repeat_inter
 def test_a_lasting_alarm_gets_reminders_unless_they_are_disabled(target: SimulatedTarget) -> None:
     target.run(60, DISK)
     assert target.run(86400 * 2 + 600, DISK) == [["reminder disk"]] * 2
-    assert SimulatedTarget().run(86400 * 2, DISK, limits=Limits("warning", 1800.0, 0.0)) == [["raised disk"]]
+    assert SimulatedTarget().run(86400 * 2, DISK, limits=replace(LIMITS, remind_h=0)) == [["raised disk"]]
 
 
 def test_an_alarm_that_becomes_critical_is_notified_at_once(target: SimulatedTarget) -> None:
@@ -144,7 +144,7 @@ def test_alarm_change_during_a_slow_delivery_is_notified_afterwards(
 
 
 def test_notices_below_the_targets_minimum_severity_are_not_sent(target: SimulatedTarget) -> None:
-    limits = Limits("critical", 1800.0, 0.0)
+    limits = replace(LIMITS, least="critical", remind_h=0)
     assert target.run(60, DISK, DEAD, limits=limits) == [["raised peer"]]
     target.state.add_events([Notice("event", "e1", "active", "a", "warning", "x")], target.now, limits)
     assert target.run(60, DEAD, limits=limits) == []
