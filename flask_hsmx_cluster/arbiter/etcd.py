@@ -11,7 +11,7 @@ import json
 import re
 import socket
 import ssl
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 
 from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
@@ -211,16 +211,14 @@ class Etcd:
         except OSError as error:
             raise NoAnswer(_describe_error(error)) from None
         try:
-            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            # The socket's timeout bounds the whole handshake.
-            encrypted = context.wrap_socket(plain, server_hostname=host)
-        except BaseException as error:
-            plain.close()
-            if isinstance(error, ssl.SSLCertVerificationError | TimeoutError):
-                raise NoAnswer(cause_of(error)) from None
-            if isinstance(error, OSError):
-                raise NoAnswer(describe_handshake_failure(error)) from None
-            raise
+            with closing(plain):  # after wrap_socket() it no longer owns the connection
+                plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                # The socket's timeout bounds the whole handshake.
+                encrypted = context.wrap_socket(plain, server_hostname=host)
+        except (ssl.SSLCertVerificationError, TimeoutError) as error:
+            raise NoAnswer(cause_of(error)) from None
+        except OSError as error:
+            raise NoAnswer(describe_handshake_failure(error)) from None
         self._server_certificate = encrypted.getpeercert(binary_form=True) or b""
         connection = http.client.HTTPConnection(host, port)
         connection.sock = encrypted
@@ -240,13 +238,11 @@ def _encode_base64(text: str) -> str:
 
 
 def _parse_json_object(content: bytes) -> dict[str, Any]:
-    try:
+    with suppress(ValueError, RecursionError):
         reply = json.loads(content)
-    except (ValueError, RecursionError):
-        reply = None
-    if not isinstance(reply, dict):
-        raise NoAnswer(Sentence("the answer is not from etcd"))
-    return reply
+        if isinstance(reply, dict):
+            return reply
+    raise NoAnswer(Sentence("the answer is not from etcd"))
 
 
 def _parse_integer(value: object) -> int:

@@ -43,7 +43,6 @@ class ArbiterWorker:
     def __init__(self, fast_socket: AgentSocket, slow_socket: AgentSocket) -> None:
         self._fast_socket = fast_socket
         self._slow_socket = slow_socket
-        self._dispatcher = WorkerDispatcher(self)
         self._queue: queue.SimpleQueue[_Work] = queue.SimpleQueue()
         self._etcd: Etcd | None = None
         self._reported: tuple[bool, str] | None = None  # etcd's availability, as last reported to the agent
@@ -78,7 +77,7 @@ class ArbiterWorker:
         self._queue.put(_Task.EXIT)
 
     def _serve_configuration_requests(self) -> None:
-        self._dispatcher.serve(self._slow_socket)
+        WorkerDispatcher(self).serve(self._slow_socket)
         self._queue.put(_Task.EXIT)
 
     def _drain_queue(self) -> Iterator[_Work]:

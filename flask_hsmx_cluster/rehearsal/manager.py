@@ -359,7 +359,13 @@ class RehearsalManager(AgentPart, Manager):
             elif running is not None and (
                 running.conductor != peer or boot_time_s() - self._last_contact_at > CONDUCTOR_TIMEOUT_S
             ):
-                self._record_failure(running, *_describe_unreachable_gateway(running.first))
+                self._record_failure(
+                    running,
+                    Sentence("%(name)s stopped answering during the rehearsal.", name=running.first),
+                    Sentence(
+                        "Check whether %(name)s is on, and whether its agent and its web app run.", name=running.first
+                    ),
+                )
         return "a rehearsal is under way" if running else self._begin_if_window_is_open(datetime.now(UTC))
 
     def _begin_if_window_is_open(self, now: datetime) -> str:
@@ -392,17 +398,16 @@ class RehearsalManager(AgentPart, Manager):
         """Exchange logbooks with the peer, and return whether that worked. The periodic job retries a failure."""
         try:
             self._exchange()
+            return True
         except UnknownRequest:
             self._peer_problem = Finding(
                 "version",
                 Sentence("The other gateway's version cannot rehearse."),
                 Sentence("Upgrade the extension on the other gateway."),
             )
-            return False
         except ClusterError as error:
             self._peer_problem = Finding("peer", error.message, error.remedy)
-            return False
-        return True
+        return False
 
     def _exchange(self) -> None:
         for _ in range(2 + MAX_SHEETS // SHEETS_PER_MESSAGE):
@@ -452,10 +457,3 @@ def _get_result_revisions_by_id(book: LogbookContent) -> dict[str, int]:
 
 def _describe_failure(sheet: Sheet) -> Sentence:
     return Sentence("Rehearsal %(number)s failed. %(cause)s", number=sheet.number, cause=sheet.cause)
-
-
-def _describe_unreachable_gateway(name: str) -> tuple[str, str]:
-    return (
-        Sentence("%(name)s stopped answering during the rehearsal.", name=name),
-        Sentence("Check whether %(name)s is on, and whether its agent and its web app run.", name=name),
-    )

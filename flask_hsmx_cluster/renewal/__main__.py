@@ -9,12 +9,11 @@ import json
 import resource
 import signal
 import sys
-from typing import TypedDict
 
 from ..core import logs
 from ..core.i18n.sentence import add_translation_keys
+from ..core.values import Json, write
 from ..errors import ClusterError, cause_of
-from .certificate import CertificateJson
 from .probe import read_certificate
 
 #: The memory limit of this process, in bytes. It protects against oversized replies.
@@ -23,20 +22,10 @@ MAX_MEMORY_BYTES = 512 * 1024 * 1024
 TOTAL_TIMEOUT_S = 5
 
 
-class ProbeRequest(TypedDict):
-    host: str
-    port: int
-
-
-class ProbeReply(TypedDict, total=False):
-    certificate: CertificateJson
-    problem: str
-
-
-def answer(request: ProbeRequest) -> ProbeReply:
+def answer(request: Json) -> Json:
     """Read a server's certificate, and return it or the error as a reply."""
     try:
-        return {"certificate": read_certificate(request["host"], request["port"]).as_dict()}
+        return {"certificate": write(read_certificate(request["host"], request["port"]))}
     except ClusterError as error:
         return {"problem": error.message}
     except Exception as error:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, Literal, TypedDict
 
-from ..core.values import between, matches, max_length, printable, write
+from ..core.values import between, matches, max_length, printable
 
 Validity = Literal["valid", "expired", "not_yet"]
 Severity = Literal["warning", "critical"]
@@ -72,7 +72,3 @@ class Certificate:
         if self.validity(now) != "valid" or left_s < min(CRITICAL_DAYS * DAY_S, CRITICAL_SHARE * self.lifetime_s):
             return "critical"
         return "warning" if left_s < min(WARNING_DAYS * DAY_S, WARNING_SHARE * self.lifetime_s) else None
-
-    def as_dict(self) -> CertificateJson:
-        data: CertificateJson = write(self)
-        return data

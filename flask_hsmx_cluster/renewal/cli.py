@@ -13,7 +13,7 @@ from ..core.cli.base import (
     subcommand,
 )
 from . import api, text
-from .steps import Kind
+from .steps import KINDS, Kind
 
 
 @group("renewal", HelpSection.OPERATE, order=50, short_help="Renew certificates and upgrade gateways.")
@@ -32,7 +32,7 @@ def _status(look: bool) -> Output:
 
 
 @subcommand(renewal)
-@click.argument("kind", type=click.Choice(text.KINDS), default="certificate")
+@click.argument("kind", type=click.Choice(KINDS), default="certificate")
 def _begin(kind: Kind) -> Output:
     """Start a certificate renewal or an upgrade."""
     return Output(send(api.BeginRenewal(kind=kind)), _print_renewal)

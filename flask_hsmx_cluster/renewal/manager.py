@@ -13,6 +13,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 
 from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import Alarm
@@ -361,7 +362,7 @@ class RenewalManager(AgentPart, Manager):
             renewal = self.under_way()
             if renewal is None:
                 raise RequestRefused(Sentence("No renewal is in progress."))
-            self._save_renewal(renewal.ended(wall_time("seconds")))
+            self._save_renewal(replace(renewal, ended_at=wall_time("seconds")))
         return self._inform_peer()
 
     def _inform_peer(self) -> api.RenewalStatus:

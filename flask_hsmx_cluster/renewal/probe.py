@@ -10,7 +10,7 @@ import socket
 import ssl
 
 from cryptography import x509
-from cryptography.x509.oid import ExtensionOID, NameOID
+from cryptography.x509.oid import NameOID
 
 from ..core.i18n.sentence import Sentence, replace_unprintable
 from ..core.rpc.http_tls import describe_handshake_failure
@@ -83,8 +83,7 @@ def parse(content: bytes) -> Certificate:
 
 def _read_certificate_host_names(certificate: x509.Certificate) -> tuple[str, ...]:
     try:
-        names = certificate.extensions.get_extension_for_oid(ExtensionOID.SUBJECT_ALTERNATIVE_NAME).value
-        assert isinstance(names, x509.SubjectAlternativeName)
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         texts = [str(name.value) for name in names if isinstance(name, x509.DNSName | x509.IPAddress)]
     except x509.ExtensionNotFound:
         texts = []

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from ..core.linux.clock import boot_time_s
+from ..core.values import write
 from ..errors import Finding
 from .api import BaselineStatus, CertificateStatus, GatewayStatus, RenewalStatus
-from .certificate import Certificate
+from .certificate import Certificate, CertificateJson
 from .steps import GatewayReport, GatewayStateBeforeRenewal, Progress, Renewal
 
 
@@ -96,8 +97,9 @@ def _add_report(gateway: GatewayStatus, report: GatewayReport, reported_at: floa
 
 
 def _describe_certificate(certificate: Certificate, now: float) -> CertificateStatus:
+    fields: CertificateJson = write(certificate)
     return {
-        **certificate.as_dict(),
+        **fields,
         "days_left": certificate.days_left(now),
         "validity": certificate.validity(now),
         "severity": certificate.severity(now),

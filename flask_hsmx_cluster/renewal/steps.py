@@ -7,7 +7,7 @@ between two steps, and no step needs a confirmation.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Annotated, Literal, get_args
 
 from ..core.i18n.sentence import Sentence
@@ -16,6 +16,7 @@ from ..errors import Finding
 from .certificate import Certificate, Names, Timestamp
 
 Kind = Literal["certificate", "firmware", "extension"]
+#: The kinds of renewal, in the page's order.
 KINDS: tuple[Kind, ...] = get_args(Kind)
 StepKey = Literal["install", "reboot", "seen", "failover"]
 State = Literal["done", "now", "next"]
@@ -106,9 +107,6 @@ class Renewal:
 
     def _sort_key(self) -> tuple[int, bool, str, str, str]:
         return self.number, bool(self.ended_at), self.began_at, self.by, self.ended_at
-
-    def ended(self, at: str) -> Renewal:
-        return replace(self, ended_at=at)
 
     @classmethod
     def from_dict(cls, data: object) -> Renewal:

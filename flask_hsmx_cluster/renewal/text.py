@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Literal, get_args
+from typing import Literal
 
 from ..core.health.text import SIGNS, Kind, describe_role
 from ..core.i18n.translate import format_time, ngettext
@@ -14,8 +14,6 @@ from .steps import Kind as RenewalKind
 
 #: A symbol for each step state, so that colour is never the only cue.
 STEP_SIGNS = {"done": "✓", "now": "▶", "next": "○"}
-#: The kinds of renewal, in the page's order.
-KINDS = get_args(RenewalKind)
 
 
 @dataclass(frozen=True)
@@ -86,7 +84,6 @@ def explain_renewal_kind(kind: str) -> str:
 
 def describe_progress(renewal: RenewalStatus) -> tuple[Kind, str]:
     """Return the progress of the current renewal in one sentence."""
-    names = [gateway["name"] for gateway in renewal["gateways"]]
     if renewal["finished"]:
         return "ok", {
             "certificate": _("Done: both gateways serve their new certificates."),
@@ -96,7 +93,7 @@ def describe_progress(renewal: RenewalStatus) -> tuple[Kind, str]:
     done = [gateway["name"] for gateway in renewal["gateways"] if gateway["renewed"]]
     if not done:
         return "info", _("Start with %(name)s, the passive gateway.", name=renewal["first"])
-    left = next((name for name in names if name not in done), "")
+    left = next((gateway["name"] for gateway in renewal["gateways"] if not gateway["renewed"]), "")
     return "info", _("%(done)s is done, %(left)s is next. You can continue on another day.", done=done[0], left=left)
 
 

@@ -18,10 +18,11 @@ from ..core.web.page import PageResponse, may_administer, page, require_valid_fo
 from ..core.web.status_parts import add_status_context
 from . import text
 from .api import STATUS, BeginRenewal, EndRenewal, ReadCertificates
+from .steps import KINDS
 
 #: The functions that the templates call. Host apps override templates, so these names must not change.
 _TEMPLATE_TEXT = SimpleNamespace(
-    KINDS=text.KINDS,
+    KINDS=KINDS,
     title=text.get_renewal_kind_title,
     purpose=text.explain_renewal_kind,
     headline=text.describe_progress,

@@ -7,7 +7,7 @@ from ipaddress import ip_address
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from flask_hsmx_cluster.core.values import read
+from flask_hsmx_cluster.core.values import read, write
 from flask_hsmx_cluster.renewal.certificate import Certificate
 from flask_hsmx_cluster.renewal.probe import CertificateUnavailable, parse
 from tests.unit.renewal.examples import make_expired_certificate
@@ -36,5 +36,5 @@ class FuzzTarget(Target):
             certificate = parse(data)
         except CertificateUnavailable:
             return False
-        read(Certificate, certificate.as_dict())
+        read(Certificate, write(certificate))
         return True

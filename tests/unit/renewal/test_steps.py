@@ -237,7 +237,7 @@ def test_reports_and_renewals_round_trip_through_json(report: GatewayReport, kin
         make_renewal(kind), before=(GatewayStateBeforeRenewal.of(report), GatewayStateBeforeRenewal.of(make_report(B)))
     )
     assert Renewal.from_dict(write(begun)) == begun
-    assert Renewal.from_dict(write(begun.ended("later"))).is_newer_than(begun)
+    assert Renewal.from_dict(write(replace(begun, ended_at="later"))).is_newer_than(begun)
     assert not begun.is_newer_than(begun)
     assert begun.is_newer_than(None)
 
