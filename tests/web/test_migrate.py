@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pwd
 import shlex
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,8 @@ import pytest
 from click.testing import Result
 from flask import Flask
 
+from flask_hsmx_cluster.core.node.api import FailOver
+from flask_hsmx_cluster.core.rpc.request import ControlRequest
 from flask_hsmx_cluster.core.values import Json
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.replication.migration import cli
@@ -29,13 +32,16 @@ class Agent:
         self.changed = True
         self.refusals: dict[str, ClusterError] = {}
         self.calls: list[str] = []
+        self.node: Json = {"role": "passive", "maintenance_left_s": None}
 
     def call(self, verb: str, **arguments: Any) -> Json:
         name = arguments.get("step", verb)
         if name in self.refusals:
             raise self.refusals[name]
         if name == "status":
-            return {"node": {"role": "passive"}, "data": {"follows": True, "following": {"under_way": False}}}
+            return {"node": dict(self.node), "data": {"follows": True, "following": {"under_way": False}}}
+        if name == "maintenance":
+            self.node["maintenance_left_s"] = arguments["duration_s"] if arguments["on"] else None
         if name != "renew":
             self.calls.append(name)
         return {"mode": self.mode, "changed": self.changed, "revision": "2", "active": "failover" in self.calls}
@@ -110,6 +116,38 @@ def test_failed_migration_program_ends_the_migration_and_tells_the_operator_what
     assert "has failed with status 3" in result.output
     assert remedy in result.output
     assert (result.exit_code, steps.calls) == (1, ["begin", "end"])
+
+
+@pytest.mark.parametrize(("before_s", "after_s"), [(1800.5, 1800), (5.0, 60), (None, None)])
+def test_failed_takeover_restores_the_maintenance_that_it_has_ended(
+    app: Flask, steps: Agent, monkeypatch: pytest.MonkeyPatch, before_s: float | None, after_s: int | None
+) -> None:
+    monkeypatch.setattr(cli, "boot_time_s", count(step=10).__next__)
+    monkeypatch.setattr(cli, "POLL_INTERVAL_S", 0.0)
+    steps.node["maintenance_left_s"] = before_s
+    steps.refusals["failover"] = RequestRefused("A failover would not work now.")
+    result = migrate(app, "true")
+    assert "would not work now" in result.output
+    assert (result.exit_code, steps.node["maintenance_left_s"]) == (1, after_s)
+
+
+@pytest.mark.parametrize("has_taken_over", [True, False])
+def test_maintenance_stays_off_after_a_late_takeover_and_the_operator_is_told_if_it_is_refused(
+    app: Flask, steps: Agent, monkeypatch: pytest.MonkeyPatch, has_taken_over: bool
+) -> None:
+    def send(request: ControlRequest[Any]) -> Json:
+        if isinstance(request, FailOver):
+            steps.node["role"] = "active" if has_taken_over else "passive"
+            steps.refusals["maintenance"] = RequestRefused("The other gateway is in maintenance.")
+            raise ClusterError("The agent does not answer.")
+        return steps.call(request.wire_name, **request.to_json())
+
+    monkeypatch.setattr(cli, "send", send)
+    monkeypatch.setattr(cli, "FAILOVER_TIMEOUT_S", -1.0)
+    steps.node["maintenance_left_s"] = 1800.0
+    result = migrate(app, "true")
+    assert result.exit_code == 1
+    assert ("Run `flask cluster maintenance on`" in result.output) is not has_taken_over
 
 
 def test_migration_program_is_stopped_when_the_other_gateway_writes_again(app: Flask, steps: Agent) -> None:

@@ -31,6 +31,8 @@ RESYNC_TIMEOUT_S: Final = 600.0
 POLL_INTERVAL_S: Final = 0.5
 #: How long a program gets to end after SIGTERM, in seconds.
 STOP_TIMEOUT_S: Final = 3.0
+#: The shortest maintenance that the agent accepts, in seconds.
+MIN_MAINTENANCE_S: Final = 60
 _ANNOUNCEMENTS: Final = {
     "lead": "The active gateway pauses its writes. Migrating every row here.",
     "follow": "Migrating this gateway's tables. Their shared rows will come from the active gateway.",
@@ -89,6 +91,7 @@ class Migration:
         self._ticket = secrets.token_hex(16)
         self._in_progress = False
         self._renewed_at = 0.0
+        self._maintenance_left_s = 0.0  # of the maintenance that was ended for the takeover
 
     def apply(
         self, program: Sequence[str], account: _PopenUserArguments, restarts: Sequence[Sequence[str]]
@@ -116,6 +119,7 @@ class Migration:
                 self._fail_over()
         except BaseException as error:
             remedy = self._abort_failed_migration()
+            self._restore_maintenance()
             if isinstance(error, ClusterError):
                 raise RequestRefused(error.message, remedy) from None
             echo(remedy, err=True)
@@ -209,7 +213,9 @@ class Migration:
         while True:
             self._keep_migration_alive()
             try:
-                if send(GetStatus())["node"]["role"] != "active":
+                node = send(GetStatus())["node"]
+                if node["role"] != "active":
+                    self._maintenance_left_s = node["maintenance_left_s"] or self._maintenance_left_s
                     send(SetMaintenance(on=False))
                     send(FailOver())
                 return
@@ -217,6 +223,15 @@ class Migration:
                 if boot_time_s() > deadline:
                     raise
                 time.sleep(POLL_INTERVAL_S)
+
+    def _restore_maintenance(self) -> None:
+        """After a failed takeover, keep this gateway from serving the rows that no longer reach it."""
+        try:
+            # If the takeover has happened after all, maintenance would hand over to the former schema.
+            if self._maintenance_left_s and send(GetStatus())["node"]["role"] != "active":
+                send(SetMaintenance(on=True, duration_s=max(int(self._maintenance_left_s), MIN_MAINTENANCE_S)))
+        except ClusterError as error:
+            echo(f"Maintenance is off: {error.message} Run `flask cluster maintenance on` here.", err=True)
 
 
 def _resolve_app_user_arguments(user: str | None) -> _PopenUserArguments:
