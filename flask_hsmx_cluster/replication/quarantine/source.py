@@ -15,8 +15,8 @@ from typing import Final, TypeVar
 from ...core.i18n.sentence import Sentence
 from ...errors import RequestRefused, Values
 from ..postgres.connections import Connection, fetch_first_value
-from ..storage.quarantine_filter import FOUND_BY_COMPARISON, Operation, State
-from ..storage.quarantine_store import NEW_KEY
+from ..storage.quarantine_filter import FOUND_BY_COMPARISON, State
+from ..storage.quarantine_store import CHANGE_COLUMNS, NEW_KEY, StoredChange
 from .transactions import build_from_clause
 
 #: The maximum number of changes, and of their bytes, that are held in memory at once.
@@ -28,9 +28,7 @@ _MEMBERS: Final = f"""
 SELECT chosen.ids[1], id, state, batch::text, schema_name, table_name, operation = 'truncate',
        coalesce(pg_column_size(new_row), 0) + coalesce(pg_column_size(old_row), 0), id = ANY(chosen.ids)
 FROM {build_from_clause("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
-_CHANGES: Final = """
-SELECT id, batch::text, source_node, schema_name, table_name, operation, key, new_row, old_row, state, note
-FROM hsmx_cluster.quarantine WHERE id = ANY(%s)"""
+_CHANGES: Final = f"SELECT {CHANGE_COLUMNS} FROM hsmx_cluster.quarantine WHERE id = ANY(%s)"
 # An update that changes a row's key is also listed under the new key, because the next change uses that key.
 _PREVIOUS: Final = f"""
 SELECT id, previous FROM (
@@ -47,24 +45,13 @@ _RESYNCING: Final = "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key WHERE bat
 
 
 @dataclass(slots=True)
-class Change:
-    """One quarantined change.
+class Change(StoredChange):
+    """A change that is to be applied again.
 
     :param base: the row before the change, as far as it is known.
     :param waits_for: the id of the row's previous change, if that one is neither applied nor discarded.
     """
 
-    id: int
-    batch: str
-    source_node: str
-    schema_name: str
-    table_name: str
-    operation: Operation
-    key: Values | None
-    new_row: Values | None
-    old_row: Values | None
-    state: State
-    note: str
     base: Values | None = None
     waits_for: int = 0
 

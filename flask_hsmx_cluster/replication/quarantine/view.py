@@ -151,7 +151,7 @@ def serialize_change(row: QuarantinedRow, names: Mapping[str, str], max_bytes: i
     """Return a row's JSON form, with values that take about ``max_bytes`` of JSON at most."""
     change = Change(
         id=row.id,
-        batch=str(row.batch),
+        batch=row.batch,
         source_node=row.source_node,
         term=row.term,
         end_lsn=row.end_lsn,

@@ -92,8 +92,11 @@ UPDATE hsmx_cluster.quarantine SET old_row = NULL WHERE id = ANY(ARRAY(
     HAVING bool_or(id IS NULL)
         OR (schema_name, table_name) IN (SELECT schema_name, table_name FROM pg_temp.hsmx_changed WHERE key IS NULL)))
 """
-_COLUMNS = "id, batch, source_node, term, end_lsn::text, committed_at, kept_at, schema_name, table_name, operation, \
-key, new_row, old_row, state, note"
+#: The columns that make a :class:`StoredChange`, and those that make a :class:`QuarantinedRow`.
+CHANGE_COLUMNS: Final = (
+    "id, batch::text, source_node, schema_name, table_name, operation, key, new_row, old_row, state, note"
+)
+_COLUMNS: Final = f"{CHANGE_COLUMNS}, term, end_lsn::text, committed_at, kept_at"
 #: Truncates values in the database, so that rows of 1 MB aren't transferred only to be cut.
 _TRUNCATED_VALUES = """CASE WHEN {0} IS NOT NULL THEN coalesce((
     SELECT jsonb_object_agg(name, left(value, {1:d})) FROM jsonb_each_text({0}) AS e (name, value)), '{{}}') END"""
@@ -123,23 +126,18 @@ class Slot:
     own_lsn: str = "0/0"
 
 
-@dataclass(frozen=True)
-class QuarantinedRow:
+@dataclass(slots=True)
+class StoredChange:
     """One change of one row that the peer never had.
 
     :param key: the row's key; None for TRUNCATE.
     :param new_row: the row after the change; columns that it left as they were may be missing. None for a deletion.
     :param old_row: the row before the change, if known.
-    :param label: a readable name for the row, such as a voucher code.
     """
 
     id: int
-    batch: UUID
+    batch: str
     source_node: str
-    term: int
-    end_lsn: str
-    committed_at: datetime
-    kept_at: datetime
     schema_name: str
     table_name: str
     operation: Operation
@@ -148,6 +146,16 @@ class QuarantinedRow:
     old_row: Values | None
     state: State
     note: str
+
+
+@dataclass(slots=True)
+class QuarantinedRow(StoredChange):
+    """A change as it is listed. ``label`` is a readable name for the row, such as a voucher code."""
+
+    term: int
+    end_lsn: str
+    committed_at: datetime
+    kept_at: datetime
     label: str = ""
 
 
@@ -413,13 +421,12 @@ def read_newest_id(own: Connection) -> int:
     return int(fetch_first_value(own, "SELECT coalesce(max(id), 0) FROM hsmx_cluster.quarantine"))
 
 
-def read_row(own: Connection, row_id: int, max_length: int | None = None) -> QuarantinedRow | None:
+def read_row(own: Connection, row_id: int, max_length: int) -> QuarantinedRow | None:
     """Return one quarantined change, or None if there is no change with this id.
 
-    :param max_length: each value is truncated to this many characters. With None, values are complete.
+    :param max_length: each value is truncated to this many characters.
     """
-    columns = _COLUMNS if max_length is None else _select_columns(max_length)
-    query = f"SELECT {columns} FROM hsmx_cluster.quarantine WHERE id = %s"
+    query = f"SELECT {_select_columns(max_length)} FROM hsmx_cluster.quarantine WHERE id = %s"
     values = own.execute(query.encode(), (row_id,)).fetchone()
     return None if values is None else QuarantinedRow(*values)
 
