@@ -32,6 +32,7 @@ from ..interfaces.other_managers import check_other_network_managers, find_manag
 from ..replication.manager import ReplicationManager
 from ..replication.prepare import preflight as replication_preflight
 from ..replication.prepare.preflight import DatabasePreflightReport, GatewayDatabaseReport
+from ..replication.scope.table_schema import compare_layouts
 from ..settings import checks, rules
 from ..settings.checks import EchoWindow
 from ..settings.credentials import strip_passwords
@@ -296,9 +297,7 @@ class JoinManager(AgentPart, Manager):
                 peer_layouts = replication_preflight.parse_layouts(reply["layouts"])
             except ValueError:
                 raise InvalidReply() from None
-            yield from replication_preflight.check_table_layouts_compatible(
-                own.name, self._replication.layouts(names), inviter.name, peer_layouts
-            )
+            yield from compare_layouts(peer_layouts, self._replication.layouts(names), inviter.name, own.name)
         routes = list_peer_routes(settings, own.node_id, inviter.node_id)
         yield from replication_preflight.check_peer_database_port(routes, peer_database.port, inviter.name)
 

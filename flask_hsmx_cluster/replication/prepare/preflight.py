@@ -15,7 +15,7 @@ from ...core.rpc.http_client import PeerRoute
 from ...core.values import PortNumber, Text, between, matches, max_length, printable, read
 from ...errors import ClusterError, Finding, cause_of
 from ..scope.scope import MAX_TABLES
-from ..scope.table_schema import Layout, compare_layouts
+from ..scope.table_schema import Layout
 
 #: Disk space that must remain free after the copy, in bytes.
 SPARE_BYTES = 256 * 1024 * 1024
@@ -186,16 +186,6 @@ def find_differing_tables(own: DatabasePreflightReport, peer: DatabasePreflightR
     """Return the tables whose layouts differ between the gateways, at most :data:`MAX_LAYOUTS`."""
     names = sorted(own.tables.keys() & peer.tables.keys())
     return [name for name in names if _layouts_differ(own.tables[name][1], peer.tables[name][1])][:MAX_LAYOUTS]
-
-
-def check_table_layouts_compatible(
-    joiner: str, own: Mapping[str, Layout], creator: str, peer: Mapping[str, Layout]
-) -> Iterator[Finding]:
-    """Check that the joining gateway's tables can store the rows of the gateway that created the cluster.
-
-    :param own: the joining gateway's table layouts, by table name.
-    """
-    yield from compare_layouts(peer, own, creator, joiner)
 
 
 def check_peer_database_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterator[Finding]:

@@ -216,15 +216,12 @@ def change_settings(connection: Connection, values: Mapping[str, str]) -> None:
         _alter_system(connection, name, value)
 
 
-def _restore_settings(connection: Connection) -> dict[str, str]:
+def _restore_settings(connection: Connection, originals: Mapping[str, str | None]) -> dict[str, str]:
     """Restore the server's original settings, and return the values that were replaced.
 
     A setting is kept if the server needs it to start with third-party replication slots.
     """
     present = _read_auto_conf(connection)
-    former = _load_original_settings(connection)
-    if former:
-        _save_original_settings(connection, former)
     kept = (
         {"wal_level", "max_replication_slots"}
         if fetch_first_value(connection, "SELECT 1 FROM pg_replication_slots")
@@ -232,14 +229,14 @@ def _restore_settings(connection: Connection) -> dict[str, str]:
     )
     # Leaving a cluster leaves this empty entry behind.
     if present.get("synchronous_standby_names") == "":
-        former["synchronous_standby_names"] = None
+        originals = {**originals, "synchronous_standby_names": None}
     changed = {
         name: present[name]
-        for name, value in former.items()
+        for name, value in originals.items()
         if name in present and present[name] != value and name not in kept
     }
     for name in changed:
-        _alter_system(connection, name, former[name])
+        _alter_system(connection, name, originals[name])
     return changed
 
 
@@ -421,16 +418,14 @@ def unprepare(connection: Connection) -> UnprepareResult:
     :raises DatabaseFailure: the server refused; a later run continues from there.
     """
     if originals := _load_original_settings(connection):
-        _save_original_settings(
-            connection, originals
-        )  # the role's comment may hold the only copy of the original settings
+        _save_original_settings(connection, originals)  # the role's comment may hold the only copy
     files = server_certificate.locate_certificate(connection)
     removed = [f"role {role}" for role in (PEER_ROLE, APPLY_ROLE, AGENT_ROLE) if _drop_role(connection, role)]
     if remove_hba_block(connection):
         removed.append("pg_hba.conf")
     if commit_defaults.SETTING in originals:
         commit_defaults.reset_synchronous_commit_overrides(connection)
-    removed += (f"{name} = {value}" for name, value in _restore_settings(connection).items())
+    removed += (f"{name} = {value}" for name, value in _restore_settings(connection, originals).items())
     _reload_config_and_wait(connection)
     # After pg_upgradecluster, postgresql.conf names the certificate. The server would not start without it.
     if not server_certificate.is_certificate_in_use(connection, files):

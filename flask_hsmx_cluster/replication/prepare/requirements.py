@@ -34,10 +34,6 @@ MAX_FINDINGS = 60
 #: Connection timeout in seconds. It is short, because a local socket accepts or refuses immediately.
 _MAX_CONNECT_S: Final = 0.2
 _KNOWN: Final = b"SELECT name FROM unnest(%s::text[]) AS name WHERE current_setting(name, true) IS NOT NULL"
-_LISTEN_ADDRESSES: Final = b"""
-SELECT current_setting('listen_addresses'),
-       (SELECT setting FROM pg_file_settings WHERE name = 'listen_addresses' ORDER BY seqno DESC LIMIT 1)
-"""
 _CONFIGURED: Final = b"""
 SELECT name, s.setting, f.setting FROM pg_settings s
 LEFT JOIN (SELECT DISTINCT ON (1) lower(name) AS name, setting FROM pg_file_settings ORDER BY 1, seqno DESC) f
@@ -473,10 +469,9 @@ def check_server_listens_on_links(connection: Connection, addresses: Sequence[st
     for address in parse_addresses(
         [host for host in addresses if _is_port_unbound(host, port) and _refuses_connections(host, port)]
     ):
-        with translate_errors(Sentence("PostgreSQL's settings cannot be read")):
-            present, waiting = connection.execute(_LISTEN_ADDRESSES).fetchone() or ("", None)
-        setting = build_listen_addresses_setting(waiting or present, [address])
-        setting_state = classify_setting(setting, {setting.name: (present, waiting or "")})
+        present = read_settings(connection)
+        value, waiting = present["listen_addresses"]
+        setting_state = classify_setting(build_listen_addresses_setting(waiting or value, [address]), present)
         yield Finding(
             "database_not_listening",
             Sentence(

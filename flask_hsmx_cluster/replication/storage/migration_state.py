@@ -63,8 +63,7 @@ def read_state(connection: Connection) -> MigrationState | None:
     """Return a database's migration state; None for a gateway with version 0.1 or 0.2."""
     if not fetch_first_value(connection, _IS_INSTALLED):
         return None
-    state: MigrationState = read(MigrationState, fetch_first_value(connection, "SELECT hsmx_cluster.migration_state()"))
-    return state
+    return read(MigrationState, fetch_first_value(connection, "SELECT hsmx_cluster.migration_state()"))
 
 
 def exchange_migration_steps_with_peer(own: Connection, active: Connection) -> MigrationState | None:
