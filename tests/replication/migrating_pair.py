@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import psycopg
 import pytest
@@ -60,7 +61,9 @@ class Gateway:
         self.server = server
         self.scope = scope
         self.powered = True
-        self.migrations = MigrationManager(self, self.store, SimpleNamespace(send=self._send_to_peer), self)
+        self.migrations = MigrationManager(
+            Mock(cluster=self, store=self.store, rpc=Mock(send=self._send_to_peer)), self
+        )
         self.peer_handlers = Dispatcher(PeerRequest, self.migrations)
         self.system = self.sql("SELECT system_identifier::text FROM pg_control_system()", user="postgres")[0][0]
 

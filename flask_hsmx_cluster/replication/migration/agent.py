@@ -11,5 +11,5 @@ from .readiness import TableReadiness
 
 def register(agent: Agent) -> None:
     if worker := agent.find(ReplicatorProcess):
-        migrations = agent.add(MigrationManager(agent.cluster, agent.store, agent.rpc, worker))
-        agent.add(TableReadiness(agent.cluster, agent.get(ReplicationManager), migrations, agent.rpc, worker))
+        migrations = agent.add(MigrationManager(agent, worker))
+        agent.add(TableReadiness(agent, agent.get(ReplicationManager), migrations, worker))

@@ -5,11 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from ...core.i18n.sentence import Sentence
-from ...core.node.cluster import Cluster
 from ...core.node.manager import Manager
-from ...core.node.peer import PeerRPC
+from ...core.node.part import AgentCore, AgentPart
 from ...core.rpc.dispatch import UnknownRequest, handles
-from ...core.store.store import NodeStore
 from ...errors import ClusterError, RequestRefused
 from ..peer_api import GetPeerForkPoint, PeerDivergencePoint
 from ..process import ReplicatorProcess
@@ -18,13 +16,11 @@ from ..worker_api import GetReport, StartChecks
 from . import api, peer_api, worker_api
 
 
-class MigrationManager(Manager):
+class MigrationManager(AgentPart, Manager):
     """Coordinates a migration between both gateways. The agent may restart meanwhile."""
 
-    def __init__(self, cluster: Cluster, store: NodeStore, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, worker: ReplicatorProcess) -> None:
+        super().__init__(core)
         self._worker = worker
         self.confirmations = 0  #: how often this gateway was found to have all migrated rows
 

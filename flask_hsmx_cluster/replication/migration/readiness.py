@@ -10,9 +10,8 @@ from ...core.health.alarms import Alarm
 from ...core.health.proofs import Proof
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
-from ...core.node.cluster import Cluster
 from ...core.node.manager import Manager
-from ...core.node.peer import PeerRPC
+from ...core.node.part import AgentCore, AgentPart
 from ...core.node.scheduler import Periodic
 from ...core.rpc.dispatch import handles
 from ...errors import ClusterError
@@ -26,24 +25,18 @@ from .peer_api import ColumnNames, PeerSelectRequired
 INTERVAL_S = 1.0
 
 
-class TableReadiness(Manager):
+class TableReadiness(AgentPart, Manager):
     """Checks that the tables fit the web app's models, and that the passive gateway has their rows.
 
     The second check is that of a planned failover. It is repeated when the tables' digest changes, until it passes.
     """
 
     def __init__(
-        self,
-        cluster: Cluster,
-        replication: ReplicationManager,
-        migrations: MigrationManager,
-        rpc: PeerRPC,
-        worker: ReplicatorProcess,
+        self, core: AgentCore, replication: ReplicationManager, migrations: MigrationManager, worker: ReplicatorProcess
     ) -> None:
-        self._cluster = cluster
+        super().__init__(core)
         self._replication = replication
         self._migrations = migrations
-        self._rpc = rpc
         self._worker = worker
         self._confirmed: int | None = None  # the digest with which the checks have last passed
         self._obstacle = ""

@@ -17,12 +17,9 @@ def register(agent: Agent) -> None:
     if replication is None:
         agent.add(NoDatabaseRequestHandler())
         return
-    cluster = agent.cluster
     worker = agent.get(ReplicatorProcess)
-    router = agent.add(GatewayRouter(cluster, agent.rpc, worker))
-    differences = DifferenceMonitor(cluster, agent.config.state_dir)
-    last_report = replication.last_report
-    when_shared = replication.when_shared
-    agent.add(ComparisonManager(cluster, agent.store, router, worker, differences, last_report, when_shared))
-    agent.add(QuarantineManager(cluster, agent.store, agent.rpc, router, worker, differences, last_report, when_shared))
-    agent.add(ReapplyHandlers(cluster, worker))
+    router = agent.add(GatewayRouter(agent, worker))
+    differences = DifferenceMonitor(agent.cluster, agent.config.state_dir)
+    agent.add(ComparisonManager(agent, replication, router, worker, differences))
+    agent.add(QuarantineManager(agent, replication, router, worker, differences))
+    agent.add(ReapplyHandlers(agent.cluster, worker))

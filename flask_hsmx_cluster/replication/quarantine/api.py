@@ -330,17 +330,6 @@ class ReapplyChange(
     seen: Annotated[str, max_length(64)] = ""
 
 
-class BulkSelection(TypedDict, total=False):
-    """The arguments of :class:`StartBulkAction` that select changes. An older agent knows only some of them."""
-
-    ids: list[int]
-    upto: int
-    table: str
-    batch: str
-    row: int
-    state: str
-
-
 class StartBulkAction(
     TargetGatewayArguments,
     ControlRequest[BulkActionState],

@@ -17,12 +17,13 @@ from ...core.decision.events import Severity
 from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.rpc.request import Reply, WorkerRequest
 from ...errors import ClusterError, RequestRefused
+from ..process import ReplicatorProcess
 from ..storage.quarantine_filter import Filter
 from ..task import BackgroundTask
 from . import worker_api
 from .api import TRANSITIONS, Action, BulkActionState, ConflictCount
 from .reapply_requests import BATCH_DELAY_S, ReapplyClient, require_result
-from .worker_api import ReapplyResults, Worker
+from .worker_api import ReapplyResults
 
 #: Rows per batch when changing states and when reapplying. A batch is extended so that no transaction is split.
 MARK_BATCH_ROWS: Final = 2000
@@ -46,7 +47,7 @@ class BulkJob(BackgroundTask[BulkActionState]):
     """
 
     def __init__(
-        self, worker: Worker, active_gateway: ReapplyClient, record: Callable[[BulkActionState], None]
+        self, worker: ReplicatorProcess, active_gateway: ReapplyClient, record: Callable[[BulkActionState], None]
     ) -> None:
         idle = BulkActionState(
             action="",

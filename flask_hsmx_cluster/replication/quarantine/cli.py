@@ -13,6 +13,7 @@ from ...core.cli.base import Function, HelpSection, Output, command, echo, send,
 from ...core.cli.options import make_int_range
 from ...core.i18n.translate import format_time
 from ...core.node.api import GetStatus
+from ...core.values import Json
 from ...errors import DataConflict, RequestRefused
 from ...settings.api import GetSettings
 from ..api import STATUS, ComparisonResult, RepairSummary
@@ -26,6 +27,9 @@ from .export import generate_export_lines
 #: Polling interval for a comparison or a bulk job, in seconds.
 POLL_INTERVAL_S = 0.5
 _CHANGE_ID = make_int_range(api.GetChange, "row_id")
+_gateway_option = click.option(
+    "--on", "name", default="", metavar="GATEWAY", help="Gateway that holds the data. Default: this gateway."
+)
 
 
 class _BulkOptions(TypedDict):
@@ -75,12 +79,6 @@ def _print_comparison(result: ComparisonResult, repaired: RepairSummary | None) 
         echo("The data differs. `flask cluster verify --repair` repairs it from the active gateway.")
     else:
         echo(text.describe_verdict(verdict))
-
-
-def _gateway_option(function: Function) -> Function:
-    """Add the option that names the gateway that holds the data."""
-    help_text = "Gateway that holds the data. Default: this gateway."
-    return click.option("--on", "name", default="", metavar="GATEWAY", help=help_text)(function)
 
 
 def _find_node_id(name: str) -> str:
@@ -270,12 +268,12 @@ def _run_bulk_action(
     node = _find_node_id(name)
     if not row_ids and not _has_filter(options):
         raise RequestRefused("No change was selected.", "Pass ids, or use --table, --resync or --all.")
-    selection = api.BulkSelection(ids=list(row_ids))
+    selection: Json = {"ids": list(row_ids)}
     if not row_ids or action == "delete":
         only = Filter(node, state, table=options["table"], batch=options["resync"], ids=row_ids, limit=1)
         newest = _ask_to_confirm_bulk_action(action, only, options["yes"])
         if not row_ids:
-            selection = api.BulkSelection(upto=newest, table=only.table, batch=only.batch)
+            selection = {"upto": newest, "table": only.table, "batch": only.batch}
     if state:
         selection["state"] = state
     job = send(api.StartBulkAction(action=action, node=node, **selection))

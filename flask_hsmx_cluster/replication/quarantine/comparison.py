@@ -10,16 +10,16 @@ from ...core.health.alarms import Alarm
 from ...core.health.proofs import Proof
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
-from ...core.node.cluster import Cluster
 from ...core.node.manager import Manager
+from ...core.node.part import AgentCore, AgentPart
 from ...core.node.scheduler import Periodic
 from ...core.rpc import user
 from ...core.rpc.dispatch import handles
-from ...core.store.store import NodeStore
 from .. import worker_api
 from ..api import Comparison, ComparisonMode, DatabaseReport
 from ..checks.differences import DifferenceMonitor
 from ..events import derive_events
+from ..manager import ReplicationManager
 from ..process import ReplicatorProcess
 from . import api, peer_api
 from .router import GatewayRouter
@@ -27,30 +27,22 @@ from .router import GatewayRouter
 EVENTS_INTERVAL_S: Final = 1.0
 
 
-class ComparisonManager(Manager):
-    """Starts comparisons, and turns the replicator's reports into findings and events.
-
-    :param last_report: returns the replicator's last report.
-    :param when_shared: calls a function as soon as the database is shared.
-    """
+class ComparisonManager(AgentPart, Manager):
+    """Starts comparisons, and turns the replicator's reports into findings and events."""
 
     def __init__(
         self,
-        cluster: Cluster,
-        store: NodeStore,
+        core: AgentCore,
+        replication: ReplicationManager,
         router: GatewayRouter,
         worker: ReplicatorProcess,
         differences: DifferenceMonitor,
-        last_report: Callable[[], DatabaseReport],
-        when_shared: Callable[[Callable[[], None]], None],
     ) -> None:
-        self._cluster = cluster
-        self._store = store
+        super().__init__(core)
+        self._replication = replication
         self._router = router
         self._worker = worker
         self._differences = differences
-        self._last_report = last_report
-        self._when_shared = when_shared
         self._recorded_report: DatabaseReport | None = None
         self._started_by = ""
 
@@ -59,10 +51,8 @@ class ComparisonManager(Manager):
         return self._worker.shared
 
     def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
-        self._when_shared(lambda: schedule(self.periodic_jobs()))
-
-    def periodic_jobs(self) -> Periodic:
-        return {Sentence("data: events"): (EVENTS_INTERVAL_S, self.record_events)}
+        jobs: Periodic = {Sentence("data: events"): (EVENTS_INTERVAL_S, self.record_events)}
+        self._replication.when_shared(lambda: schedule(jobs))
 
     def alarms(self) -> Iterable[Alarm]:
         return list(self._differences.alarms())
@@ -72,7 +62,7 @@ class ComparisonManager(Manager):
 
     def record_events(self) -> str:
         """Record events for the replicator's news since the last call, and start a comparison if one is due."""
-        report = self._last_report()
+        report = self._replication.last_report()
         if not report.get("following"):
             return Sentence("no report yet")
         previous = self._recorded_report

@@ -10,16 +10,16 @@ from ...core import values
 from ...core.health.alarms import Alarm
 from ...core.health.status import Status
 from ...core.i18n.sentence import Sentence
-from ...core.node.cluster import Cluster
 from ...core.node.manager import Manager
-from ...core.node.peer import PeerRPC, UnreadableReply
+from ...core.node.part import AgentCore, AgentPart
+from ...core.node.peer import UnreadableReply
 from ...core.node.scheduler import Periodic
 from ...core.rpc.dispatch import handles
 from ...core.rpc.request import cast_reply
-from ...core.store.store import NodeStore
 from ...errors import ClusterError, RequestRefused
-from ..api import STATUS, DatabaseReport, QuarantineCount
+from ..api import STATUS, QuarantineCount
 from ..checks.differences import DifferenceMonitor
+from ..manager import ReplicationManager
 from ..process import ReplicatorProcess
 from ..storage.archive_info import Archive
 from ..storage.quarantine_filter import RETENTION_DAYS, Filter
@@ -36,47 +36,35 @@ PEER_POLL_TIMEOUT_S: Final = 5.0
 EXPIRE_INTERVAL_S: Final = 3600.0
 
 
-class QuarantineManager(Manager):
-    """Forwards each quarantine request to the gateway that holds the changes, which serves it and records an event.
-
-    :param last_report: returns the replicator's last report.
-    :param when_shared: calls a function as soon as the database is shared.
-    """
+class QuarantineManager(AgentPart, Manager):
+    """Forwards each quarantine request to the gateway that holds the changes, which serves it and records an event."""
 
     def __init__(
         self,
-        cluster: Cluster,
-        store: NodeStore,
-        rpc: PeerRPC,
+        core: AgentCore,
+        replication: ReplicationManager,
         router: GatewayRouter,
         worker: ReplicatorProcess,
         differences: DifferenceMonitor,
-        last_report: Callable[[], DatabaseReport],
-        when_shared: Callable[[Callable[[], None]], None],
     ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._rpc = rpc
+        super().__init__(core)
+        self._replication = replication
         self._router = router
         self._worker = worker
         self._differences = differences
-        self._last_report = last_report
-        self._when_shared = when_shared
         # The count is keyed by node id, so that a new peer does not inherit it.
         self._peer_waiting: dict[str, int] = {}
         self._active_gateway = ReapplyClient(router, worker)
-        self._bulk = BulkJob(worker, self._active_gateway, lambda state: store.record(*build_bulk_event(state)))
+        self._bulk = BulkJob(worker, self._active_gateway, lambda state: self._store.record(*build_bulk_event(state)))
 
     # -- jobs and status --------------------------------------------------------------------------------------
 
     def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
-        self._when_shared(lambda: schedule(self.periodic_jobs()))
-
-    def periodic_jobs(self) -> Periodic:
-        return {
+        jobs: Periodic = {
             Sentence("data: other gateway"): (PEER_POLL_INTERVAL_S, self.poll_peer),
             Sentence("data: quarantine"): (EXPIRE_INTERVAL_S, self.expire),
         }
+        self._replication.when_shared(lambda: schedule(jobs))
 
     def poll_peer(self) -> str:
         """Fetch the number of changes that wait in the peer's quarantine, and what its comparisons have found."""
@@ -97,7 +85,7 @@ class QuarantineManager(Manager):
     def expire(self) -> str:
         """Delete changes whose retention period has ended, and clean up after any interrupted reapply."""
         deleted = 0
-        more = self._worker.shared and bool(self._last_report())
+        more = self._worker.shared and bool(self._replication.last_report())
         while more:
             try:
                 reply = self._worker.send(worker_api.ExpireChanges())
@@ -120,7 +108,7 @@ class QuarantineManager(Manager):
 
     def waiting_counts(self) -> list[QuarantineCount]:
         """Return for each gateway how many changes wait in its quarantine."""
-        waiting = {**self._peer_waiting, self._cluster.node_id: self._last_report().get("quarantined")}
+        waiting = {**self._peer_waiting, self._cluster.node_id: self._replication.last_report().get("quarantined")}
         return [
             {"node": node_id, "name": name, "waiting": waiting.get(node_id)}
             for node_id, name in self._router.gateway_names().items()

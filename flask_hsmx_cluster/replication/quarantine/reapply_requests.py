@@ -11,9 +11,10 @@ from ...core.node.cluster import Cluster
 from ...core.node.peer import UnreadableReply
 from ...core.rpc.dispatch import UnknownRequest, handles
 from ...errors import ClusterError, RequestRefused
+from ..process import ReplicatorProcess
 from . import peer_api, worker_api
 from .router import GatewayRouter
-from .worker_api import ReapplyProgress, ReapplyResults, RejectedTransaction, Worker
+from .worker_api import ReapplyProgress, ReapplyResults, RejectedTransaction
 
 #: Pause between batches, so that other requests reach the database, in seconds.
 BATCH_DELAY_S: Final = 0.02
@@ -28,7 +29,7 @@ LEGACY_BATCH_ROWS: Final = 100
 class ReapplyClient:
     """Asks the active gateway to apply changes from this gateway's quarantine."""
 
-    def __init__(self, router: GatewayRouter, worker: Worker) -> None:
+    def __init__(self, router: GatewayRouter, worker: ReplicatorProcess) -> None:
         self._router = router
         self._worker = worker
 
@@ -113,7 +114,7 @@ def _validate_results(results: ReapplyResults, requested_ids: list[int]) -> Reap
 class ReapplyHandlers:
     """Serves reapply requests on the active gateway. A request from the peer refers to the peer's quarantine."""
 
-    def __init__(self, cluster: Cluster, worker: Worker) -> None:
+    def __init__(self, cluster: Cluster, worker: ReplicatorProcess) -> None:
         self._cluster = cluster
         self._worker = worker
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import Any, Final, NoReturn
 
 from ...core.i18n.sentence import Sentence
-from ...core.node.cluster import Cluster
-from ...core.node.peer import PeerRPC
+from ...core.node.part import AgentCore, AgentPart
 from ...core.rpc.dispatch import make_method_tag_decorator
 from ...core.rpc.request import PeerRequest, Reply, get_arguments
 from ...errors import ClusterError, PeerUnavailable, RequestRefused
@@ -25,12 +24,11 @@ _FORWARDED: Final[dict[type, type[PeerRequest[Any]]]] = {
 }
 
 
-class GatewayRouter:
+class GatewayRouter(AgentPart):
     """Sends a request to the gateway that must serve it. A request for this gateway goes directly to its handler."""
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
-        self._cluster = cluster
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, worker: ReplicatorProcess) -> None:
+        super().__init__(core)
         self._worker = worker
 
     @make_method_tag_decorator(api.GetChange)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
-from typing import TypedDict
 from urllib.parse import parse_qsl, urlencode
 
 from flask import Blueprint, Response, jsonify, redirect, render_template, request, stream_with_context, url_for
@@ -16,6 +15,7 @@ from ...core.i18n.sentence import Sentence
 from ...core.i18n.translate import gettext as _
 from ...core.node.api import EventList, GetStatus, ListEvents
 from ...core.rpc.request import ControlRequest, Reply
+from ...core.values import Json
 from ...core.web import forms
 from ...core.web.access import requires_permission
 from ...core.web.form_fields import make_required_validator
@@ -58,13 +58,6 @@ class DeleteArchiveForm(forms.BaseForm):
     """Delete an archived copy."""
 
     sure = BooleanField(validators=[make_required_validator(Sentence("Tick this if the data is no longer needed."))])
-
-
-class _ReturnLink(TypedDict):
-    """The template variables for a link back to the filtered list. ``back`` holds the filter as a query string."""
-
-    back: str | None
-    list_url: str
 
 
 def register(blueprint: Blueprint) -> None:
@@ -117,27 +110,32 @@ def _build_url_args_for_waiting_changes(status: Status) -> dict[str, str | None]
 
 def _parse_filter(fields: Mapping[str, str]) -> Filter:
     """Return the filter in a query or form. The agent validates it."""
-    only = Filter(fields.get("node", ""), fields.get("state", "kept"), fields.get("table", ""), fields.get("batch", ""))
-    row, transaction = (fields.get(name, "0") for name in ("row", "transaction"))
-    return replace(only, row=_parse_optional_id(row), transaction=_parse_optional_id(transaction))
+    return Filter(
+        node=fields.get("node", ""),
+        state=fields.get("state", "kept"),
+        table=fields.get("table", ""),
+        batch=fields.get("batch", ""),
+        row=_parse_optional_id(fields.get("row", "0")),
+        transaction=_parse_optional_id(fields.get("transaction", "0")),
+    )
 
 
 def _parse_optional_id(field: str) -> int:
     return _parse_id(field) if field.strip("-0") else 0
 
 
-def _build_list_query(only: Filter) -> dict[str, str | int]:
+def _build_list_query(only: Filter) -> Json:
     """Return the URL query arguments that show the quarantine list with a filter."""
     names = ("table", "state", "batch", "row", "transaction")
     return {name: getattr(only, name) for name in names if getattr(only, name) != getattr(Filter, name)}
 
 
-def _build_return_link(node: str) -> _ReturnLink:
+def _build_return_link(node: str) -> Json:
+    """Return the template variables for a link back to the list. ``back`` holds its filter as a query string."""
     query = _build_list_query(
         _parse_length_limited_filter(dict(parse_qsl(request.values.get("back", ""), keep_blank_values=True)))
     )
-    build_url: Callable[..., str] = url_for  # The looser type lets the type checker accept ``**query``.
-    return {"back": urlencode(query) or None, "list_url": build_url(".quarantine", node=node, **query)}
+    return {"back": urlencode(query) or None, "list_url": url_for(".quarantine", node=node, **query)}
 
 
 def _redirect_to_list(node: str) -> PageResponse:
@@ -320,10 +318,8 @@ def _export_file(file_format: str) -> Response:
     lines = generate_export_lines(
         send, replace(_parse_length_limited_filter(request.args), limit=api.MAX_ROWS), file_format
     )
-    response = Response(stream_with_context(lines), content_type=_CONTENT_TYPES[file_format])
-    response.headers["Content-Disposition"] = f'attachment; filename="quarantine.{file_format}"'
-    response.headers["Cache-Control"] = "no-store"
-    return response
+    headers = {"Content-Disposition": f'attachment; filename="quarantine.{file_format}"', "Cache-Control": "no-store"}
+    return Response(stream_with_context(lines), content_type=_CONTENT_TYPES[file_format], headers=headers)
 
 
 # ---- comparing ----
@@ -487,9 +483,8 @@ def start_bulk_action() -> PageResponse:
     node = request.form.get("node", "")
     action, _wording = _parse_action(request.form.get("action", ""))
     only = _parse_length_limited_filter(request.form)
-    selection: api.BulkSelection
     if (upto := request.form.get("upto", 0, type=int)) > 0 and "id" not in request.form:
-        selection = {"upto": upto, "table": only.table, "batch": only.batch}
+        selection: Json = {"upto": upto, "table": only.table, "batch": only.batch}
         if only.row:
             selection["row"] = only.row
     else:

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import NotRequired, Protocol, TypedDict
+from typing import NotRequired, TypedDict
 
-from ...core.rpc.request import Arguments, Reply, WorkerRequest
+from ...core.rpc.request import Arguments, WorkerRequest
 from ..storage.archive_info import Archive
 from ..storage.quarantine_filter import Filter, Ids, Name, Number, State, ValueField
 from .api import ArchiveList, Change, ChangeList, ColumnValueChunk
-
-
-class Worker(Protocol):
-    def send(self, request: WorkerRequest[Reply]) -> Reply: ...
 
 
 class Count(TypedDict):

@@ -25,10 +25,12 @@ class Gateway:
         self.peer = self
         self.check = Mock()
         parts: list[Any] = [
-            SimpleNamespace(role=lambda: role, peer=object),
+            Mock(
+                cluster=SimpleNamespace(role=lambda: role, peer=object),
+                rpc=SimpleNamespace(send=lambda request: self.peer.tables.select_required(request)),
+            ),
             SimpleNamespace(last_report=lambda: {"outgoing": self.outgoing, "follows": True}),
             SimpleNamespace(confirmations=0, require_rows_on_peer=self.check, require_migrated_rows=self.check),
-            SimpleNamespace(send=lambda request: self.peer.tables.select_required(request)),
             SimpleNamespace(send=lambda _request: {"missing": self.missing, "unfilled": self.unfilled}),
         ]
         self.tables = readiness.TableReadiness(*parts)

@@ -51,6 +51,8 @@ class FakeRPC(PeerRPC):
 class Gateway:
     """Stands in for the agent with which the feature registers."""
 
+    heartbeat = wake = managers = None
+
     def __init__(self, pair: Pair, node_id: str, waiting: int, has_database: bool = True) -> None:
         self.worker = FakeReplicator(waiting)
         self.rpc = FakeRPC(pair, node_id)
