@@ -22,8 +22,6 @@ from ..core.settings.model import (
     BOOT_HOLD_S,
     HEARTBEAT_MS,
     LEASE_S,
-    MAX_REFERENCES,
-    MAX_VIRTUAL_IPS,
     PING_PONGS,
     PREFERRED_DELAY_MIN,
     STALE_WAIT_S,
@@ -54,6 +52,8 @@ _NODE_ID = re.compile(r"[0-9a-f]{32}")
 
 def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[Finding]:
     """Return everything that is wrong with settings, in the order in which a person would fix it.
+
+    The upper limits of the lists were checked when the settings were read.
 
     :param ports_by_node: each gateway's network ports, by node id. Port checks are skipped for a gateway without an
         entry.
@@ -130,9 +130,6 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
             Sentence("Enter the address that guests use."),
             "virtual_ips.0.address",
         )
-    if len(settings.virtual_ips) > MAX_VIRTUAL_IPS:
-        text = Sentence("There are more than %(limit)s virtual IPs.", limit=MAX_VIRTUAL_IPS)
-        yield Finding("virtual_ip_count", text, Sentence("Enter further ones as IP aliases."), "virtual_ips")
     for at, vip in enumerate(settings.virtual_ips):
         if fault := find_address_fault(vip.address):
             yield build_address_finding(vip.address, fault, f"virtual_ips.{at}.address")
@@ -230,12 +227,11 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
                     f"links.{link.kind}.{node_id}.port",
                 )
         for node_id, end in link.ends.items():
-            yield from _check_link_end_syntax(link, node_id, end)
+            yield from _check_link_end_syntax(end, f"links.{link.kind}.{node_id}")
         yield from _check_link_ends_match(link)
 
 
-def _check_link_end_syntax(link: Link, node_id: str, end: LinkEnd) -> Iterator[Finding]:
-    where = f"links.{link.kind}.{node_id}"
+def _check_link_end_syntax(end: LinkEnd, where: str) -> Iterator[Finding]:
     if not PORT_NAME.fullmatch(end.port):
         yield _build_missing_port_finding(f"{where}.port")
     if fault := find_address_fault(end.address):
@@ -295,10 +291,8 @@ def check_link_end_before_joining(ports: Sequence[PortJson], name: str, kind: st
     :param kind: the kind of link. The findings refer to the fields ``ends.<kind>.port`` and ``ends.<kind>.address``.
     """
     where = f"ends.{kind}"
-    if not PORT_NAME.fullmatch(end.port):
-        return [_build_missing_port_finding(f"{where}.port")]
-    if fault := find_address_fault(end.address):
-        return [build_address_finding(end.address, fault, f"{where}.address")]
+    if fault := next(_check_link_end_syntax(end, where), None):
+        return [fault]
     return list(_check_link_end_port({port["name"]: port for port in ports}, name, end, where))
 
 
@@ -423,13 +417,6 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
 
 def _check_reference_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     references = settings.advanced.references
-    if len(references) > MAX_REFERENCES:
-        yield Finding(
-            "reference_count",
-            Sentence("There are more than %(limit)s reference addresses.", limit=MAX_REFERENCES),
-            Sentence("Remove some."),
-            "advanced.references",
-        )
     ours = collect_own_addresses(settings, known) | {vip.address.ip for vip in settings.virtual_ips}
     for at, address in enumerate(references):
         where = f"advanced.references.{at}"

@@ -15,7 +15,7 @@ from ...core.settings.addressing import (
     build_address_finding,
     find_address_fault,
 )
-from ...core.settings.interfaces import MAX_INTERFACES, NetworkInterface, get_configured_addresses
+from ...core.settings.interfaces import NetworkInterface, get_configured_addresses
 from ...core.settings.model import Settings
 from ...core.values import Address, Interface
 from ...errors import Finding
@@ -76,9 +76,6 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
         if link.kind != "service"
         for node, end in link.ends.items()
     }
-    if len(settings.interfaces) > MAX_INTERFACES:
-        text = Sentence("There are more than %(limit)s network interfaces.", limit=MAX_INTERFACES)
-        yield Finding("count", text, Sentence("Remove some."), "interfaces")
     counts = Counter(entry.port for entry in settings.interfaces)
     for entry in settings.interfaces:
         if counts[entry.port] > 1:

@@ -16,11 +16,8 @@ from ...core.settings.addressing import PORT_NAME, NetworkIndex, build_address_f
 from ...core.settings.model import MAX_SIZE, Settings, find_router_network, to_dict
 from ...core.settings.networks import (
     MAX_ADVERTISED,
-    MAX_ALIASES,
     MAX_ALIASES6,
     MAX_LABEL_LENGTH,
-    MAX_NETWORKS,
-    MAX_ROUTES,
     Alias,
     Network,
 )
@@ -72,18 +69,6 @@ def _limit_findings(findings: Iterator[Finding]) -> Iterator[Finding]:
 
 
 def _check_size_limits(settings: Settings) -> Iterator[Finding]:
-    for key, limit, label in (
-        ("networks", MAX_NETWORKS, Sentence("guest networks")),
-        ("aliases", MAX_ALIASES, Sentence("IP aliases")),
-        ("routes", MAX_ROUTES, Sentence("routes")),
-    ):
-        if len(getattr(settings, key)) > limit:
-            yield Finding(
-                "count",
-                Sentence("There are more than %(most)s %(words)s.", most=limit, words=label),
-                Sentence("Remove the extra entries."),
-                key,
-            )
     if sum(alias.address.version == 6 for alias in settings.aliases) > MAX_ALIASES6:
         yield Finding(
             "count",
