@@ -22,7 +22,7 @@ from ..settings.preflight import Report
 from . import api, port_probes
 from . import rules as firewall_rules
 from .check import allowed, check, closes, drops_by_default
-from .nft_table import NftTable, list_peer_addresses
+from .nft_table import NftTable
 from .peer_api import ProbePorts, ProbeReport
 from .rules import MOST_PEERS, Peer, Service, Use, peers_of, rules
 
@@ -85,8 +85,10 @@ class FirewallManager(AgentPart, Manager):
             for revision_state in (self._cluster.revision_state(), coming)
             if revision_state is not None
             for revision in (revision_state.applied, revision_state.prepared, revision_state.there)
+            if revision is not None
         ]
-        return self.table.apply(self._list_own_services(), list_peer_addresses(self._cluster.node_id, revisions))
+        peers = [peer.address for revision in revisions for peer in peers_of(revision.settings, self._cluster.node_id)]
+        return self.table.apply(self._list_own_services(), peers)
 
     # -- the verb ---------------------------------------------------------------------------------------------
 
@@ -119,12 +121,9 @@ class FirewallManager(AgentPart, Manager):
         peers = self._list_peers()
         findings, _closes, is_closed = self._check_kernel_rules(services, peers)
         if findings or is_closed:  # without a firewall, nothing was seen that deserves a tick
-            report.add("firewall", findings)
-            report.checked["firewall"] = not findings
+            report.add("firewall", findings, strict=True)
         if peers:
-            closed = list(self._check_ports())
-            report.add("ports", closed)
-            report.checked["ports"] = not closed
+            report.add("ports", self._check_ports(), strict=True)
 
     def _list_services(self) -> tuple[Service, ...]:
         return self._list_own_services(bool(find_conntrackd(self._config)))
@@ -216,8 +215,7 @@ class FirewallManager(AgentPart, Manager):
     @handles(ReportPorts)
     def report_ports(self, request: ReportPorts) -> PortReport:
         if request.expect:
-            self.table.expect(request.expect)
-            self.maintain_nftables_table()
+            self.expect_addresses(request.expect)
         return {"ports": self._heartbeat.ports()}
 
 

@@ -16,10 +16,9 @@ from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence
 from ..core.linux import nftables
 from ..core.linux.clock import boot_time_s
-from ..core.settings.revisions import Revision
 from ..core.values import Address
 from ..errors import ClusterError
-from .rules import MOST_PEERS, TABLE, Service, own_table, peers_of
+from .rules import MOST_PEERS, TABLE, Service, own_table
 
 #: How long the table admits addresses that are about to be probed, in seconds.
 PROBE_ADMISSION_S = 60.0
@@ -75,8 +74,6 @@ class NftTable:
 
         :param addresses: addresses that the peer has sent. Invalid entries are skipped.
         """
-        if not self.wanted:
-            return
         deadlines: dict[Address, float] = {}
         for text in addresses[:MOST_PEERS]:
             with suppress(ValueError):
@@ -122,11 +119,3 @@ class NftTable:
                 [Sentence("they had been changed") if present else Sentence("they had been removed")],
             )
         return "set again" if lost else "set" if body else "removed"
-
-
-def list_peer_addresses(node_id: str, revisions: Iterable[Revision | None]) -> list[Address]:
-    """Return the other gateway's addresses in these revisions of the settings."""
-    addresses = [
-        peer.address for revision in revisions if revision is not None for peer in peers_of(revision.settings, node_id)
-    ]
-    return list(dict.fromkeys(addresses))

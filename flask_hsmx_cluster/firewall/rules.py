@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Literal, TypedDict
 
+from ..core.linux.nftables import get_family
 from ..core.settings.model import LINK_KINDS, LinkKind, Settings
 from ..core.values import Address
 from ..files.config import FIRST_WITH_SSH, parse_version_numbers
@@ -168,7 +169,7 @@ def nftables(rules: Sequence[Rule]) -> str:
     ]
     for rule in reversed(rules):  # reversed, because nft's ``insert`` prepends
         lines.append(
-            f"insert rule inet filter input {_get_nft_family(rule.source)} saddr {rule.source} "
+            f"insert rule inet filter input {get_family(rule.source)} saddr {rule.source} "
             f'{rule.service.protocol} dport {rule.service.port} accept comment "{_COMMENTS[rule.service.use]}"'
         )
     return "\n".join(lines) + "\n"
@@ -199,7 +200,7 @@ def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
     let_in = [
         f"        {family} saddr {{ {', '.join(map(str, group))} }} accept"
         for family in ("ip", "ip6")
-        if (group := [address for address in addresses if _get_nft_family(address) == family])
+        if (group := [address for address in addresses if get_family(address) == family])
     ]
     dropped = [
         f"        {protocol} dport {{ {', '.join(map(str, group))} }} drop" for protocol, group in closed.items()
@@ -219,7 +220,3 @@ def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
 def closes(service: Service) -> bool:
     """Return whether the agent's table covers a port. conntrackd has a separate table."""
     return service.only_peer and service.use is not Use.CONNECTIONS
-
-
-def _get_nft_family(address: Address) -> str:
-    return "ip" if address.version == 4 else "ip6"

@@ -43,9 +43,9 @@ def firewall_page() -> PageResponse:
     report = None
     try:
         report = build_firewall_report(peers)
+    except AgentUnavailable:
+        raise
     except ClusterError as error:
-        if isinstance(error, AgentUnavailable):
-            raise
         problem = error
     html = page(
         "firewall",

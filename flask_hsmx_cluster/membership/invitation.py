@@ -54,7 +54,6 @@ class _JoiningGateway:
 
     facts: GatewayInfo
     ends: Ends
-    echo_window: EchoWindow | None = None
     database: DatabasePreflightReport | None = None
 
 
@@ -242,14 +241,13 @@ class InvitationManager(AgentPart, Manager):
             # Wait for the previous link test to end, because each test uses threads and sockets.
             self._echo_window.result()
         self._echo_window = EchoWindow(routes, self._config.heartbeat_port, request.token)
-        joiner.echo_window = self._echo_window
-        joiner.echo_window.open()
-        joiner.echo_window.start(2 * checks.ECHO_WINDOW_S)
+        self._echo_window.open()
+        self._echo_window.start(2 * checks.ECHO_WINDOW_S)
 
     @handles(pairing_api.GetEchoResult)
     def get_echo_result(self, request: pairing_api.GetEchoResult) -> pairing_api.EchoResult:
-        joiner = self._require_current_joining_gateway(request.sender)
-        return {"heard": joiner.echo_window.result() if joiner.echo_window else []}
+        self._require_current_joining_gateway(request.sender)
+        return {"heard": self._echo_window.result() if self._echo_window else []}
 
     @handles(pairing_api.ProposeJoin)
     def propose_join(self, request: pairing_api.ProposeJoin) -> pairing_api.JoinProposal:
@@ -259,13 +257,13 @@ class InvitationManager(AgentPart, Manager):
         own = describe_this_gateway(cluster, self._heartbeat, self._config)
         report = Report()
         report.add("settings", checks.check_settings(settings, own, joiner.facts))
-        report.add("carrier", list(checks.check_carrier(settings, own.node_id, own.ports, joining=True)))
-        report.add("disk", list(checks.check_disk(self._config.state_dir)))
-        report.add("versions", list(checks.check_versions(own, joiner.facts)))
-        report.add("port_names", list(checks.check_port_names(settings, own, joiner.facts)))
+        report.add("carrier", checks.check_carrier(settings, own.node_id, own.ports, joining=True))
+        report.add("disk", checks.check_disk(self._config.state_dir))
+        report.add("versions", checks.check_versions(own, joiner.facts))
+        report.add("port_names", checks.check_port_names(settings, own, joiner.facts))
         routes = list_peer_routes(settings, own.node_id, request.sender)
-        report.add("http", list(checks.check_peer_web_app_reachable(routes, joiner.facts)))
-        report.add("database", list(self._check_database(joiner, settings)))
+        report.add("http", checks.check_peer_web_app_reachable(routes, joiner.facts))
+        report.add("database", self._check_database(joiner, settings))
         if report.blocking:
             raise ChecksFailed(report.findings)
         for finding in preflight_ports.check_files(routes, own, joiner.facts, self._config):

@@ -7,7 +7,7 @@ import logging
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from ipaddress import ip_address
 
@@ -65,20 +65,18 @@ class InvalidReply(PairingFailed):
         )
 
 
+@dataclass(frozen=True)
 class _PairingClient:
     """Sends requests over the encrypted pairing channel, and resends a request if its reply is lost."""
 
-    def __init__(
-        self, joiner: pairing.JoiningPairingClient, post: Post, route: PeerRoute, port: int, path: str
-    ) -> None:
-        self._joiner = joiner
-        self._post = post
-        self.route = route
-        self.port = port
-        self._path = path
+    joiner: pairing.JoiningPairingClient
+    post: Post
+    route: PeerRoute
+    port: int
+    path: str
 
     def exchange_keys(self) -> None:
-        self._joiner.complete_key_exchange(self._post_with_retries(self._joiner.hello(), 1))
+        self.joiner.complete_key_exchange(self._post_with_retries(self.joiner.hello(), 1))
 
     def send(self, request: PairingRequest[Reply], tries: int = 2) -> Reply:
         """Send a request to the inviter, and return its checked reply.
@@ -86,7 +84,7 @@ class _PairingClient:
         :raises ClusterError: it refused, cannot be reached, or its reply is invalid.
         """
         payload = json.dumps({"verb": request.wire_name, "arguments": request.to_json()}).encode()
-        answer = self._joiner.on_answer(self._post_with_retries(self._joiner.request(payload), tries))
+        answer = self.joiner.on_answer(self._post_with_retries(self.joiner.request(payload), tries))
         try:
             return request.read_reply(result_from_dict(read_json(answer)))
         except ValueError:
@@ -97,7 +95,7 @@ class _PairingClient:
             self.send(pairing_api.AbortJoin(), tries=1)
 
     def _post_with_retries(self, data: bytes, tries: int) -> bytes:
-        post = partial(self._post, (self.route,), self.port, self._path, data, ANSWER_TIMEOUT_S, True)
+        post = partial(self.post, (self.route,), self.port, self.path, data, ANSWER_TIMEOUT_S, True)
         for _ in range(tries - 1):
             with suppress(PeerUnavailable):
                 return post()
@@ -252,29 +250,29 @@ class JoinManager(AgentPart, Manager):
     ) -> Report:
         report = Report()
         probe = self._heartbeat.probe_address
-        report.add("membership", list(checks.check_not_already_clustered(inviter)))
-        report.add("versions", list(checks.check_versions(own, inviter)))
-        report.add("clock", list(checks.check_clock(own.wall_s, inviter)))
-        report.add("image", list(warn_of_cloned_identifiers(own, inviter)))
-        report.add("port_names", list(checks.check_port_names(settings, own, inviter)))
+        report.add("membership", checks.check_not_already_clustered(inviter))
+        report.add("versions", checks.check_versions(own, inviter))
+        report.add("clock", checks.check_clock(own.wall_s, inviter))
+        report.add("image", warn_of_cloned_identifiers(own, inviter))
+        report.add("port_names", checks.check_port_names(settings, own, inviter))
         report.add("settings", checks.check_settings(settings, own, inviter))
-        report.add("carrier", list(checks.check_carrier(settings, own.node_id, own.ports, joining=True)))
+        report.add("carrier", checks.check_carrier(settings, own.node_id, own.ports, joining=True))
         report.add(
-            "managers", list(check_other_network_managers(find_managers_for_settings(settings), bool(settings.routes)))
+            "managers", check_other_network_managers(find_managers_for_settings(settings), bool(settings.routes))
         )
         if report.blocking:
             return report  # the remaining checks would report the same problem
-        report.add("same_network", list(checks.check_gateways_share_network(settings, inviter, probe)))
+        report.add("same_network", checks.check_gateways_share_network(settings, inviter, probe))
         routes = list_peer_routes(settings, own.node_id, inviter.node_id)
-        report.add("http", list(checks.check_peer_web_app_reachable(routes, inviter)))
-        report.add("files", list(check_files(self._config)))
+        report.add("http", checks.check_peer_web_app_reachable(routes, inviter))
+        report.add("files", check_files(self._config))
         if not report.blocking:
-            report.add("ports", list(port_probes.check_files(routes, own, inviter, self._config)))
-        report.add("database", list(self._check_database(client, own, inviter, settings)))
+            report.add("ports", port_probes.check_files(routes, own, inviter, self._config))
+        report.add("database", self._check_database(client, own, inviter, settings))
         if not is_member:  # Skip the port test on a cluster member: its own heartbeat is using the port.
             heard, peer_heard = self._test_links_with_echo_packets(client, routes, own.heartbeat_port)
             findings = checks.check_heartbeats(routes, own.heartbeat_port, own.name, inviter, heard, peer_heard)
-            report.add("heartbeats", list(findings))
+            report.add("heartbeats", findings)
         return report
 
     def _check_database(

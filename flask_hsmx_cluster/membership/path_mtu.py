@@ -12,8 +12,8 @@ import socket
 import struct
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -26,7 +26,7 @@ from ..core.node.peer import UnreadableReply
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
-from .peer_api import MAX_MTU, MtuReadings, SendMtuProbes, SentProbes
+from .peer_api import MAX_MTU, SendMtuProbes, SentProbes
 
 #: Common MTUs of switches, tunnels and PPPoE, in bytes. The smallest passes on any path that carries heartbeats.
 PROBE_SIZES = (9000, 4000, 1500, 1492, 1450, 1400, 1280, 1000, 576, 128)
@@ -74,10 +74,8 @@ class UdpProbe:
             sender.connect((self.remote, self.udp_port))
             return _send_probes(sender, sender.getpeername(), token, sender.getsockopt(level, mtu_option), self.headers)
 
-    @contextmanager
-    def listener(self) -> Iterator[socket.socket]:
-        with self._bind_socket(self.udp_port) as listener:
-            yield listener
+    def listener(self) -> AbstractContextManager[socket.socket]:
+        return self._bind_socket(self.udp_port)
 
     @contextmanager
     def _bind_socket(self, udp_port: int) -> Iterator[socket.socket]:
@@ -269,7 +267,7 @@ class PathMtuMonitor(AgentPart, Manager):
                     tokens[name] = os.urandom(_TOKEN_BYTES)
             reply = self._rpc.send(SendMtuProbes(tokens=tokens, found={**self._inbound}))
             sent = {name: mtu for name, mtu in reply["sent"].items() if name in tokens}
-            self._store_readings(self._outbound, _to_mtu_readings(reply["found"]))
+            self._store_readings(self._outbound, reply["found"])
             deadline = time.monotonic() + ARRIVAL_TIMEOUT_S
             return {
                 name: MtuReading(mtu, arrived)
@@ -286,7 +284,7 @@ class PathMtuMonitor(AgentPart, Manager):
             if name in request.tokens:
                 with suppress(OSError):
                     sent[name] = probe.send(request.tokens[name][:_TOKEN_BYTES])
-        if self._store_readings(self._outbound, _to_mtu_readings(request.found)):
+        if self._store_readings(self._outbound, request.found):
             # Measure the opposite direction now, because most faults and repairs affect both directions.
             self._wake(JOB)
         return {"sent": sent, "found": {**self._inbound}}
@@ -325,20 +323,16 @@ class PathMtuMonitor(AgentPart, Manager):
                     self._cluster.avoided -= {name}
             self._probes = probes
 
-    def _store_readings(self, readings: dict[str, MtuReading], measured: dict[str, MtuReading]) -> bool:
+    def _store_readings(self, readings: dict[str, MtuReading], measured: Mapping[str, tuple[int, int]]) -> bool:
         """Store readings of one direction; return whether any has changed."""
         with self._lock:
             changed = {
-                name: reading
-                for name, reading in measured.items()
-                if name in self._probes and reading != readings.get(name)
+                name: MtuReading(*sizes)
+                for name, sizes in measured.items()
+                if name in self._probes and sizes != readings.get(name)
             }
             readings.update(changed)
             holes = frozenset(name for name in self._probes if any(self._describe_dropped_packet_sizes(name)))
             # Avoid the paths that drop large packets only while another direct link is up.
             self._cluster.avoided = holes if (_CABLES & self._live_paths) - holes else frozenset()
             return bool(changed)
-
-
-def _to_mtu_readings(report: MtuReadings) -> dict[str, MtuReading]:
-    return {name: MtuReading(*sizes) for name, sizes in report.items()}

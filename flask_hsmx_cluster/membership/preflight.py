@@ -55,36 +55,35 @@ class LocalPreflight(AgentPart):
         report = Report()
         node_id = self._cluster.node_id
         ports = self._heartbeat.ports()
-        report.add("disk", list(checks.check_disk(self._config.state_dir)))
-        report.add("files", list(check_files(self._config)))
+        report.add("disk", checks.check_disk(self._config.state_dir))
+        report.add("files", check_files(self._config))
         if self._arbiter is not None:
-            report.add("arbiter", list(self._arbiter.preflight()))
+            report.add("arbiter", self._arbiter.preflight())
         if settings is None:
             return report
         report.add("settings", rules.check(settings, {node_id: ports}) + rules.check_missing_passwords(settings))
         if report.blocking:
             return report  # probing is pointless with invalid settings
-        report.add("carrier", list(checks.check_carrier(settings, node_id, ports, joining=False)))
+        report.add("carrier", checks.check_carrier(settings, node_id, ports, joining=False))
         report.add(
-            "managers", list(check_other_network_managers(find_managers_for_settings(settings), bool(settings.routes)))
+            "managers", check_other_network_managers(find_managers_for_settings(settings), bool(settings.routes))
         )
         if (findings := self._networks.preflight(settings)) is not None:
             report.add("virtual_mac", findings)
         if revision_state is None:
             own = [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
-            report.add("heartbeat_port", list(checks.check_heartbeat_port(own, self._config.heartbeat_port)))
+            report.add("heartbeat_port", checks.check_heartbeat_port(own, self._config.heartbeat_port))
             if self._replication is not None:
                 report.add("database", self._replication.preflight(settings))
         report.add(
             "virtual_ip",
-            list(address_conflicts.check_virtual_ips([*enumerate(settings.virtual_ips)], self._find_address_conflicts)),
+            address_conflicts.check_virtual_ips([*enumerate(settings.virtual_ips)], self._find_address_conflicts),
         )
         self._firewall.preflight(report)
         if revision_state is not None and self._cluster.has_peer(revision_state):
             black_holes = self._path_mtu.findings()
             if black_holes or self._path_mtu.measured:
-                report.add("path_mtu", black_holes)
-                report.checked["path_mtu"] = not black_holes
+                report.add("path_mtu", black_holes, strict=True)
         return report
 
     def _find_address_conflicts(self, port: str, address: str, timeout_s: float) -> list[str]:

@@ -35,6 +35,9 @@ from .forms import JoinForm
 from .port_suggestion import suggest_port
 from .text import describe_completed_leave
 
+#: The headers of a page that holds a pairing code.
+_NOT_CACHED = {"Cache-Control": "no-store"}
+
 
 def register(blueprint: Blueprint) -> None:
     """Add the routes to a blueprint."""
@@ -101,13 +104,10 @@ def pairing_code() -> PageResponse:
 
 def _render_pairing_page(pairing: PairingCode | ReplaceResult) -> PageResponse:
     """Render a pairing code. The code appears only in this response, never in a cookie, URL or log."""
-    response = make_response(
-        page(
-            "pairing", code=pairing["code"], expires_in_s=int(pairing["expires_in_s"]), address=_find_own_sync_address()
-        )
+    html = page(
+        "pairing", code=pairing["code"], expires_in_s=int(pairing["expires_in_s"]), address=_find_own_sync_address()
     )
-    response.headers["Cache-Control"] = "no-store"
-    return response
+    return make_response(html, _NOT_CACHED)
 
 
 def _find_own_sync_address() -> str:
@@ -156,18 +156,15 @@ def join() -> PageResponse:
 def _render_confirmation_page(form: JoinForm, preview: JoinPreview) -> PageResponse:
     """Show both gateways' data. The page holds the pairing code, so it is not cached."""
     ends = (field for kind in form.ends() for field in form[kind].form)
-    response = make_response(
-        page(
-            "join_confirm",
-            form=form,
-            entered=[form.address, form.code, *ends],
-            preview=preview,
-            consequence=text.describe_join_consequence(preview),
-            amounts=text.compare_inventories(preview),
-        )
+    html = page(
+        "join_confirm",
+        form=form,
+        entered=[form.address, form.code, *ends],
+        preview=preview,
+        consequence=text.describe_join_consequence(preview),
+        amounts=text.compare_inventories(preview),
     )
-    response.headers["Cache-Control"] = "no-store"
-    return response
+    return make_response(html, _NOT_CACHED)
 
 
 def _render_join_page(form: JoinForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Annotated
 
@@ -49,10 +49,11 @@ class Report:
     findings: list[Finding] = field(default_factory=list)
     checked: dict[str, bool] = field(default_factory=dict)
 
-    def add(self, check: str, findings: Sequence[Finding]) -> None:
-        """Record the findings of a check. A check with only warnings counts as passed."""
-        self.findings.extend(findings)
-        self.checked[check] = self.checked.get(check, True) and not any(finding.blocking for finding in findings)
+    def add(self, check: str, findings: Iterable[Finding], *, strict: bool = False) -> None:
+        """Record the findings of a check. A check with only warnings counts as passed, unless it is ``strict``."""
+        found = list(findings)
+        self.findings += found
+        self.checked[check] = self.checked.get(check, True) and not any(strict or item.blocking for item in found)
 
     @property
     def blocking(self) -> list[Finding]:
