@@ -151,14 +151,14 @@ def find_other_network_managers(
 
 def _find_running_daemons(root: Path) -> set[str]:
     """Return the running network daemons. They are found by process, or by control group if /proc hides processes."""
-    names = set()
-    for entry in islice(_list_directory(root / "proc"), MAX_PROCESSES):
-        if entry.name.isdecimal() and (daemon := _DAEMONS.get(_read_text(f"{entry.path}/comm").strip())):
-            names.add(daemon)
-    for daemon in set(_DAEMONS.values()) - names:
-        if _read_text(root / f"sys/fs/cgroup/system.slice/{daemon}.service/cgroup.procs").strip():
-            names.add(daemon)
-    return names
+    entries = islice(_list_directory(root / "proc"), MAX_PROCESSES)
+    processes = {_read_text(f"{entry.path}/comm").strip() for entry in entries if entry.name.isdecimal()}
+    return {
+        daemon
+        for process, daemon in _DAEMONS.items()
+        if process in processes
+        or _read_text(root / f"sys/fs/cgroup/system.slice/{daemon}.service/cgroup.procs").strip()
+    }
 
 
 def _list_ports_in_pid1_namespace(root: Path) -> set[str]:
@@ -220,13 +220,11 @@ def _read_option(texts: Sequence[str], section: str, key: str) -> str:
     """Return an option's value in lower case. If the option is set several times, the last value is used."""
     value = ""
     within = ""
-    for text in texts:
-        for line in text.splitlines():
-            line = line.strip()
-            if line.startswith("["):
-                within = line.strip("[]")
-            elif within == section and line.partition("=")[0].strip() == key:
-                value = line.partition("=")[2].strip().lower()
+    for line in map(str.strip, "\n".join(texts).splitlines()):
+        if line.startswith("["):
+            within = line.strip("[]")
+        elif within == section and line.partition("=")[0].strip() == key:
+            value = line.partition("=")[2].strip().lower()
     return value
 
 
@@ -274,21 +272,17 @@ def _list_directory(folder: Path) -> Iterator[os.DirEntry[str]]:
 
 def _read_text(path: Path | str) -> str:
     """Return the beginning of a regular file. Pipes and devices give an empty string, because reading could block."""
-    try:
+    with suppress(OSError, ValueError):
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC)
-    except (OSError, ValueError):
-        return ""
-    try:
-        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-            return ""
-        return os.read(descriptor, MAX_BYTES).decode(errors="replace")
-    except OSError:
-        return ""
-    finally:
-        os.close(descriptor)
+        try:
+            if stat.S_ISREG(os.fstat(descriptor).st_mode):
+                return os.read(descriptor, MAX_BYTES).decode(errors="replace")
+        finally:
+            os.close(descriptor)
+    return ""
 
 
-def find_managers_for_settings(settings: Settings, root: Path = Path("/")) -> list[OtherNetworkManager]:
+def find_managers_for_settings(settings: Settings) -> list[OtherNetworkManager]:
     """Return the programs that configure the shared ports or the links, or that list shared addresses."""
     wanted = topology.group_shared_addresses_by_port(settings)
     ends = {
@@ -299,7 +293,7 @@ def find_managers_for_settings(settings: Settings, root: Path = Path("/")) -> li
     shared = {name: index for name, index in indices.items() if name in wanted}
     links = {name: index for name, index in indices.items() if name in ends.values()}
     return find_other_network_managers(
-        shared, {str(planned.address.ip) for planned in topology.planned_addresses(settings)}, root, links, [*ends]
+        shared, {str(planned.address.ip) for planned in topology.planned_addresses(settings)}, links=links, ends=[*ends]
     )
 
 

@@ -7,4 +7,4 @@ from .manager import NetworksManager
 
 
 def register(agent: Agent) -> None:
-    agent.add(NetworksManager(agent.cluster, agent.store, agent.heartbeat, agent.config, agent.rpc, agent.wake))
+    agent.add(NetworksManager(agent))

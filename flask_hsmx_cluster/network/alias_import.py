@@ -124,9 +124,7 @@ def parse_alias_list(text: str, port: str = "", ports: Collection[str] = ()) -> 
     headers = _find_headers(lines)
     alias_list = AliasList()
     header = None
-    titles_end = min(headers, default=None)
-    if titles_end is None:
-        titles_end = _find_first_data_row(lines)
+    titles_end = min(headers) if headers else _find_first_data_row(lines)
     errors: list[Finding] = []
     next_row = count = 0
     for at, line in enumerate(lines):

@@ -28,6 +28,7 @@ from ..interfaces.api import InterfaceReport
 from ..interfaces.report import build_report
 from ..settings import interface_edit as interfaces_edit
 from ..settings import parsing
+from ..settings.api import ListPeerPorts
 from ..settings.cli_options import confirm_option
 from ..settings.cli_saving import (
     CurrentSettingsEditor,
@@ -262,9 +263,7 @@ def fetch_interfaces() -> Output:
     Copies its current addresses into the settings, for interfaces that have the same name on both gateways.
     """
     current = CurrentSettingsEditor()
-    peer_ports, error = interfaces_edit.fetch_peer_ports(send)
-    if error is not None:
-        raise error
+    peer_ports = send(ListPeerPorts())["ports"]
     report = build_report(current.reply, send(ListPorts())["ports"], peer_ports)
     peer_id = get_peer_id(current.reply)
     changed = current.settings

@@ -9,6 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
+from ..core.i18n.formats import strip_prefix_length
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
 from ..core.settings import networks as config
@@ -65,7 +66,7 @@ def list_entries(settings: SettingsJson, text: str = "") -> list[Entry]:
         *(
             Entry(
                 "networks",
-                _strip_prefix_length(row["address"]),
+                strip_prefix_length(row["address"]),
                 row["address"],
                 row["port"],
                 row.get("name", ""),
@@ -81,16 +82,12 @@ def list_entries(settings: SettingsJson, text: str = "") -> list[Entry]:
         ),
     ]
     needle = parsing.normalise_text(text).lower()
-    return (
-        [entry for entry in all_entries if needle in f"{entry.address}\n{entry.port}\n{entry.words}".lower()]
-        if needle
-        else all_entries
-    )
+    return [entry for entry in all_entries if needle in f"{entry.address}\n{entry.port}\n{entry.words}".lower()]
 
 
 def build_alias_entries(rows: Sequence[AliasJson]) -> list[Entry]:
     return [
-        Entry("aliases", _strip_prefix_length(row["address"]), row["address"], row["port"], row.get("note", ""))
+        Entry("aliases", strip_prefix_length(row["address"]), row["address"], row["port"], row.get("note", ""))
         for row in rows
     ]
 
@@ -119,14 +116,10 @@ def set_router_advertisements(settings: SettingsJson, name: str, advertise: str,
     :raises ValueError: the input is invalid. The message is written for the user.
     """
     wanted = str(parsing.parse_single_address(name).first)
-    rows = settings.get("networks", [])
-    if wanted not in {_strip_prefix_length(row["address"]) for row in rows}:
-        raise ValueError(_("There is no network with the address %(name)s.", name=wanted[:60]))
-    networks = [
-        _with_router_advertisement_mode(row, advertise, dns) if _strip_prefix_length(row["address"]) == wanted else row
-        for row in rows
-    ]
-    return {**settings, "networks": networks}
+    for row in settings.get("networks", []):
+        if strip_prefix_length(row["address"]) == wanted:
+            return replace_network(settings, wanted, _with_router_advertisement_mode(row, advertise, dns))
+    raise ValueError(_("There is no network with the address %(name)s.", name=wanted[:60]))
 
 
 def build_aliases(
@@ -171,7 +164,7 @@ def replace_network(settings: SettingsJson, name: str, row: NetworkJson) -> Sett
     find_entry(settings, "networks", name)
     return {
         **settings,
-        "networks": [row if _strip_prefix_length(old["address"]) == name else old for old in settings["networks"]],
+        "networks": [row if strip_prefix_length(old["address"]) == name else old for old in settings["networks"]],
     }
 
 
@@ -180,7 +173,7 @@ def replace_alias(settings: SettingsJson, name: str, row: AliasJson) -> Settings
     find_entry(settings, "aliases", name)
     return {
         **settings,
-        "aliases": [row if _strip_prefix_length(old["address"]) == name else old for old in settings["aliases"]],
+        "aliases": [row if strip_prefix_length(old["address"]) == name else old for old in settings["aliases"]],
     }
 
 
@@ -215,7 +208,7 @@ def remove_entries(settings: SettingsJson, names: Sequence[str]) -> SettingsJson
     """
     by_host: dict[str, list[Entry]] = {}
     for entry in list_entries(settings):
-        by_host.setdefault(_strip_prefix_length(entry.address), []).append(entry)
+        by_host.setdefault(strip_prefix_length(entry.address), []).append(entry)
     text = parsing.normalise_text(" ".join(names))
     if not text:
         raise RequestRefused(_("No entry was specified."), _("Name the addresses to remove."))
@@ -290,10 +283,6 @@ def _with_router_advertisement_mode(row: NetworkJson, advertise: str, dns: str) 
     if dns.strip():
         changed["dns"] = str(fields.parse_address_without_prefix(dns))
     return changed
-
-
-def _strip_prefix_length(address: str) -> str:
-    return address.partition("/")[0]
 
 
 def _resolve_port(parsed: parsing.ParsedAddress, default: str, ports: Collection[str]) -> str:

@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 
-from ..core.agent_config import AgentConfig
 from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.linux.ports import exists
 from ..core.linux.virtual_mac import device_name
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..core.settings.model import Settings, from_dict, to_dict
-from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding
 from ..firewall.managed_table import ManagedTable
 from ..firewall.named_ports import find_broken_references, read_references
@@ -47,30 +43,14 @@ SAME_EVENT_INTERVAL_S = 600.0
 _SCHEDULER_SLACK_S = 0.5
 
 
-class NetworksManager(Manager):
-    """Repairs network settings that other programs have changed, and raises an alarm if a repair fails.
-
-    :param wake: a function that makes a periodic job run immediately.
-    """
+class NetworksManager(AgentPart, Manager):
+    """Repairs network settings that other programs have changed, and raises an alarm if a repair fails."""
 
     IS_LISTED_FIRST = True
     URGENT_JOBS = (JOB,)
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        config: AgentConfig,
-        rpc: PeerRPC,
-        wake: Callable[[str], None],
-    ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._heartbeat = heartbeat
-        self._config = config
-        self._rpc = rpc
-        self._wake = wake
+    def __init__(self, core: AgentCore) -> None:
+        super().__init__(core)
         self._alarms: list[Alarm] = []
         self._settings: Settings | None = None
         self._sysctls: list[PortSysctls] = []

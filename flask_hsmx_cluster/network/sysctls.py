@@ -21,12 +21,11 @@ class PortSysctls:
     def __init__(self, port: SharedPort) -> None:
         self.port = port
         self._wanted = dict(_list_required_sysctls(port))
-        ipv6_devices = {
+        self._ipv6_devices = {
             device_name(port.name) if address in port.virtual_addresses else port.name
             for address in port.addresses
             if address.version == 6
         }
-        self._ipv6_devices = sorted(ipv6_devices)
 
     def restore(self) -> Iterator[str]:
         """Restore the sysctls that another program has changed, and yield each with the wrong value that it had.
@@ -41,7 +40,7 @@ class PortSysctls:
         for device in self.port.devices:
             if exists(device) and restore_arp(device):
                 yield f"{device} arp off"
-        for device in self._ipv6_devices:
+        for device in sorted(self._ipv6_devices):
             path = f"ipv6/conf/{device}/disable_ipv6"
             if read_sysctl(path) != "0" and exists(device):
                 raise NetworkError(

@@ -70,14 +70,16 @@ class Gateway:
             settings=lambda: self.applied,
             role=lambda: "active" if self.active else "passive",
         )
-        self.manager = manager.NetworksManager(
-            cluster,
+        core = SimpleNamespace(
+            cluster=cluster,
             store=SimpleNamespace(record=lambda *event: self.events.append(event)),
             heartbeat=SimpleNamespace(ports=lambda: [describe_port(port) for port in ports_now()], alarms=list),
             config=SimpleNamespace(node_name="A"),
             rpc=SimpleNamespace(),
             wake=lambda _job: None,
+            managers=[],
         )
+        self.manager = manager.NetworksManager(core)
 
     def share(self, *networks: str, **options) -> None:
         self.applied = settings_of(*networks, **options)

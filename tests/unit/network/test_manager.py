@@ -26,7 +26,7 @@ def test_firmware_firewall_rules_are_reread_every_second_just_after_a_takeover(m
     monkeypatch.setattr(manager, "MachineSysctls", lambda *_: Mock(restore=list))
     monkeypatch.setattr(manager, "ProxyGuard", lambda: Mock(needed=proxies, apply=lambda _active: False))
     monkeypatch.setattr(manager, "ManagedTable", lambda *_: Mock(apply=lambda *_: False))
-    networks = manager.NetworksManager(cluster, Mock(), heartbeat, Mock(), Mock(), Mock())
+    networks = manager.NetworksManager(Mock(cluster=cluster, heartbeat=heartbeat))
     period_s, check = networks.periodic_jobs()[manager.JOB]
     check()
     gateway.now = 2.0
@@ -47,5 +47,5 @@ def test_the_sysctls_of_a_dhcp_uplink_are_restored(monkeypatch):
     monkeypatch.setattr(manager, "read_references", list)
     monkeypatch.setattr(manager, "ProxyGuard", lambda: Mock(needed=False, apply=lambda _active: False))
     monkeypatch.setattr(manager, "ManagedTable", lambda *_: Mock(apply=lambda *_: False))
-    manager.NetworksManager(cluster, Mock(), Mock(ports=list), Mock(), Mock(), Mock()).check()
+    manager.NetworksManager(Mock(cluster=cluster, heartbeat=Mock(ports=list))).check()
     assert kernel == wanted
