@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from ..core.settings.json_form import NotificationTargetJson, PppoeConnectionJson, SettingsJson
 from ..core.settings.model import Settings
 from ..core.settings.notify import Target, mask_address
+from ..core.settings.pppoe import Connection
 from .api import CurrentSettings
 
 #: The keys that identify the account of a password.
@@ -50,14 +51,15 @@ def restore_stored_credentials(settings: SettingsJson, stored: Settings | None) 
     """
     restored = settings.copy()
     if isinstance(settings.get("pppoe"), list):
-        restored["pppoe"] = list(_restore_pppoe_passwords(settings["pppoe"], stored))
+        restored["pppoe"] = list(_restore_pppoe_passwords(settings["pppoe"], stored.pppoe if stored else ()))
     if isinstance(settings.get("notify"), list):
         restored["notify"] = list(_restore_target_credentials(settings["notify"], stored.notify if stored else ()))
     return restored
 
 
-def _restore_pppoe_passwords(rows: list[PppoeConnectionJson], stored: Settings | None) -> Iterator[PppoeConnectionJson]:
-    connections = stored.pppoe if stored else ()
+def _restore_pppoe_passwords(
+    rows: list[PppoeConnectionJson], connections: Sequence[Connection]
+) -> Iterator[PppoeConnectionJson]:
     passwords = {
         _get_account_key(vars(connection), _CONNECTION_ACCOUNT): connection.password for connection in connections
     }

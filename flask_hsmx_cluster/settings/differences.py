@@ -54,14 +54,13 @@ def describe_settings(settings: SettingsJson) -> dict[str, str]:
 
 def compare_settings(before: SettingsJson, after: SettingsJson) -> list[Line]:
     """Return the rows of a side-by-side comparison of two versions of the settings. Equal IP aliases are omitted."""
-    left = describe_settings(before)
-    right = describe_settings(after)
+    lines = _build_comparison_rows(describe_settings(before), describe_settings(after))
     aliases = [
         line
         for line in _build_comparison_rows(_describe_aliases(before), _describe_aliases(after))
         if line.before != line.after
     ]
-    return [*_build_comparison_rows(left, right), *aliases, *_compare_webhook_paths(before, after)]
+    return [*lines, *aliases, *_compare_webhook_paths(before, after)]
 
 
 def _compare_webhook_paths(before: SettingsJson, after: SettingsJson) -> Iterator[Line]:

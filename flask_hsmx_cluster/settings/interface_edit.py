@@ -105,16 +105,11 @@ def build_interface_entries(
     An unchanged row creates no entry, so that port stays under each gateway's local network configuration.
     """
     present = {port["name"]: _list_manageable_addresses(port) for port in ports}
-    before = {item["port"]: item for item in settings.get("interfaces", [])}
-    by_port = dict(before)
+    configured = {item["port"] for item in settings.get("interfaces", [])}
     for row in entered:
-        by_port.pop(row.port, None)
-        if row.mine == present.get(row.port, ()) and not row.other and row.port not in before:
-            continue
-        both = {node: list(listed) for node, listed in ((node_id, row.mine), (peer_id, row.other)) if listed}
-        if both:
-            by_port[row.port] = {"port": row.port, "addresses": dict(sorted(both.items())), "apart": row.apart}
-    return [by_port[port] for port in sorted(by_port)]
+        if row.port in configured or row.other or row.mine != present.get(row.port, ()):
+            settings = replace_addresses(settings, row.port, {node_id: row.mine, peer_id: row.other}, row.apart)
+    return settings.get("interfaces", [])
 
 
 def replace_addresses(

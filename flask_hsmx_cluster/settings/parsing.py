@@ -143,10 +143,8 @@ def find_address(text: str) -> str:
         return match[0]
     for match in re.finditer(r"[\w:]{4,}", text):
         if match[0].count(":") > 1:
-            try:
+            with suppress(ValueError):  # the match is no IP address, but for example a MAC address or a time of day
                 return str(ip_address(match[0]))
-            except ValueError:  # the match is no IP address, but for example a MAC address or a time of day
-                continue
     return ""
 
 

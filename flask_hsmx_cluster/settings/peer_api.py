@@ -7,6 +7,7 @@ from typing import Annotated, NotRequired, TypedDict
 from ..core.rpc import user
 from ..core.rpc.request import PeerRequest
 from ..core.settings.json_form import RevisionJson, RevisionOfferJson, require_json_object
+from ..core.values import Json
 
 #: Seconds to wait for the peer to handle a settings change.
 CHANGE_TIMEOUT_S = 12.0
@@ -61,16 +62,6 @@ class SyncRevisions(PeerRequest[SyncState], name="sync", timeout_s=CHANGE_TIMEOU
     origin: RevisionOriginJson | None = None
 
 
-class UnconfirmedRevisionJson(TypedDict):
-    """An unconfirmed settings revision, as it is sent to the peer. ``way_back`` is the revision that undoes it."""
-
-    way_back: RevisionJson
-    within_s: int
-    user: str
-    confirmed: bool
-    confirmed_by: str
-
-
 class UnconfirmedRevisionReply(TypedDict, total=False):
     """The peer's reply about unconfirmed settings.
 
@@ -84,7 +75,7 @@ class UnconfirmedRevisionReply(TypedDict, total=False):
 
 
 class SyncUnconfirmedRevision(PeerRequest[UnconfirmedRevisionReply], name="trial", timeout_s=2.0):
-    """Exchange the state of a revision that is on trial."""
+    """Exchange the state of a revision that is on trial. ``trial`` is a :class:`.trial.Trial`."""
 
-    trial: Annotated[UnconfirmedRevisionJson, require_json_object]
+    trial: Json
     left_s: float

@@ -487,7 +487,7 @@ class SettingsSync(AgentPart):
             with user.act_as(origin.user):
                 self._record_revision_received(merged.applied)
         if merged.conflict is not None and revision_state.conflict is None:
-            self._record_conflict(merged)
+            self._record_conflict(merged.applied, merged.conflict)
         return verdict
 
     def _validate_settings_for_this_gateway(self, settings: Settings) -> None:
@@ -519,8 +519,7 @@ class SettingsSync(AgentPart):
             ),
         )
 
-    def _record_conflict(self, revision_state: RevisionState) -> None:
-        other = revision_state.conflict or revision_state.applied
+    def _record_conflict(self, applied: Revision, other: Revision) -> None:
         self._store.record(
             "settings_conflict",
             "warning",
@@ -528,8 +527,8 @@ class SettingsSync(AgentPart):
             [
                 Sentence(
                     "in force: revision %(number)s of %(author_name)s",
-                    number=revision_state.applied.number,
-                    author_name=revision_state.applied.author_name,
+                    number=applied.number,
+                    author_name=applied.author_name,
                 ),
                 Sentence(
                     "conflicting: revision %(number)s of %(author_name)s",

@@ -33,10 +33,10 @@ from ..core.settings import revisions
 from ..core.settings.model import CONFIRM_WITHIN_S, Settings, to_dict
 from ..core.settings.revisions import Revision, RevisionState
 from ..core.store.revision_log import Origin
-from ..core.values import between, read
+from ..core.values import Json, between, read
 from ..errors import ClusterError, RequestRefused
 from . import api, differences
-from .peer_api import SyncUnconfirmedRevision, UnconfirmedRevisionJson, UnconfirmedRevisionReply
+from .peer_api import SyncUnconfirmedRevision, UnconfirmedRevisionReply
 from .sync import SettingsSync
 
 log = logging.getLogger(__name__)
@@ -78,14 +78,8 @@ class Trial:
     def number(self) -> int:
         return self.way_back.number - 1
 
-    def to_dict(self) -> UnconfirmedRevisionJson:
-        return {
-            "way_back": self.way_back.to_dict(),
-            "within_s": self.within_s,
-            "user": self.user,
-            "confirmed": self.confirmed,
-            "confirmed_by": self.confirmed_by,
-        }
+    def to_dict(self) -> Json:
+        return {**vars(self), "way_back": self.way_back.to_dict()}
 
 
 @dataclass(frozen=True)

@@ -84,6 +84,7 @@ def index() -> PageResponse:
     ports = web_page.ports()
     data = build_form_data(current["settings"], current["node_id"], current["revision"])
     form = SettingsForm(formdata=None, data={**data, **interface_section.build_form_data(current, ports)})
+    form.offer(ports, own_id=current["node_id"], peer_id=get_peer_id(current))
     return _render_settings_page(form, status, current, compare="read_back" in request.args)
 
 
@@ -158,9 +159,8 @@ def _render_change_preview(form: SettingsForm, current: ClusterMemberSettings, p
         changes = review.preview_changes(current, _read_entered_settings(form, current, ports))
     except ChecksFailed:
         return "", 204
-    response = make_response(render_template("hsmx_cluster/parts/revision_changes.html", changes=changes))
-    response.headers["X-HSMX-Preview"] = "1"  # distinguishes the preview from a login page
-    return response
+    html = render_template("hsmx_cluster/parts/revision_changes.html", changes=changes)
+    return make_response(html, {"X-HSMX-Preview": "1"})  # the header distinguishes the preview from a login page
 
 
 def _render_settings_page(
@@ -172,8 +172,6 @@ def _render_settings_page(
     **extra: object,
 ) -> tuple[str, int]:
     ports = web_page.ports()
-    if not form.own_id:
-        form.offer(ports, own_id=current["node_id"], peer_id=get_peer_id(current))
     extra |= interface_section.build_template_context(current, ports, compare=compare)
     return page("settings", form=form, status=status, held=current, ports=ports, proposal=None, **extra), code
 
