@@ -22,7 +22,7 @@ from .control import VERBS as VERBS
 from .control import ControlClient
 from .core.web import layout
 from .core.web.event_feed import EventFeed
-from .core.web.state import EXTENSION_KEY, AppState, UserName
+from .core.web.state import EXTENSION_KEY, AppState, UserName, get_app
 from .core.web.state import Action as Action
 from .core.web.state import Permission as Permission
 from .core.web.state import state as core_state
@@ -36,6 +36,7 @@ from .replication.scope.host_app import HostDatabase, host_database
 from .replication.scope.host_database import hide_cluster_tables_from_alembic
 from .role_cache import Role, RoleCache
 from .services.config import Check, Hook, ServicesConfig
+from .signals import send_event
 from .web import dropped_writes, read_only, sessions
 from .web.blueprint import create_blueprint
 
@@ -307,7 +308,10 @@ class HSMXCluster:
             event's id is returned.
         :raises AgentUnavailable: the agent does not run.
         """
-        return state().send_events(after)
+        events, cursor = state().event_feed.read(after)
+        for event in events:
+            send_event(get_app(), event)
+        return cursor
 
     def refused_write(self, error: BaseException) -> Response | None:
         """Return the page for a write refused on a passive gateway, for the host's handler of database errors.

@@ -2,16 +2,18 @@
 
 An operator's action is signalled after it succeeds, by the process that requested it (a web worker or the
 CLI). Automatic changes are recorded as the agent's events; ``flask cluster watch``, or
-:meth:`.HSMXCluster.send_events` called by the host, sends a signal for each.
+:meth:`.HSMXCluster.send_events` called by the host, sends a signal for each. An exception in a receiver is only logged.
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from typing import Any
 
-from blinker import Namespace
+from blinker import NamedSignal, Namespace
 
+log = logging.getLogger(__name__)
 _signals = Namespace()
 
 #: New settings are in force or on their way to the other gateway. Keyword: ``revision`` (int).
@@ -91,10 +93,20 @@ BY_KIND = {
 _EVENT_KEYWORDS = ("kind", "severity", "text", "evidence", "at", "node", "id")
 
 
+def send_safely(signal: NamedSignal, sender: object, /, **keywords: object) -> None:
+    """Send a signal. A receiver that fails stops neither the sender's work nor the other receivers."""
+    if signal.is_muted:
+        return
+    for receiver in signal.receivers_for(sender):
+        try:
+            receiver(sender, **keywords)
+        except Exception:
+            log.exception("A receiver of the signal %s has failed", signal.name)
+
+
 def send_event(sender: object, event: Mapping[str, Any]) -> None:
     """Emit the Flask signals that belong to one event of the agent."""
     keywords = {name: event[name] for name in _EVENT_KEYWORDS if name in event}
-    event_recorded.send(sender, **keywords)
-    specific_signal = BY_KIND.get(event["kind"])
-    if specific_signal is not None:
-        specific_signal.send(sender, **keywords)
+    send_safely(event_recorded, sender, **keywords)
+    if specific_signal := BY_KIND.get(event["kind"]):
+        send_safely(specific_signal, sender, **keywords)

@@ -28,9 +28,9 @@ from ..core.health.events import EventJson
 from ..core.i18n.translate import format_time
 from ..core.linux import file_io
 from ..core.node.api import EventList, EventQuery, ListEvents
-from ..core.web.state import state
+from ..core.web.state import get_app, state
 from ..errors import ClusterError, RequestRefused, cause_of
-from ..signals import event_recorded
+from ..signals import send_event
 from . import api, support_file, text
 from .config import INCIDENT_ID, SPANS
 
@@ -68,20 +68,19 @@ def _print_event(event: EventJson, style: Literal["seconds", "clock"], sign: str
 @with_appcontext
 def watch(after: int | None, once: bool) -> None:
     """Print events as they happen, and send the host's signals for them. Runs until it is stopped."""
-
-    def print_event(_sender: object, **event: object) -> None:
-        echo(f"{event['at']} {text.describe_event_kind(str(event['kind']))}: {event['text']}")
-
-    with event_recorded.connected_to(print_event):
-        while True:
-            try:
-                after = state().send_events(after)
-            except ClusterError:  # The agent is restarting, or is waiting until its store is repaired.
-                if once:
-                    raise
+    while True:
+        try:
+            new_events, after = state().event_feed.read(after)
+        except ClusterError:  # The agent is restarting, or is waiting until its store is repaired.
             if once:
-                return echo(str(after))
-            time.sleep(WATCH_INTERVAL_S)
+                raise
+        else:
+            for event in new_events:
+                echo(f"{event['at']} {text.describe_event_kind(event['kind'])}: {event['text']}")
+                send_event(get_app(), event)
+        if once:
+            return echo(str(after))
+        time.sleep(WATCH_INTERVAL_S)
 
 
 @command(HelpSection.STATE, order=40)

@@ -29,11 +29,11 @@ from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
 from ..core.web.layout import render_page
 from ..core.web.page import build_json_error, get_http_status, wants_json
-from ..core.web.state import state
+from ..core.web.state import get_app, state
 from ..errors import ClusterError, NotActive
 from ..replication.scope.host_app import host_database
 from ..replication.storage.migration_config import PAUSED_MESSAGE
-from ..signals import write_refused
+from ..signals import send_safely, write_refused
 from .app_config import get_config
 
 log = logging.getLogger(__name__)
@@ -74,7 +74,7 @@ def refused_write(error: BaseException) -> Response | None:
         return None
     roll_back()
     refused = _build_not_active_error()
-    write_refused.send(current_app._get_current_object(), active=refused.active)  # type: ignore[attr-defined]
+    send_safely(write_refused, get_app(), active=refused.active)
     if request.is_json or wants_json() or _is_flask_restful_view():
         answer = build_json_error(refused)
     else:

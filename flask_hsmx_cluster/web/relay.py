@@ -21,7 +21,7 @@ from ..core.rpc.request import ControlRequest
 from ..core.web import host_compatibility
 from ..core.web.access import is_peer_request, peer_endpoint
 from ..core.web.page import get_http_status
-from ..core.web.state import state
+from ..core.web.state import get_app, state
 from ..errors import ClusterError
 from ..files.config import Files
 from ..files.private_files import share_private_files
@@ -103,8 +103,7 @@ def _relay_request_body_to_agent(make_request: Callable[[str], ControlRequest[Re
             share_private_files(state().part(Files), unreadable, state().config.state_dir)
         response = Response(base64.b64decode(reply["message"], validate=True), mimetype=_CONTENT_TYPE)
         if salt := reply.get("key_salt"):  # the other gateway need not wait for the hashing
-            app = current_app._get_current_object()  # type: ignore[attr-defined]
-            response.call_on_close(partial(report_session_keys, app, salt))
+            response.call_on_close(partial(report_session_keys, get_app(), salt))
         return response
     except ClusterError as error:
         return _make_empty_response(get_http_status(error))

@@ -526,6 +526,28 @@ def test_each_event_kind_sends_its_own_signal(app: Flask, paired: RealAgent) -> 
     assert set(signals.BY_KIND) <= set(KINDS)
 
 
+def test_a_failing_signal_receiver_stops_neither_watch_nor_other_receivers(
+    app: Flask, paired: RealAgent, caplog: pytest.LogCaptureFixture
+) -> None:
+    paired.dictate(events=make_event_list)
+    received: list[int] = []
+
+    def fail(_sender: object, id: int, **_rest: object) -> None:
+        received.append(id)
+        raise RuntimeError("the host's mistake")
+
+    with (
+        signals.event_recorded.connected_to(fail),
+        signals.event_recorded.connected_to(lambda sender, **event: fail(sender, **event)),
+        signals.became_active.connected_to(fail),
+    ):
+        result = run(app, "watch", "--once", "--after", "118")
+    assert received == [119, 119, 120, 120, 120]
+    assert "Event 119" in result.stdout
+    assert result.stdout.splitlines()[-1] == "120"
+    assert "the host's mistake" in caplog.text
+
+
 def test_quarantine_actions_send_signals(app: Flask, with_database: RealAgent) -> None:
     with_database.keep(OWN_ID, make_change(1), make_change(2))
     received: list[dict[str, object]] = []

@@ -98,6 +98,14 @@ def test_refused_database_write_sends_a_flask_signal(app: Flask, passive: RealAg
     assert received == [(app, ["http://10.0.0.100/", "http://[2001:db8::5]/"])]
 
 
+def test_a_failing_signal_receiver_does_not_prevent_the_refused_write_page(
+    app: Flask, passive: RealAgent, caplog: pytest.LogCaptureFixture
+) -> None:
+    with signals.write_refused.connected_to(lambda sender, active: 1 / 0):
+        assert host(app, refused()).post("/voucher").status_code == 409
+    assert "A receiver of the signal write-refused has failed" in caplog.text
+
+
 def test_refused_write_page_has_no_link_to_the_active_gateway_if_the_agent_is_down(app: Flask) -> None:
     answer = host(app, refused()).post("/voucher")
     assert answer.status_code == 409

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
-from flask import current_app, has_request_context
+from flask import Flask, current_app, has_request_context
 
 from ... import signals
 from ...errors import ConfigError
@@ -95,23 +95,15 @@ class AppState:
             result = self.client.call(verb, **arguments)
         if VERBS[verb].signal and not arguments.get("dry_run"):
             signal_name, *names = VERBS[verb].signal
-            signal = getattr(signals, signal_name)
-            app = current_app._get_current_object()  # type: ignore[attr-defined]
             fields = {**arguments, **result}
-            try:
-                signal.send(app, **{name: fields.get(name) for name in names})
-            except Exception:
-                # A failing signal receiver must not keep the result, such as a pairing code, from the caller.
-                log.exception("A receiver of the signal %s has failed", signal.name)
+            keywords = {name: fields.get(name) for name in names}
+            signals.send_safely(getattr(signals, signal_name), get_app(), **keywords)
         return result
 
-    def send_events(self, after: int | None) -> int:
-        """Emit a Flask signal for each event that is newer than the given event id."""
-        events, cursor = self.event_feed.read(after)
-        app = current_app._get_current_object()  # type: ignore[attr-defined]
-        for event in events:
-            signals.send_event(app, event)
-        return cursor
+
+def get_app() -> Flask:
+    """Return the current app itself. Its proxy can neither be a signal's sender nor outlive the context."""
+    return current_app._get_current_object()  # type: ignore[attr-defined, no-any-return]
 
 
 def is_development_pair() -> bool:
