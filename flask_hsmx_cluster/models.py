@@ -7,7 +7,7 @@ revisions travel between the agents (see :mod:`flask_hsmx_cluster.core.settings.
 from __future__ import annotations
 
 from sqlalchemy import Boolean, CheckConstraint, Column, ForeignKey, Integer, LargeBinary, MetaData, String, Table
-from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship
+from sqlalchemy.orm import DeclarativeBase, Mapped, declared_attr, mapped_column, relationship
 
 #: Version of this schema, kept in SQLite's ``user_version``.
 SCHEMA_VERSION = 2
@@ -27,12 +27,15 @@ class _SingleRow:
 
     id: Mapped[int] = mapped_column(primary_key=True, default=1)
 
+    @declared_attr.directive
+    def __table_args__(cls) -> tuple[CheckConstraint]:
+        return (CheckConstraint("id = 1"),)
+
 
 class Identity(_SingleRow, Base):
     """This gateway's node id, and the machine to which it is bound."""
 
     __tablename__ = "identity"
-    __table_args__ = (CheckConstraint("id = 1"),)
 
     node_id: Mapped[str] = mapped_column(String(32))
     machine_digest: Mapped[str] = mapped_column(String(64))
@@ -116,28 +119,29 @@ class SettingsRevision(Base):
     )
 
 
-def _make_revision_key() -> Mapped[str]:
-    return mapped_column(ForeignKey(SettingsRevision.digest, ondelete="CASCADE"), primary_key=True)
+class _RevisionEntry:
+    """An entry of one of a revision's lists. Its key comes first in the table."""
+
+    revision: Mapped[str] = mapped_column(
+        ForeignKey(SettingsRevision.digest, ondelete="CASCADE"), primary_key=True, sort_order=-2
+    )
+    position: Mapped[int] = mapped_column(primary_key=True, sort_order=-1)
 
 
-class RevisionNode(Base):
+class RevisionNode(_RevisionEntry, Base):
     """A gateway named in a revision."""
 
     __tablename__ = "revision_node"
 
-    revision: Mapped[str] = _make_revision_key()
-    position: Mapped[int] = mapped_column(primary_key=True)
     node_id: Mapped[str] = mapped_column(String(128))
     name: Mapped[str] = mapped_column(String(128))
 
 
-class RevisionVirtualIP(Base):
+class RevisionVirtualIP(_RevisionEntry, Base):
     """A virtual IP of a revision."""
 
     __tablename__ = "revision_virtual_ip"
 
-    revision: Mapped[str] = _make_revision_key()
-    position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
     port: Mapped[str] = mapped_column(String(128))
     off_subnet: Mapped[bool]
@@ -171,23 +175,19 @@ class RevisionLinkEnd(Base):
     address: Mapped[str] = mapped_column(String(64))
 
 
-class RevisionReference(Base):
+class RevisionReference(_RevisionEntry, Base):
     """An address that the gateways probe to test their network, as stored in a settings revision."""
 
     __tablename__ = "revision_reference"
 
-    revision: Mapped[str] = _make_revision_key()
-    position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
 
 
-class RevisionNetwork(Base):
+class RevisionNetwork(_RevisionEntry, Base):
     """A subscriber network of a revision."""
 
     __tablename__ = "revision_network"
 
-    revision: Mapped[str] = _make_revision_key()
-    position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
     port: Mapped[str] = mapped_column(String(128))
     name: Mapped[str] = mapped_column(String(128))
@@ -195,37 +195,31 @@ class RevisionNetwork(Base):
     dns: Mapped[str | None] = mapped_column(String(64))
 
 
-class RevisionAlias(Base):
+class RevisionAlias(_RevisionEntry, Base):
     """An IP alias of a revision."""
 
     __tablename__ = "revision_alias"
 
-    revision: Mapped[str] = _make_revision_key()
-    position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
     port: Mapped[str] = mapped_column(String(128))
     note: Mapped[str] = mapped_column(String(128))
 
 
-class RevisionRoute(Base):
+class RevisionRoute(_RevisionEntry, Base):
     """A route of a revision."""
 
     __tablename__ = "revision_route"
 
-    revision: Mapped[str] = _make_revision_key()
-    position: Mapped[int] = mapped_column(primary_key=True)
     destination: Mapped[str] = mapped_column(String(64))
     via: Mapped[str] = mapped_column(String(64))
     port: Mapped[str | None] = mapped_column(String(128))
 
 
-class RevisionPPPoE(Base):
+class RevisionPPPoE(_RevisionEntry, Base):
     """A PPPoE connection of a revision. The node store is readable by the agent's user only: the password is in it."""
 
     __tablename__ = "revision_pppoe"
 
-    revision: Mapped[str] = _make_revision_key()
-    position: Mapped[int] = mapped_column(primary_key=True)
     name: Mapped[str] = mapped_column(String(32))
     port: Mapped[str] = mapped_column(String(128))
     user: Mapped[str] = mapped_column(String(200))
@@ -237,13 +231,11 @@ class RevisionPPPoE(Base):
     enabled: Mapped[bool]
 
 
-class RevisionNotify(Base):
+class RevisionNotify(_RevisionEntry, Base):
     """A notification target of a revision, with its password."""
 
     __tablename__ = "revision_notify"
 
-    revision: Mapped[str] = _make_revision_key()
-    position: Mapped[int] = mapped_column(primary_key=True)
     name: Mapped[str] = mapped_column(String(200))
     kind: Mapped[str] = mapped_column(String(200))
     address: Mapped[str] = mapped_column(String(200))
@@ -260,13 +252,11 @@ class RevisionNotify(Base):
     enabled: Mapped[bool]
 
 
-class RevisionInterface(Base):
+class RevisionInterface(_RevisionEntry, Base):
     """A gateway's own address in a revision."""
 
     __tablename__ = "revision_interface"
 
-    revision: Mapped[str] = _make_revision_key()
-    position: Mapped[int] = mapped_column(primary_key=True)
     port: Mapped[str] = mapped_column(String(128))
     apart: Mapped[bool]
     node_id: Mapped[str] = mapped_column(String(128))
@@ -277,7 +267,6 @@ class RevisionHead(_SingleRow, Base):
     """Records which settings revisions are currently applied, prepared and in conflict."""
 
     __tablename__ = "revision_head"
-    __table_args__ = (CheckConstraint("id = 1"),)
 
     applied: Mapped[str | None] = mapped_column(ForeignKey(SettingsRevision.digest))
     prepared: Mapped[str | None] = mapped_column(ForeignKey(SettingsRevision.digest))
@@ -299,7 +288,6 @@ class Peer(_SingleRow, Base):
     """The peer's latest report about itself."""
 
     __tablename__ = "peer"
-    __table_args__ = (CheckConstraint("id = 1"),)
 
     node_id: Mapped[str] = mapped_column(String(32))
     name: Mapped[str] = mapped_column(String(128))
@@ -325,7 +313,6 @@ class Joining(_SingleRow, Base):
     """
 
     __tablename__ = "joining"
-    __table_args__ = (CheckConstraint("id = 1"),)
 
     address: Mapped[str] = mapped_column(String(64))
     http_port: Mapped[int]
@@ -335,7 +322,6 @@ class Pairing(_SingleRow, Base):
     """The current one-time pairing code."""
 
     __tablename__ = "pairing"
-    __table_args__ = (CheckConstraint("id = 1"),)
 
     code_hash: Mapped[bytes] = mapped_column(LargeBinary(32))
     boot_id: Mapped[str] = mapped_column(String(36))
@@ -349,7 +335,6 @@ class ReservedTerm(_SingleRow, Base):
     """The highest term number that this gateway has reserved. A term is one period as the active gateway."""
 
     __tablename__ = "reserved_term"
-    __table_args__ = (CheckConstraint("id = 1"),)
 
     counter: Mapped[int]
 
@@ -358,7 +343,6 @@ class DataStanding(_SingleRow, Base):
     """Records whether this gateway's data may be older than the peer's, for use when it starts without the peer."""
 
     __tablename__ = "data_standing"
-    __table_args__ = (CheckConstraint("id = 1"),)
 
     followed: Mapped[bool]
     """The peer was the one that wrote last."""
@@ -373,7 +357,6 @@ class Maintenance(_SingleRow, Base):
     """The end of this gateway's maintenance, stored as a :class:`.core.linux.clock.Moment` to survive a reboot."""
 
     __tablename__ = "maintenance"
-    __table_args__ = (CheckConstraint("id = 1"),)
 
     boot_id: Mapped[str] = mapped_column(String(40))
     boot_s: Mapped[float]
@@ -387,7 +370,6 @@ class Guide(_SingleRow, Base):
     """
 
     __tablename__ = "guide"
-    __table_args__ = (CheckConstraint("id = 1"),)
 
     number: Mapped[int]
     kind: Mapped[str] = mapped_column(String(16))
