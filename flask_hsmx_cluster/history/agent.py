@@ -15,8 +15,8 @@ from .support import SupportPartProvider
 
 def register(agent: Agent) -> None:
     archive = Archive(Path(agent.config.state_dir) / FILE_NAME)
-    recorder = agent.add(Recorder(agent.cluster, agent.store, agent.rpc, archive))
-    history = agent.add(HistoryManager(agent.cluster, agent.heartbeat, agent.config, archive, recorder, agent.wake))
+    recorder = agent.add(Recorder(agent, archive))
+    history = agent.add(HistoryManager(agent, archive, recorder))
     agent.add(
         OutageRecorder(
             agent.store,
@@ -26,15 +26,4 @@ def register(agent: Agent) -> None:
             lambda: archive.newest("sample", agent.cluster.node_id)[1],
         )
     )
-    agent.add(
-        SupportPartProvider(
-            agent.cluster,
-            agent.store,
-            agent.heartbeat,
-            agent.config,
-            agent.rpc,
-            history,
-            agent.status.get_status,
-            agent.get(SettingsManager).get_settings,
-        )
-    )
+    agent.add(SupportPartProvider(agent, history, agent.status.get_status, agent.get(SettingsManager).get_settings))

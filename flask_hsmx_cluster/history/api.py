@@ -82,12 +82,17 @@ class IncidentList(TypedDict):
     before: int | None
 
 
-class History(IncidentList):
-    """Both gateways' roles and incidents. ``problem`` says why records of the peer may be missing."""
+class Window(TypedDict):
+    """The name of a time span, and its limits."""
 
     span: str
     since: str
     until: str
+
+
+class History(IncidentList, Window):
+    """Both gateways' roles and incidents. ``problem`` says why records of the peer may be missing."""
+
     lanes: list[GatewayTimelineJson]
     gaps: list[NoActiveGatewayPeriodJson]
     problem: str
@@ -126,12 +131,9 @@ class GraphPoint(TypedDict):
     max: float
 
 
-class Graphs(TypedDict):
+class Graphs(Window):
     """The data of the history graphs. ``series`` maps each metric's name to its points."""
 
-    span: str
-    since: str
-    until: str
     step_s: int
     series: dict[str, list[GraphPoint]]
 

@@ -214,13 +214,12 @@ class Archive:
 
     def newest(self, table: Table, node: str) -> tuple[int, float]:
         """Return the id and the time of a gateway's newest row in a table, or zeros if there is no row."""
-        return self._run_with_recovery(lambda db: _fetch_newest_id_and_time(db, table, node))
+        query = f"SELECT id, at FROM {table} WHERE {_OF_NODE} AND {_HAS_VALID_TIME} ORDER BY id DESC LIMIT 1"
+        return next(iter(self._fetch_rows(query, node)), (0, 0.0))
 
     def get_newest_ids(self, node: str) -> dict[str, int]:
         """Return the ids of a gateway's newest event and newest sample, keyed by table name."""
-        return self._run_with_recovery(
-            lambda db: {table: _fetch_newest_id_and_time(db, table, node)[0] for table in MAX_ROWS}
-        )
+        return {table: self.newest(table, node)[0] for table in MAX_ROWS}
 
     def headers(self) -> list[EventHeader]:
         """Return the headers of all events, sorted by gateway and id."""
@@ -311,11 +310,6 @@ class Archive:
                 db.executescript(_SCHEMA)
             with db:
                 return work(db)
-
-
-def _fetch_newest_id_and_time(db: sqlite3.Connection, table: Table, node: str) -> tuple[int, float]:
-    query = f"SELECT id, at FROM {table} WHERE {_OF_NODE} AND {_HAS_VALID_TIME} ORDER BY id DESC LIMIT 1"
-    return db.execute(query, (node,)).fetchone() or (0, 0.0)
 
 
 def _get_or_assign_gateway_number(db: sqlite3.Connection, node: str) -> int:

@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import format_time, local_time
 from . import text
-from .api import GraphPoint, Graphs, History, NoActiveGatewayPeriodJson, RolePeriodJson
+from .api import GraphPoint, Graphs, NoActiveGatewayPeriodJson, RolePeriodJson, Window
 
 #: Minimum width of a bar, in percent, so that a one-minute outage stays visible.
 MIN_BAR_WIDTH = 0.25
@@ -38,7 +38,7 @@ class Bar(NamedTuple):
 class Axis:
     """The time axis of the role timeline or of the graphs."""
 
-    def __init__(self, reply: History | Graphs) -> None:
+    def __init__(self, reply: Window) -> None:
         self._span = reply["span"]
         self._since = _to_timestamp(reply["since"])
         self._until = _to_timestamp(reply["until"])

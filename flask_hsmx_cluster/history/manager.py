@@ -5,17 +5,15 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from ..core.agent_config import AgentConfig
 from ..core.health.status import PeerStatus
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
 from ..errors import ClusterError, RequestRefused
@@ -52,27 +50,13 @@ class _Timeline(NamedTuple):
     incidents: api.IncidentList
 
 
-class HistoryManager(Manager):
-    """Records samples, copies the peer's history, and answers history requests.
+class HistoryManager(AgentPart, Manager):
+    """Records samples, copies the peer's history, and answers history requests."""
 
-    :param wake: a function that makes a periodic job run immediately.
-    """
-
-    def __init__(
-        self,
-        cluster: Cluster,
-        heartbeat: HeartbeatService,
-        config: AgentConfig,
-        archive: Archive,
-        recorder: Recorder,
-        wake: Callable[[str], None],
-    ) -> None:
-        self._cluster = cluster
-        self._heartbeat = heartbeat
-        self._config = config
+    def __init__(self, core: AgentCore, archive: Archive, recorder: Recorder) -> None:
+        super().__init__(core)
         self.archive = archive
         self._recorder = recorder
-        self._wake = wake
         self._started_at = boot_time_s()
         self._last_copy_at = -math.inf
         self._has_backlog = False

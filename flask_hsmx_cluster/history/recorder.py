@@ -12,12 +12,10 @@ from datetime import datetime
 from ..core.health.snapshot import Snapshot
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
-from ..core.node.cluster import Cluster
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.rpc.dispatch import handles
-from ..core.store.store import NodeStore
 from ..errors import ClusterError
-from .archive import MAX_ROWS, MAX_TIME, Archive, RecordedCluster, Sample, Table
+from .archive import MAX_ROWS, MAX_TIME, Archive, RecordedCluster, Sample
 from .peer_api import MAX_PAGE_SAMPLES, GetHistoryPage, HistoryPage
 
 SAMPLE_INTERVAL_S = 60.0
@@ -33,16 +31,14 @@ MAX_PAGE_BYTES = 150_000
 STORE_PAGE_EVENTS = 100
 
 
-class Recorder:
+class Recorder(AgentPart):
     """Writes both gateways' events and samples to the archive.
 
     Thread-safe. No lock is held during a request to the peer.
     """
 
-    def __init__(self, cluster: Cluster, store: NodeStore, rpc: PeerRPC, archive: Archive) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, archive: Archive) -> None:
+        super().__init__(core)
         self._archive = archive
         self._lock = threading.Lock()
         self._started_at = time.time()
@@ -205,7 +201,6 @@ class Recorder:
                 for row in samples
             ],
         )
-        table: Table
         for table in MAX_ROWS:
             if 0 < page["newest"][table] < after[table]:
                 self._archive.rewind(table, node, page["newest"][table])

@@ -10,17 +10,13 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ..core import logs
-from ..core.agent_config import AgentConfig
 from ..core.health.status import Status
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
-from ..core.node.cluster import Cluster
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.redaction import find_secrets, redact
 from ..core.rpc.dispatch import handles
 from ..core.settings.model import to_dict
 from ..core.settings.revisions import Revision
-from ..core.store.store import NodeStore
 from ..core.values import write
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..replication.quarantine.masking import mask_event, mask_status
@@ -70,25 +66,17 @@ class RecentLogHandler(logging.Handler):
 RECENT = RecentLogHandler()
 
 
-class SupportPartProvider:
+class SupportPartProvider(AgentPart):
     """Serves the parts of the support file, for this gateway and for the other one."""
 
     def __init__(
         self,
-        cluster: Cluster,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        config: AgentConfig,
-        rpc: PeerRPC,
+        core: AgentCore,
         history: HistoryManager,
         get_status: Callable[[], Status],
         get_settings: Callable[[], CurrentSettings],
     ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._heartbeat = heartbeat
-        self._config = config
-        self._rpc = rpc
+        super().__init__(core)
         self._history = history
         self._readers: dict[str, Callable[[], object]] = {
             "versions": lambda: machine.versions(self._config.firmware_version),
@@ -143,9 +131,8 @@ class SupportPartProvider:
     def _collect_secrets(self) -> set[str]:
         """Return every secret that this agent knows, including those of earlier settings, which old logs may quote."""
         store = self._store
-        config = self._config
         revision_state = self._cluster.revision_state()
-        secrets = find_secrets([config.database_url, json.loads(config.services or "{}")])
+        secrets = find_secrets([self._config.database_url, json.loads(self._config.services or "{}")])
         for key in (*store.keys(), *store.retired_keys()):
             secrets |= {key.secret.hex(), base64.b64encode(key.secret).decode()}
         present = (

@@ -50,7 +50,7 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/history/strip", "history_strip", strip_part)
     blueprint.add_url_rule("/history/incidents/<link>", "incident", incident)
     blueprint.add_url_rule("/history/support", "support", support)
-    blueprint.add_url_rule("/api/support", "api_get_support", api_support)
+    blueprint.add_url_rule("/api/support", "api_get_support", support)
     blueprint.context_processor(
         lambda: {"history_words": _TEMPLATE_TEXT, "history_axis": drawing.Axis, "history_strip": fetch_role_timeline}
     )
@@ -128,12 +128,6 @@ def support() -> Response:
     response = Response(json.dumps(support_file.collect(), indent=1), mimetype="application/json")
     response.headers.set("Content-Disposition", "attachment", filename=support_file.file_name())
     return response
-
-
-@requires_permission("administer")
-def api_support() -> Response:
-    """Return the support file under the path of the REST API."""
-    return support()
 
 
 def _read_span_argument() -> str:
