@@ -10,7 +10,6 @@ import os
 import pwd
 import re
 import shutil
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
@@ -22,7 +21,7 @@ from ..config import ConfigVars
 from ..core.agent_config import AgentConfig
 from ..core.database_address import parse_database_url
 from ..core.health.status import Status
-from ..core.linux.clock import boot_time_s
+from ..core.linux.clock import wait_until
 from ..core.linux.nftables import run
 from ..core.node.api import GetStatus
 from ..core.settings.model import Settings, from_dict
@@ -43,7 +42,7 @@ INSTALL = "Run as root: flask cluster agent install"
 _WEB_TIMEOUT_S = 5.0
 _MAX_PAGE_BYTES = 4096
 PROOFS_TIMEOUT_S = 30.0
-_POLL_INTERVAL_S = 0.25
+POLL_INTERVAL_S = 0.25
 
 
 @dataclass(frozen=True)
@@ -119,13 +118,6 @@ def run_checks(host: Machine, keys: Sequence[str]) -> Iterator[CheckResult]:
             yield CheckResult(key, title, text, tuple(findings))
 
 
-def wait_until(condition: Callable[[], bool], timeout_s: float) -> bool:
-    deadline = boot_time_s() + timeout_s
-    while not (is_met := condition()) and boot_time_s() <= deadline:
-        time.sleep(_POLL_INTERVAL_S)
-    return is_met
-
-
 def _has_every_proof_a_result() -> bool:
     return all(proof["state"] != "unknown" for proof in state().send(GetStatus())["readiness"].get("proofs", ()))
 
@@ -136,7 +128,8 @@ def _inspect_machine(config: AgentConfig) -> Machine:
         if not current["formed"]:
             return Machine(config, state().send(GetStatus()))
         preflight = state().send(RunPreflight(settings=None))
-        wait_until(_has_every_proof_a_result, PROOFS_TIMEOUT_S)  # a new pair needs time for its first ones
+        # A new pair needs time for its first proofs.
+        wait_until(_has_every_proof_a_result, PROOFS_TIMEOUT_S, POLL_INTERVAL_S)
         status = state().send(GetStatus())
     except ClusterError as error:
         return Machine(config, agent_error=error)

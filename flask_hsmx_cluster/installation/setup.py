@@ -13,11 +13,13 @@ import sysconfig
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from ipaddress import ip_address, ip_interface
 
 from ..config import Config
 from ..core.agent_config import AgentConfig
 from ..core.i18n.formats import strip_prefix_length
+from ..core.linux.clock import wait_until
 from ..core.linux.nftables import run
 from ..core.node.api import GetStatus
 from ..core.rpc.http_client import parse_address
@@ -103,8 +105,8 @@ class Setup:
         self._agent_config = agent_config
         self._send = send
         self._approve_join = approve_join
-        self._host = checks.Machine(agent_config, web=options.web, planned_links=self._list_link_addresses())
-        self._links: list[links.LinkPlan] = []
+        self._link_addresses = [strip_prefix_length(end["address"]) for end in options.ends.values()]
+        self._host = checks.Machine(agent_config, web=options.web, planned_links=self._link_addresses)
         #: What the operator must know or do before the steps run. ``plan`` finds it.
         self.findings: list[Finding] = []
         #: The other gateway's pairing code. The caller sets it after planning, if ``needs_code``.
@@ -127,11 +129,11 @@ class Setup:
         if machine.is_member(self._config):
             return [*self._plan_for_member(), check]
         self.findings = list(self._check_beforehand())
-        self._links = self._plan_links()
+        link_plans = self._plan_links()
         _stop_if_blocked(self.findings, "This gateway is not ready for the setup. Nothing was changed.")
         self.needs_code = bool(self._options.peer)
         return [
-            Step("Network", [link.describe() for link in self._links], self._set_addresses),
+            Step("Network", [link.describe() for link in link_plans], partial(_set_addresses, link_plans)),
             self._plan_agent(),
             *self._plan_replication(),
             self._plan_web_app(),
@@ -240,14 +242,8 @@ class Setup:
             ]
         else:
             findings = rules.check(settings, {_ANY_NODE_ID: ports})
-        if any(finding.blocking for finding in findings):
-            raise ChecksFailed(findings)
+        _stop_if_blocked(findings)
         return plans
-
-    def _set_addresses(self) -> Iterator[str]:
-        for link in self._links:
-            link.apply(run)
-            yield f"{link.device.name}: {link.address}"
 
     # ---- agent ----
 
@@ -286,31 +282,27 @@ class Setup:
 
     # ---- replication ----
 
-    def _list_link_addresses(self) -> list[str]:
-        return [strip_prefix_length(end["address"]) for end in self._options.ends.values()]
-
     def _check_database(self) -> list[Finding]:
-        config = self._agent_config
-        return database.check(None, config.database_url, self._list_link_addresses(), config.scope)
+        return database.check(None, self._agent_config.database_url, self._link_addresses, self._agent_config.scope)
 
     def _plan_replication(self) -> Iterator[Step]:
         if not self._agent_config.scope:  # the app shares no table
             return
         plan = [
-            f"Prepare PostgreSQL, and let it listen on {' and '.join(self._list_link_addresses())}.",
+            f"Prepare PostgreSQL, and let it listen on {' and '.join(self._link_addresses)}.",
             "Restart it if a setting needs that. The app is without its database meanwhile.",
         ]
         yield Step("Replication", plan, self._prepare_database)
 
     def _prepare_database(self) -> Iterator[str]:
         credentials = self._config.state_dir / CREDENTIALS
-        done = database.prepare(None, self._agent_config.database_url, self._list_link_addresses(), credentials)
+        done = database.prepare(None, self._agent_config.database_url, self._link_addresses, credentials)
         yield from (change.describe() for change in done.changes if change.restart)
         if others := [change for change in done.changes if not change.restart]:
             yield f"Changes that need no restart, such as roles and timeouts: {len(others)}"
         if done.restart:
             run("systemctl", "restart", "postgresql", timeout_s=_RESTART_TIMEOUT_S)
-            checks.wait_until(self._has_database_restarted, ANSWER_TIMEOUT_S)
+            wait_until(self._has_database_restarted, ANSWER_TIMEOUT_S, checks.POLL_INTERVAL_S)
             yield "postgresql: restarted"
         _stop_if_blocked(self._check_database(), "PostgreSQL is not ready.")
 
@@ -350,7 +342,7 @@ class Setup:
         def check() -> list[Finding]:
             return list(checks.check_peer_endpoint(self._host, self._sync_address))
 
-        if not checks.wait_until(lambda: not check(), ANSWER_TIMEOUT_S):
+        if not wait_until(lambda: not check(), ANSWER_TIMEOUT_S, checks.POLL_INTERVAL_S):
             _stop_if_blocked(check(), "The other gateway could not reach this one through the web app.")
         yield f"The app answers on {self._sync_address}."
 
@@ -402,7 +394,7 @@ class Setup:
     def _check(self) -> Iterator[str]:
         if self.invitation is None:
             yield "Waiting until a failover would work."
-            while not checks.wait_until(self._is_ready, READY_TIMEOUT_S) and self._is_copying():
+            while not wait_until(self._is_ready, READY_TIMEOUT_S, checks.POLL_INTERVAL_S) and self._is_copying():
                 yield "The data is still being copied. That goes on if you end this command."
         self.report = checks.check_machine(self._options.web)
         if self.invitation is not None:
@@ -415,6 +407,12 @@ class Setup:
         data = replication_api.STATUS.of(self._send(GetStatus()))
         following = data.get("following") if data else None
         return bool(following and following.get("copying") and following["under_way"] and not following["error"])
+
+
+def _set_addresses(plans: Sequence[links.LinkPlan]) -> Iterator[str]:
+    for link in plans:
+        link.apply(run)
+        yield f"{link.device.name}: {link.address}"
 
 
 def _describe_loading(web: WebApp) -> list[str]:
@@ -457,6 +455,6 @@ def _excuse_missing_peer(result: checks.CheckResult) -> checks.CheckResult:
     return replace(result, text="the cluster waits for its second gateway", findings=findings)
 
 
-def _stop_if_blocked(findings: list[Finding], message: str) -> None:
+def _stop_if_blocked(findings: list[Finding], message: str = "") -> None:
     if any(finding.blocking for finding in findings):
         raise ChecksFailed(findings, message)
