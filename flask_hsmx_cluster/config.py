@@ -316,10 +316,7 @@ def _read_firmware(values: Mapping[str, Any], given: FirmwareVersion | None) -> 
         raise _build_config_error(
             key, "is not set.", "State the firmware's version: gateways compare it before they pair."
         )
-    if callable(version):
-        get_version: Callable[[], str] = version
-        return get_version
-    return _validate_firmware(version)
+    return version if callable(version) else _validate_firmware(version)
 
 
 def _validate_firmware(version: object) -> str:

@@ -250,11 +250,8 @@ def run(
     for manager in agent.managers:
         manager.cancel()
     jobs.stop()
-    services.stop()
-    files.stop()
-    if arbiter_worker is not None:
-        arbiter_worker.stop()
-    replicator.stop()
+    for worker in filter(None, (services, files, arbiter_worker, replicator)):
+        worker.stop()
     writer.close()
     if startup is not None:
         startup.stop()

@@ -26,7 +26,6 @@ from ..core.node.api import FailOver, GetStatus, MaintenanceResult, SetMaintenan
 from ..core.rpc.request import get_arguments
 from ..core.web.state import is_development_pair
 from ..errors import AgentUnavailable, ClusterError, PeerUnavailable, RequestRefused
-from ..settings.api import GetSettings
 from ..settings.cli_options import DurationType
 from . import guarantees, nagios, text
 from .terminal import print_status
@@ -153,9 +152,7 @@ def _send_until_accepted(request: SetMaintenance) -> MaintenanceResult:
 @command(HelpSection.STATE, order=80)
 def promise() -> Output:
     """Show the longest outage for each fault."""
-    current = send(GetSettings())
-    formed = current["formed"]
-    site = guarantees.get_guarantee_parameters(send(GetStatus()), current["settings"] if formed else None)
+    site, formed = guarantees.fetch_site(send)
     return Output(guarantees.guarantees_to_json(site, formed), lambda _reply: _print_guarantees(site, formed))
 
 

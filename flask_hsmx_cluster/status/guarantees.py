@@ -9,13 +9,14 @@ from ..arbiter import api as arbiter_api
 from ..core.decision.bounds import Bound, Fault, Site, addresses_gone_after_s, bound
 from ..core.decision.health import DATABASE_GRACE_S
 from ..core.decision.model import NEVER, ArbiterUse
-from ..core.health.status import Status
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import number
-from ..core.settings.json_form import SettingsJson
+from ..core.node.api import GetStatus
 from ..core.settings.model import Advanced, build_failover_timing, from_dict
 from ..replication import api as replication_api
 from ..services import api as services_api
+from ..settings.api import GetSettings
+from ..settings.client import Send
 from .api import GuaranteeJson, GuaranteesJson
 
 
@@ -24,17 +25,23 @@ class Guarantee:
     """The worst case of one fault.
 
     :param fault: the key that identifies the fault.
-    :param none: the longest time in which no gateway serves, as text.
-    :param two: the longest time in which both gateways answer on the same address, as text.
     :param why: an explanation of what the cluster does during the fault.
     """
 
     fault: str
     title: str
-    none: str
-    two: str
     why: str
     bound: Bound
+
+    @property
+    def none(self) -> str:
+        """The longest time in which no gateway serves."""
+        return format_worst_case_duration(self.bound.none_s)
+
+    @property
+    def two(self) -> str:
+        """The longest time in which both gateways answer on the same address."""
+        return format_worst_case_duration(self.bound.two_s)
 
     @property
     def endless(self) -> bool:
@@ -55,36 +62,28 @@ class Guarantee:
         }
 
 
-def get_guarantee_parameters(status: Status | None, settings: SettingsJson | None) -> Site:
-    """Return the parameters from which the guarantees are computed: this cluster's, or the defaults."""
-    advanced = from_dict(settings).advanced if settings else Advanced()
+def fetch_site(send: Send) -> tuple[Site, bool]:
+    """Return the parameters of the guarantees, and whether they are this cluster's rather than the defaults."""
+    status = send(GetStatus())
+    current = send(GetSettings())
+    advanced = from_dict(current["settings"]).advanced if current["settings"] else Advanced()
     arbiter_use = ArbiterUse.NONE
-    if (arbiter := arbiter_api.STATUS.of(status or {})) is not None:
+    if (arbiter := arbiter_api.STATUS.of(status)) is not None:
         arbiter_use = ArbiterUse.REQUIRED if arbiter["required"] else ArbiterUse.ASKED
-    return Site(
+    site = Site(
         build_failover_timing(advanced),
-        data=replication_api.STATUS.of(status or {}) is not None,
-        services=services_api.STATUS.of(status or {}) is not None,
+        data=replication_api.STATUS.of(status) is not None,
+        services=services_api.STATUS.of(status) is not None,
         arbiter=arbiter_use,
     )
+    return site, current["formed"]
 
 
 def list_guarantees(site: Site) -> list[Guarantee]:
     """Return all guarantees: frequent faults first, unbounded ones last."""
-    guarantees = []
-    for fault, (title, why) in _describe_faults(site).items():
-        cost = bound(fault, site)
-        guarantees.append(
-            Guarantee(
-                fault.value,
-                title,
-                format_worst_case_duration(cost.none_s),
-                format_worst_case_duration(cost.two_s),
-                why,
-                cost,
-            )
-        )
-    return guarantees
+    return [
+        Guarantee(fault.value, title, why, bound(fault, site)) for fault, (title, why) in _describe_faults(site).items()
+    ]
 
 
 def format_worst_case_duration(seconds: float) -> str:
@@ -110,28 +109,28 @@ def list_guarantee_assumptions(site: Site) -> list[str]:
 
 def describe_guarantee_limitations(site: Site) -> list[str]:
     """Return texts on what no two-node cluster can guarantee, and on what this one does if all links fail."""
-    without_arbiter = _(
-        "In this cluster both gateways then serve (split-brain). One working connection prevents it: a direct "
-        "cable or the guest network. When contact is restored, the gateway that served guests stays active and "
-        "an alarm is raised. The other gateway's writes go to quarantine for you to review."
-    )
-    optional_arbiter = _(
-        "This cluster has an arbiter. A gateway that loses contact asks the arbiter, which lets only one gateway "
-        "serve. If the arbiter does not answer, both serve (split-brain)."
-    )
-    required_arbiter = _(
-        "This cluster requires an arbiter. A gateway that loses contact serves only with the arbiter's "
-        "permission. Split-brain cannot occur, but if the arbiter does not answer, neither gateway serves."
-    )
+    by_arbiter_use = {
+        ArbiterUse.NONE: _(
+            "In this cluster both gateways then serve (split-brain). One working connection prevents it: a direct "
+            "cable or the guest network. When contact is restored, the gateway that served guests stays active and "
+            "an alarm is raised. The other gateway's writes go to quarantine for you to review."
+        ),
+        ArbiterUse.ASKED: _(
+            "This cluster has an arbiter. A gateway that loses contact asks the arbiter, which lets only one gateway "
+            "serve. If the arbiter does not answer, both serve (split-brain)."
+        ),
+        ArbiterUse.REQUIRED: _(
+            "This cluster requires an arbiter. A gateway that loses contact serves only with the arbiter's "
+            "permission. Split-brain cannot occur, but if the arbiter does not answer, neither gateway serves."
+        ),
+    }
     return [
         _(
             "If every connection between the gateways fails, including the guest network, and both still reach "
             "guests, neither can tell whether the other is dead. This is true of every two-node cluster: only a "
             "third party can decide which gateway may serve."
         ),
-        {ArbiterUse.NONE: without_arbiter, ArbiterUse.ASKED: optional_arbiter, ArbiterUse.REQUIRED: required_arbiter}[
-            site.arbiter
-        ],
+        by_arbiter_use[site.arbiter],
     ]
 
 

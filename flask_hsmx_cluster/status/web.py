@@ -5,9 +5,8 @@ from __future__ import annotations
 import gzip
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
-from flask import Blueprint, Response, current_app, jsonify, redirect, render_template, request, url_for
+from flask import Blueprint, Response, current_app, jsonify, make_response, redirect, render_template, request, url_for
 
 from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import sort_by_severity
@@ -38,9 +37,6 @@ from . import text
 from .diagram import describe_diagram, draw_diagram
 from .next_step import next_step
 from .repairs import find_repair
-
-if TYPE_CHECKING:
-    from ..core.decision.bounds import Site
 
 #: For this many seconds, a web worker answers status polls from its cache without asking the agent.
 MAX_VERSION_AGE_S = 1.0
@@ -125,9 +121,7 @@ def status_json() -> PageResponse:
         parts["headline"] = render_template(
             "hsmx_cluster/parts/absent.html", error=error, may=state().allows("administer")
         )
-        response: Response = jsonify(error=error.as_dict(), parts=parts, page="absent", version="absent")
-        response.status_code = 503
-        return response
+        return make_response(jsonify(error=error.as_dict(), parts=parts, page="absent", version="absent"), 503)
     return jsonify({**status, **_render_status_fragments(status, PARTS)} if "parts" in request.args else status)
 
 
@@ -249,7 +243,7 @@ def promise() -> PageResponse:
     """Show the longest outage that each fault can cause with the current settings."""
     from . import guarantees
 
-    site, is_formed = _fetch_guarantee_parameters()
+    site, is_formed = guarantees.fetch_site(send)
     # Host apps override templates, so these names must not change.
     say = {"conditions": guarantees.list_guarantee_assumptions, "limits": guarantees.describe_guarantee_limitations}
     return page("promise", site=site, formed=is_formed, promises=guarantees.list_guarantees(site), say=say)
@@ -260,14 +254,5 @@ def api_get_promise() -> Response:
     """Return the guarantees as JSON."""
     from . import guarantees
 
-    site, is_formed = _fetch_guarantee_parameters()
+    site, is_formed = guarantees.fetch_site(send)
     return jsonify(guarantees.guarantees_to_json(site, is_formed))
-
-
-def _fetch_guarantee_parameters() -> tuple[Site, bool]:
-    from . import guarantees
-
-    status = send(GetStatus())
-    current = send(GetSettings())
-    settings = current["settings"] if current["formed"] else None
-    return guarantees.get_guarantee_parameters(status, settings), current["formed"]

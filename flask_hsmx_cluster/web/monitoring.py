@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hmac
 
-from flask import Blueprint, Response, current_app, jsonify, request
+from flask import Blueprint, Response, current_app, jsonify, make_response, request
 
 from ..core.health.status import Status
 from ..core.node.api import GetStatus
@@ -117,8 +117,6 @@ def _build_text_or_json_response(code: int, word: str, **content: object) -> Res
     if is_development_pair():
         word, content["simulated"] = f"{word} (simulated)", True
     if wants_json():
-        response = jsonify(content)
-        response.status_code = code
-        return response
+        return make_response(jsonify(content), code)
     why = f": {content['why']}" if content.get("why") else ""
     return Response(f"{word}{why}\n", code, content_type=_PLAIN)

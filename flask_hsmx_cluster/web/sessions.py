@@ -110,8 +110,7 @@ class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
             if not _store_changes_in_cookie(app, host, session, response):
                 raise
             return
-        if self._refused:
-            object.__setattr__(self, "_refused", False)
+        object.__setattr__(self, "_refused", False)
         if opened is not None:
             response.delete_cookie(_get_cookie_name(app, host), **_get_cookie_options(app, host))
 

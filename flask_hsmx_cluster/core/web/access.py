@@ -18,24 +18,22 @@ View = TypeVar("View", bound=Callable[..., Any])
 MAX_FORM = 1024 * 1024
 
 
-def requires_permission(action: Action) -> Callable[[View], View]:
-    """Declare the permission that a view needs. A view that declares nothing needs ``administer``."""
-
+def _mark_view(**marks: object) -> Callable[[View], View]:
     def declare(view: View) -> View:
-        view.hsmx_needs = action  # type: ignore[attr-defined]
+        vars(view).update(marks)
         return view
 
     return declare
+
+
+def requires_permission(action: Action) -> Callable[[View], View]:
+    """Declare the permission that a view needs. A view that declares nothing needs ``administer``."""
+    return _mark_view(hsmx_needs=action)
 
 
 def peer_endpoint(name: str) -> Callable[[View], View]:
     """Declare a view as a peer endpoint. It is public because the agent authenticates the messages."""
-
-    def declare(view: View) -> View:
-        view.hsmx_relay = name  # type: ignore[attr-defined]
-        return view
-
-    return declare
+    return _mark_view(hsmx_relay=name)
 
 
 def is_peer_request() -> bool:
@@ -48,13 +46,7 @@ def monitoring_endpoint(is_admitted: Callable[[], bool]) -> Callable[[View], Vie
 
     :param is_admitted: whether the configuration admits the request; otherwise it needs the ``view`` permission.
     """
-
-    def declare(view: View) -> View:
-        view.hsmx_needs = "view"  # type: ignore[attr-defined]
-        view.hsmx_may = is_admitted  # type: ignore[attr-defined]
-        return view
-
-    return declare
+    return _mark_view(hsmx_needs="view", hsmx_may=is_admitted)
 
 
 def check_access() -> Response | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from flask import Response, flash, get_flashed_messages, jsonify, request
+from flask import Response, flash, get_flashed_messages, jsonify, make_response, request
 from werkzeug.wrappers import Response as BaseResponse
 
 from ...errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
@@ -142,9 +142,7 @@ def attach_error(form: forms.ClusterForm, error: ClusterError, field: str = "") 
 
 def build_json_error(error: ClusterError, code: int | None = None) -> Response:
     """Return an error as JSON: ``{"error": {"code", "message", "remedy", ...}}``."""
-    response = jsonify(error=error.as_dict())
-    response.status_code = code or get_http_status(error)
-    return response
+    return make_response(jsonify(error=error.as_dict()), code or get_http_status(error))
 
 
 def wants_json() -> bool:
