@@ -70,7 +70,7 @@ class Agent(AgentCore):
         self.cluster = Cluster(config, store, heartbeat, address_setter)
         self.rpc = PeerRPC(self.cluster, config, store, heartbeat, post)
         self.membership = MembershipManager(self)
-        session_keys = SessionKeyMonitor(self.cluster)
+        session_keys = SessionKeyMonitor(self)
         readiness = ReadinessManager(self, lambda snapshot: self.status.list_own_alarms(snapshot), session_keys)
         self.failover = FailoverManager(self, readiness, exit_process)
         self.newest_data = NewestDataManager(self)

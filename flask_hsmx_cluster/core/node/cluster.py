@@ -271,13 +271,9 @@ class Cluster:
         for listener in self.address_listeners:
             listener.follow_settings(revision_state)
         wanted = interfaces_config.get_configured_addresses(revision_state.applied.settings.interfaces, self.node_id)
-        with self._own.change(wanted):
-            try:
-                self._heartbeat.apply(self.membership(revision_state, keys or (), claim))
-                self._store.save_revision_state(revision_state, keys)
-            except BaseException:
-                self._restore_membership(former)
-                raise
+        with self._own.change(wanted), self._restore_on_failure(former):
+            self._heartbeat.apply(self.membership(revision_state, keys or (), claim))
+            self._store.save_revision_state(revision_state, keys)
         self._reapply_shared_addresses(
             interfaces_config.get_configured_addresses(former.settings.interfaces, self.node_id) if former else {},
             wanted,
@@ -302,26 +298,31 @@ class Cluster:
                 "apply_failed", "warning", Sentence("The virtual IPs could not be applied again."), [error.message]
             )
 
-    def _restore_membership(self, former: Membership | None) -> None:
+    @contextmanager
+    def _restore_on_failure(self, former: Membership | None) -> Iterator[None]:
+        """Give the heartbeat loop its former membership back if a ``with`` block fails."""
         try:
-            self._heartbeat.apply(former)
-        except ClusterError as error:
-            self._store.record(
-                "restore_failed", "critical", Sentence("The former settings could not be restored."), [error.message]
-            )
+            yield
+        except BaseException:
+            try:
+                self._heartbeat.apply(former)
+            except ClusterError as error:
+                self._store.record(
+                    "restore_failed",
+                    "critical",
+                    Sentence("The former settings could not be restored."),
+                    [error.message],
+                )
+            raise
 
     def dissolve(self) -> None:
         """Release all shared addresses and forget the cluster. If the kernel or the disk fails, nothing is changed.
 
         :raises ClusterError: the addresses could not be released, or the node store could not be written.
         """
-        former = self.membership()
-        try:
+        with self._restore_on_failure(self.membership()):
             self._heartbeat.apply(None)
             self._store.forget_cluster()
-        except BaseException:
-            self._restore_membership(former)
-            raise
         self.restore_own_addresses()  # the addresses stay, but are recorded as no longer managed by a cluster
         for listener in self.address_listeners:
             listener.follow_settings(None)
@@ -344,8 +345,7 @@ class Cluster:
     def restore_own_addresses(self) -> str:
         """Set this gateway's own addresses from the applied settings, and return a description of the result."""
         with self.state_lock:
-            revision_state = self.revision_state()
-            settings = revision_state.applied.settings if revision_state else None
+            settings = self.settings()
             return self._own.restore(
                 interfaces_config.get_configured_addresses(settings.interfaces, self.node_id) if settings else None
             )

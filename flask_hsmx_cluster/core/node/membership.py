@@ -34,11 +34,8 @@ class MembershipManager(AgentPart, Manager):
         """Check this machine's identity, start the managers, and resume the stored cluster membership."""
         self._cluster.identify()
         self._start_managers()
-        membership = self._cluster.membership()
-        if membership is None:
-            return
         try:
-            self._heartbeat.apply(membership)
+            self._cluster.reapply()
         except ClusterError as error:
             self._apply_error = error
             self._store.store_event(  # Store the event without logging it, because the alarm is logged.

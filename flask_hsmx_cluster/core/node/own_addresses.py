@@ -15,7 +15,6 @@ from __future__ import annotations
 import json
 import logging
 import os
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -28,6 +27,7 @@ from ...errors import ClusterError, ConfigError, NetworkError, cause_of
 from ..i18n.sentence import Sentence
 from ..linux import file_io
 from ..linux.address_lease import ABSENT, build_address_message
+from ..linux.clock import wait_until
 from ..linux.netlink import RequestSocket
 from ..linux.ports import Port, read_ports, write_sysctl
 from ..linux.virtual_mac import is_virtual_mac_device
@@ -311,9 +311,9 @@ class OwnAddresses:
         return f"waits: {text}"
 
     def _wait_for_firmware_to_set_addresses(self, wanted_state: WantedAddresses) -> None:
-        until = time.monotonic() + HOST_TIMEOUT_S
-        while _find_addresses_to_add(wanted_state, self._setter.present()) and time.monotonic() < until:
-            time.sleep(POLL_INTERVAL_S)
+        wait_until(
+            lambda: not _find_addresses_to_add(wanted_state, self._setter.present()), HOST_TIMEOUT_S, POLL_INTERVAL_S
+        )
 
     def _save_state(self, wanted_state: WantedAddresses) -> None:
         _write_file(self._path, wanted_state)

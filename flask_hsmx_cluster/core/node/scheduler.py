@@ -91,8 +91,9 @@ class Jobs:
 
     def start_heartbeat(self, run: Callable[[], None], failed: Callable[[], None]) -> None:
         """Start the heartbeat job, which has its own loop. ``failed`` is called if it raises."""
-        state = self._states[HEARTBEAT] = JobState(HEARTBEAT, 0.0, lambda: None, result="running")
-        state.last_run = boot_time_s()
+        state = self._states[HEARTBEAT] = JobState(
+            HEARTBEAT, 0.0, lambda: None, last_run=boot_time_s(), result="running"
+        )
 
         def run_heartbeat() -> None:
             try:

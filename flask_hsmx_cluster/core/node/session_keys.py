@@ -12,21 +12,19 @@ from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import handles
 from . import api
-from .cluster import Cluster
 from .manager import Manager
+from .part import AgentPart
 
 #: The web app is asked again after this many seconds, because it may have restarted with another key.
 ASK_INTERVAL_S = 10.0
 
 
-class SessionKeyMonitor(Manager):
+class SessionKeyMonitor(AgentPart, Manager):
     """Compares this gateway's hashes with those in the peer's report."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-        self._asked_at = float("-inf")
-        self.own: api.SessionKeys | None = None
-        self.peer: api.SessionKeys | None = None
+    own: api.SessionKeys | None = None
+    peer: api.SessionKeys | None = None
+    _asked_at = float("-inf")
 
     def ask_web_app(self) -> str:
         """Return the salt with which the web app is to hash its keys, or "" if it was asked lately."""

@@ -14,7 +14,7 @@ from ..i18n.sentence import Sentence
 from ..linux import file_io
 from ..linux.clock import boot_time_s
 from .manager import Manager
-from .part import AgentCore, AgentPart
+from .part import AgentPart
 from .scheduler import Periodic
 
 JOB = "write to the state disk"
@@ -31,10 +31,8 @@ class StateDiskManager(AgentPart, Manager):
     IS_LISTED_FIRST = True
     URGENT_JOBS = (JOB,)
 
-    def __init__(self, core: AgentCore) -> None:
-        super().__init__(core)
-        self._proof = Proof("state_disk", Sentence("State disk"))
-        self._write_started_at: float | None = None
+    _proof = Proof("state_disk", Sentence("State disk"))
+    _write_started_at: float | None = None
 
     def periodic_jobs(self) -> Periodic:
         return {JOB: (lambda: WRITE_INTERVAL_S if self._proof.holds else RETRY_INTERVAL_S, self.probe)}
