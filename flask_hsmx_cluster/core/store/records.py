@@ -9,7 +9,7 @@ from dataclasses import fields
 from itertools import product
 from typing import Any, TypeVar
 
-from sqlalchemy import Table, insert, inspect, select
+from sqlalchemy import Table, delete, insert, inspect, select
 from sqlalchemy.orm import Session, class_mapper
 
 from ... import models as m
@@ -93,11 +93,16 @@ def insert_into_optional_table(session: Session, table: Table, **values: Any) ->
 
 def read_rows_of_optional_table(session: Session, table: Table, *where: Any) -> Sequence[Any]:
     """Return rows from a table that is created on first use and may not exist yet."""
-    return session.execute(select(table).where(*where)).all() if table_exists(session, table) else ()
+    return session.execute(select(table).where(*where)).all() if _table_exists(session, table) else ()
 
 
-def table_exists(session: Session, table: Table) -> bool:
-    """Return whether an optional table exists."""
+def clear_optional_table(session: Session, table: Table) -> None:
+    """Delete all rows of a table that is created on first use and may not exist yet."""
+    if _table_exists(session, table):
+        session.execute(delete(table))
+
+
+def _table_exists(session: Session, table: Table) -> bool:
     return inspect(session.connection()).has_table(table.name)
 
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from sqlalchemy import delete, select
+from sqlalchemy import select
 from sqlalchemy.orm import Session
 
 from ... import models as m
 from ..i18n.sentence import Sentence
 from ..rpc import user
 from ..settings.revisions import Revision
-from .records import insert_into_optional_table, read_rows_of_optional_table, revision_from_row, table_exists
+from .records import clear_optional_table, insert_into_optional_table, read_rows_of_optional_table, revision_from_row
 from .sqlite import StoreFile, damaged
 
 
@@ -95,11 +95,6 @@ class RevisionLog:
     def set_trial_revisions(self, trials: Sequence[str]) -> None:
         """Replace the list of revisions that were saved on trial."""
         with self._file.session() as session:
-            self.forget_trial_revisions(session)
+            clear_optional_table(session, m.SETTINGS_TRIAL)
             for trial in trials:
                 insert_into_optional_table(session, m.SETTINGS_TRIAL, trial=trial)
-
-    @staticmethod
-    def forget_trial_revisions(session: Session) -> None:
-        if table_exists(session, m.SETTINGS_TRIAL):
-            session.execute(delete(m.SETTINGS_TRIAL))

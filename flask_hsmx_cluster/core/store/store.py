@@ -9,6 +9,7 @@ import hashlib
 import logging
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -31,6 +32,7 @@ from ..settings.revisions import Revision, RevisionRefused, RevisionState
 from ..values import PortNumber, between, max_length
 from .attribution import EventUserAttribution
 from .records import (
+    clear_optional_table,
     events_from_rows,
     insert_into_optional_table,
     read_rows_of_optional_table,
@@ -101,10 +103,8 @@ class PairingState:
 def machine_id(state_dir: Path) -> str:
     """Return the machine's id: ``machine-id`` in the state directory if there is one, else the system's, or ''."""
     for path in (state_dir / "machine-id", Path("/etc/machine-id")):
-        try:
+        with suppress(OSError):
             return path.read_text().strip()
-        except OSError:
-            continue
     return ""
 
 
@@ -331,7 +331,7 @@ class NodeStore:
         with self.file.open_cache_clearing_session() as session:
             for table in _CLUSTER_TABLES:
                 session.execute(delete(table))
-            self.revisions.forget_trial_revisions(session)
+            clear_optional_table(session, m.SETTINGS_TRIAL)
             self.terms.reset_if_exhausted(session)
             self.takeovers.forget(session)
         self.file.truncate_wal()

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 
-from sqlalchemy import delete, insert
+from sqlalchemy import insert
 from sqlalchemy.orm import Session
 
 from ... import models as m
 from ..health.status import MAX_GATEWAYS
-from .records import read_rows_of_optional_table, table_exists
+from .records import clear_optional_table, read_rows_of_optional_table
 
 
 class TakeoverCounts:
@@ -55,7 +55,6 @@ class TakeoverCounts:
 
     def forget(self, session: Session) -> None:
         """Reset the counts when the gateway leaves its cluster."""
-        for table in (m.TAKEOVERS, m.FAILED_TAKEOVER):
-            if table_exists(session, table):
-                session.execute(delete(table))
+        clear_optional_table(session, m.TAKEOVERS)
+        clear_optional_table(session, m.FAILED_TAKEOVER)
         self._counts = {}
