@@ -60,20 +60,18 @@ class MessageRefusalReason(Enum):
     """An answer to another request."""
 
 
+@dataclass(eq=False)
 class EncryptedMessageRefused(Exception):
     """A message that is not accepted."""
 
-    def __init__(self, refusal: MessageRefusalReason) -> None:
-        super().__init__(refusal.value)
-        self.refusal = refusal
+    refusal: MessageRefusalReason
 
 
+@dataclass(eq=False)
 class ReceiverRestarted(Exception):
     """The receiver has restarted, so the request must be encrypted again with its new run id (incarnation)."""
 
-    def __init__(self, incarnation: bytes) -> None:
-        super().__init__("the other agent has restarted")
-        self.incarnation = incarnation
+    incarnation: bytes
 
 
 @dataclass(frozen=True)

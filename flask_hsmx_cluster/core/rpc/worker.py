@@ -22,9 +22,8 @@ from .dispatch import Dispatcher
 from .request import WorkerRequest
 
 log = logging.getLogger(__name__)
-#: The environment variables that pass the two socket descriptors and the log level to a worker.
+#: The environment variable that passes the two socket descriptors to a worker.
 DESCRIPTORS = "HSMX_AGENT_FDS"
-LOG_LEVEL = logs.LEVEL
 #: Maximum length of a line in either direction, in bytes.
 LONGEST_LINE = 4 * 1024 * 1024
 

@@ -16,13 +16,14 @@ import threading
 from typing import Any, ClassVar
 
 from ...errors import ClusterError, RequestRefused
+from .. import logs
 from ..i18n.sentence import Sentence, restore_translatable_texts
 from ..linux.clock import boot_time_s
 from ..linux.interpreter import module_command, stop_process
 from ..values import Json
 from .client import result_from_dict
 from .request import Reply, WorkerRequest, cast_reply
-from .worker import DESCRIPTORS, LOG_LEVEL, LONGEST_LINE
+from .worker import DESCRIPTORS, LONGEST_LINE
 
 log = logging.getLogger(__name__)
 RESTARTS = Sentence("It restarts automatically. For details, run `journalctl -u hsmx-cluster-agent`.")
@@ -67,21 +68,16 @@ class WorkerProcess:
     def start(self) -> None:
         """Start the worker process, replacing any previous process."""
         self.stop()
-        pairs = [socket.socketpair() for _ in range(2)]
-        theirs = [pair[1].fileno() for pair in pairs]
-        environment = {
-            **os.environ,
-            DESCRIPTORS: ",".join(map(str, theirs)),
-            LOG_LEVEL: self._log_level,
-        }
-        self._process = subprocess.Popen(
-            module_command(self.MODULE), pass_fds=theirs, env=environment, stdin=subprocess.DEVNULL
-        )
-        for _ours, far in pairs:
-            far.close()
+        fast, their_fast = socket.socketpair()
+        slow, their_slow = socket.socketpair()
+        theirs = [their_fast.fileno(), their_slow.fileno()]
+        environment = {**os.environ, DESCRIPTORS: ",".join(map(str, theirs)), logs.LEVEL: self._log_level}
+        with their_fast, their_slow:
+            self._process = subprocess.Popen(
+                module_command(self.MODULE), pass_fds=theirs, env=environment, stdin=subprocess.DEVNULL
+            )
         self._lines = self._answers = b""
-        self._slow = pairs[1][0]
-        fast = pairs[0][0]
+        self._slow = slow
         fast.setblocking(False)
         self._fast = fast
 
