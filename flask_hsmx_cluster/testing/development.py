@@ -7,6 +7,7 @@ import logging
 import re
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import quote
@@ -72,44 +73,44 @@ def _find_cluster_path(app: Flask) -> str:
     return next((rule.rule for rule in app.url_map.iter_rules() if rule.endpoint.endswith("hsmx_cluster.index")), "/")
 
 
+@dataclass
 class _Entrance:
     """Serves the app as one gateway, or as whichever gateway holds the virtual IP."""
 
-    def __init__(self, app: WSGIApplication, pair: SimulatedPair, name: str) -> None:
-        self._app = app
-        self._pair = pair
-        self._name = name
+    app: WSGIApplication
+    pair: SimulatedPair
+    name: str
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
-        self._pair.host.refuse_late_declarations()
+        self.pair.host.refuse_late_declarations()
         request = Request(environ, populate_request=False)
         if gateway := self._find_gateway():
-            response = Response.from_app(self._app, {**environ, GATEWAY_KEY: gateway})
+            response = Response.from_app(self.app, {**environ, GATEWAY_KEY: gateway})
             rewrite_links(response, lambda _address: request.host_url.rstrip("/"))
         else:
-            response = build_no_answer_page(_TITLES[self._name])
+            response = build_no_answer_page(_TITLES[self.name])
         response.headers["X-HSMX-Simulated"] = "true"
         if response.mimetype == "text/html" and "attachment" not in response.headers.get("Content-Disposition", ""):
             self._add_bar(response, quote(request.path) if request.method == "GET" else "/")
         return response(environ, start_response)
 
     def _find_gateway(self) -> Gateway | None:
-        if self._name != "virtual":
-            gateway = self._pair.a if self._name == "a" else self._pair.b
+        if self.name != "virtual":
+            gateway = self.pair.a if self.name == "a" else self.pair.b
             return gateway if gateway.is_on else None
         with suppress(TimeoutError):
-            self._pair.wait_until(self._find_holder, CONNECT_TIMEOUT_S)
+            self.pair.wait_until(self._find_holder, CONNECT_TIMEOUT_S)
         return self._find_holder()
 
     def _find_holder(self) -> Gateway | None:
-        return next(filter(_serves_virtual_ip, self._pair.gateways), None)
+        return next(filter(_serves_virtual_ip, self.pair.gateways), None)
 
     def _add_bar(self, response: Response, path: str) -> None:
         """Put the bar on a whole page. Its links lead to the same page on the other gateways."""
         page = response.get_data()
         if tag := _BODY_TAG.search(page):
             links = Markup().join(
-                _LINK.format(url=_PATHS[name] + path, title=title, is_current=str(name == self._name).lower())
+                _LINK.format(url=_PATHS[name] + path, title=title, is_current=str(name == self.name).lower())
                 for name, title in _TITLES.items()
             )
             bar = _BAR.format(lab=LAB_PATH, links=links)

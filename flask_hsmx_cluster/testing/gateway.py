@@ -159,10 +159,9 @@ class Gateway:
     def kill_agent(self) -> None:
         """End the agent without warning, and do not start it again."""
         with self.pair.act():
-            agent = self._agent
+            if self._agent is not None:
+                self._agent.kill()
             self._agent = None
-            if agent is not None:
-                agent.kill()
 
     def freeze_agent(self) -> None:
         """Let the agent hang, as SIGSTOP does."""

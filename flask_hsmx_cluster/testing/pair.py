@@ -76,17 +76,18 @@ class SimulatedPair:
             memory = SHARED_MEMORY if os.access(SHARED_MEMORY, os.W_OK) else None
             directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="hsmx-simulated-", dir=memory))
             self._site = Site(Path(directory).resolve(), self._scheduler)
-            host = HostApp(app, SimulatedClient(lambda: self._get_serving().machine, self.request_s), cleanup)
-            self.host = host
-            self.a = Gateway(self, self._site.machines[0], host, calls_functions=True)
-            self.b = Gateway(self, self._site.machines[1], host, calls_functions=call_peer_hooks)
+            self.host = HostApp(app, SimulatedClient(lambda: self._get_serving().machine, self.request_s), cleanup)
+            self.a = Gateway(self, self._site.machines[0], self.host, calls_functions=True)
+            self.b = Gateway(self, self._site.machines[1], self.host, calls_functions=call_peer_hooks)
             self.gateways = (self.a, self.b)
             app.extensions[PAIR_KEY] = self
             cleanup.callback(app.extensions.pop, PAIR_KEY)
             if self.a.server and self.b.server:
                 self.a.server.peer = self.b.server
                 self.b.server.peer = self.a.server
-                fence = WriteFence(self.a.server.engine, host.tables, self._get_server, lambda: self._is_fence_lifted)
+                fence = WriteFence(
+                    self.a.server.engine, self.host.tables, self._get_server, lambda: self._is_fence_lifted
+                )
                 fence.install(cleanup)
             cleanup.callback(self._power_off)
             for gateway in self.gateways:

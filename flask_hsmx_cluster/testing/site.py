@@ -47,7 +47,7 @@ class Site:
             machine.write("/etc/machine-id", f"{host:032}\n")
             for interface in ("all", *(interface.name for interface in stack.interfaces.values())):
                 machine.create_sysctls(interface)
-        self._connect(NetworkStack(scheduler, is_router=True), _ROUTER)
+        self._connect(NetworkStack(scheduler, is_router=True, is_on=True), _ROUTER)
 
     def _connect(self, stack: NetworkStack, host: int) -> None:
         for number, (link, network) in enumerate(NETWORKS.items()):

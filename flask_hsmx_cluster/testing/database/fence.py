@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from dataclasses import dataclass
 from functools import partial
 
 from sqlalchemy import Connection, Engine, event
@@ -25,6 +26,7 @@ _WRITE = re.compile(
 )
 
 
+@dataclass(eq=False)
 class WriteFence:
     """Refuses a change of shared data unless the current gateway's server is writable.
 
@@ -32,20 +34,13 @@ class WriteFence:
     :param is_lifted: returns True while every change passes, and none is noted.
     """
 
-    def __init__(
-        self,
-        engine: Engine,
-        tables: Sequence[SharedTable],
-        get_server: Callable[[], Server],
-        is_lifted: Callable[[], bool],
-    ) -> None:
-        self._engine = engine
-        self._tables = tables
-        self._get_server = get_server
-        self._is_lifted = is_lifted
+    engine: Engine
+    tables: Sequence[SharedTable]
+    get_server: Callable[[], Server]
+    is_lifted: Callable[[], bool]
 
     def install(self, cleanup: ExitStack) -> None:
-        dialect = self._engine.dialect
+        dialect = self.engine.dialect
         listeners: dict[str, Callable[..., object]] = {
             "do_execute": partial(self._execute, dialect.do_execute),
             "do_executemany": partial(self._execute, dialect.do_executemany),
@@ -55,13 +50,13 @@ class WriteFence:
             "rollback": _forget_rows,
         }
         for name, listener in listeners.items():
-            event.listen(self._engine, name, listener)
-            cleanup.callback(event.remove, self._engine, name, listener)
-        self._engine.update_execution_options(**{SIMULATED_FENCE: self._may_write})
-        cleanup.callback(self._engine.update_execution_options, **{SIMULATED_FENCE: None})
+            event.listen(self.engine, name, listener)
+            cleanup.callback(event.remove, self.engine, name, listener)
+        self.engine.update_execution_options(**{SIMULATED_FENCE: self._may_write})
+        cleanup.callback(self.engine.update_execution_options, **{SIMULATED_FENCE: None})
 
     def _may_write(self) -> bool:
-        return self._is_lifted() or self._get_server().is_writable
+        return self.is_lifted() or self.get_server().is_writable
 
     def _execute(self, execute: Callable[..., None], cursor: DBAPICursor, statement: str, *rest: object) -> bool:
         """Check a statement. Return True if it has been executed here."""
@@ -70,11 +65,11 @@ class WriteFence:
         if write is None or not isinstance(context, DefaultExecutionContext):
             return False
         name = write["quoted"] or write["name"].lower()
-        table = next((table for table in self._tables if table.model.name == name), None)
+        table = next((table for table in self.tables if table.model.name == name), None)
         connection = context.root_connection
-        if table is None or self._is_lifted() or REPLICA in connection.info:
+        if table is None or self.is_lifted() or REPLICA in connection.info:
             return False
-        server = self._get_server()
+        server = self.get_server()
         if server.is_writable:
             if not server.is_streaming and _BEFORE not in connection.info:
                 connection.info[_BEFORE] = self._read_tables(connection)
@@ -95,23 +90,23 @@ class WriteFence:
         else:
             connection.connection.rollback()
             _forget_rows(connection)
-        base = self._engine.dialect.loaded_dbapi.InternalError
+        base = self.engine.dialect.loaded_dbapi.InternalError
         kind: type[Exception] = type("ReadOnlySqlTransaction", (base,), {"sqlstate": SQLSTATE})
         return kind(f"{MESSAGE_PREFIX}: {table.scope.name} is shared data and cannot be changed here")
 
     def _read_tables(self, connection: Connection) -> dict[SharedTable, Rows]:
-        return {table: table.read(connection) for table in self._tables}
+        return {table: table.read(connection) for table in self.tables}
 
     def _record_changes_in_test(self, connection: Connection, *_savepoint: object) -> None:
         """If a test has one transaction for all, the app's commits only release savepoints."""
-        if connection is self._get_server().find_test_connection():
+        if connection is self.get_server().find_test_connection():
             self._record_changes(connection)
 
     def _record_changes(self, connection: Connection) -> None:
-        if (before := connection.info.pop(_BEFORE, None)) is not None and not self._is_lifted():
+        if (before := connection.info.pop(_BEFORE, None)) is not None and not self.is_lifted():
             after = self._read_tables(connection)
             if changes := [change for table in after for change in list_changes(table, before[table], after[table])]:
-                self._get_server().record(changes)
+                self.get_server().record(changes)
 
 
 def _forget_rows(connection: Connection) -> None:

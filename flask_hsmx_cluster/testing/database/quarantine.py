@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from ...core.i18n.sentence import Sentence
@@ -62,10 +62,10 @@ class _Page(ChangeList, ChangeCounts):
     pass
 
 
+@dataclass(eq=False)
 class Quarantine:
-    def __init__(self) -> None:
-        self.entries: dict[int, Entry] = {}
-        self.newest_id = 0
+    entries: dict[int, Entry] = field(default_factory=dict)
+    newest_id: int = 0
 
     def get_entry(self, row_id: int) -> Entry:
         if row_id not in self.entries:

@@ -16,6 +16,7 @@ from ...replication import api, worker_api
 from ...replication.failover.condition import DatabaseCondition
 from ...replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 from ...replication.prepare.preflight import DatabasePreflightReport
+from ...replication.quarantine.worker_api import WorkerEndReapply
 from ...replication.scope.scope import digest
 from ...replication.storage.quarantine_filter import Filter
 from ..machine.process import get_process
@@ -122,8 +123,9 @@ class Replicator:
     @handles(worker_api.RenewSecrets)
     @handles(worker_api.MaintainActive)
     @handles(worker_api.RetryNow)
+    @handles(WorkerEndReapply)
     def do_nothing(self) -> None:
-        """The model has no secrets, no sequences and no back-off."""
+        """The model has no secrets, no sequences, no back-off and no cache."""
 
     # -- the role ---------------------------------------------------------------------------------------------
 

@@ -68,10 +68,6 @@ class Reapplier:
     def list_unrecorded_changes(self) -> worker_api.IdList:
         return {"ids": []}
 
-    @handles(worker_api.WorkerEndReapply)
-    def end_reapply(self) -> None:
-        """Do nothing: there is no cache."""
-
     def _apply(self, there: bool, row_id: int, seen: str | None) -> None:
         """Apply the transaction of a change, or nothing of it.
 

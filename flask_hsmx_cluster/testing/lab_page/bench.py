@@ -56,7 +56,6 @@ class Bench:
         self._status: dict[str, Json | None] = dict.fromkeys(GATEWAYS)
         self._log: deque[LogEntry] = deque(maxlen=MAX_LOG)
         self._busy = threading.Lock()
-        self._log_lock = threading.Lock()
         self._stop = threading.Event()
         self._threads = [
             threading.Thread(target=self._poll, args=(name,), name=f"ask {name}", daemon=True) for name in GATEWAYS
@@ -279,9 +278,8 @@ class Bench:
         return any(status and status.get("cluster") and status.get("peer") for status in self._status.values())
 
     def _list_log_entries(self) -> list[LogEntry]:
-        with self._log_lock:
-            outages = [entry.outage for entry in self._log if entry.outage]
-            entries = list(self._log)
+        entries = list(self._log)  # other threads append to it
+        outages = [entry.outage for entry in entries if entry.outage]
         for silence in self.rig.client.list_reply_gaps(time.monotonic() - 600) if self.rig.client else ():
             # A gap that followed an action is shown in that action's entry.
             if not any(each.at - 0.5 <= silence.at <= (each.until or each.at + MAX_ACTION_AGE_S) for each in outages):
@@ -306,12 +304,10 @@ class Bench:
     def _log_action(self, text: str) -> None:
         """Log an action. If the rig has a client, measure the outage that the action causes."""
         outage = self.rig.client.watch() if self.rig.client else None
-        with self._log_lock:
-            self._log.append(LogEntry(time.monotonic(), text, outage=outage))
+        self._log.append(LogEntry(time.monotonic(), text, outage=outage))
 
     def _add_log_entry(self, text: str, kind: str = "role") -> None:
-        with self._log_lock:
-            self._log.append(LogEntry(time.monotonic(), text, kind))
+        self._log.append(LogEntry(time.monotonic(), text, kind))
 
     def _poll(self, name: str) -> None:
         while not self._stop.wait(POLL_INTERVAL_S):

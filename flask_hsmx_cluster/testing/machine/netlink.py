@@ -84,13 +84,13 @@ class NetlinkSocket(Socket):
         offset = 0
         while offset < len(data):
             length, kind, request_flags, sequence, _pid = _HEADER.unpack_from(data, offset)
-            body = bytes(data[offset + _HEADER.size : offset + length])
+            body = memoryview(data[offset + _HEADER.size : offset + length])
             for reply_kind, reply in self._answer(kind, request_flags, body):
                 self.packets.append((_pack(reply_kind, sequence, reply), (0, 0)))
             offset += (length + 3) & ~3
         return len(data)
 
-    def _answer(self, kind: int, flags: int, body: bytes) -> Iterator[tuple[int, bytes]]:
+    def _answer(self, kind: int, flags: int, body: memoryview) -> Iterator[tuple[int, bytes]]:
         if flags & NLM_F_DUMP == NLM_F_DUMP:
             if kind == RTM_GETLINK:
                 yield from ((RTM_NEWLINK, _describe_link(interface)) for interface in self.stack.interfaces.values())
@@ -100,11 +100,11 @@ class NetlinkSocket(Socket):
                 yield from map(_describe_default_route, filter(_is_default_route, self.stack.routes))
             yield NLMSG_DONE, bytes(4)
         elif kind == RTM_GETROUTE:
-            yield self._look_up_route(_parse_attributes(body[_ROUTE.size :])[_RTA_DST])
+            yield self._look_up_route(parse_attributes(body[_ROUTE.size :])[_RTA_DST])
         elif (number := self._change(kind, body)) or flags & NLM_F_ACK:
             yield NLMSG_ERROR, struct.pack("=i16x", -number)
 
-    def _change(self, kind: int, body: bytes) -> int:
+    def _change(self, kind: int, body: memoryview) -> int:
         """Carry out a request, and return its errno."""
         if kind in (RTM_NEWLINK, RTM_DELLINK):
             return self._change_link(kind, body)
@@ -112,9 +112,9 @@ class NetlinkSocket(Socket):
             return self._change_address(kind, body)
         return self._change_route(kind, body) if kind in (RTM_NEWROUTE, RTM_DELROUTE) else errno.EOPNOTSUPP
 
-    def _change_link(self, kind: int, body: bytes) -> int:
+    def _change_link(self, kind: int, body: memoryview) -> int:
         _family, _type, index, flags, _change = _LINK.unpack_from(body)
-        attributes = _parse_attributes(body[_LINK.size :])
+        attributes = parse_attributes(body[_LINK.size :])
         interface = self.stack.interfaces.get(index or _to_int(attributes.get(_IFLA_LINK, b"")))
         if interface is None:
             return errno.ENODEV
@@ -130,9 +130,9 @@ class NetlinkSocket(Socket):
         self.stack.report(interface)
         return 0
 
-    def _change_address(self, kind: int, body: bytes) -> int:
+    def _change_address(self, kind: int, body: memoryview) -> int:
         _family, prefixlen, _flags, _scope, index = _ADDRESS.unpack_from(body)
-        attributes = _parse_attributes(body[_ADDRESS.size :])
+        attributes = parse_attributes(body[_ADDRESS.size :])
         address = attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS]
         if (interface := self.stack.interfaces.get(index)) is None:
             return errno.ENODEV
@@ -146,9 +146,9 @@ class NetlinkSocket(Socket):
             return errno.EADDRNOTAVAIL
         return 0
 
-    def _change_route(self, kind: int, body: bytes) -> int:
+    def _change_route(self, kind: int, body: memoryview) -> int:
         family, prefixlen, _type = _ROUTE.unpack_from(body)
-        attributes = _parse_attributes(body[_ROUTE.size :])
+        attributes = parse_attributes(body[_ROUTE.size :])
         if (interface := self.stack.interfaces.get(_to_int(attributes[_RTA_OIF]))) is None:
             return errno.ENODEV
         destination = attributes.get(_RTA_DST, bytes(4 if family == socket.AF_INET else 16))
@@ -223,7 +223,3 @@ def _pack(kind: int, sequence: int, body: bytes) -> bytes:
 
 def _pack_attributes(attributes: dict[int, bytes]) -> bytes:
     return b"".join(pack_attribute(kind, value) for kind, value in attributes.items() if value)
-
-
-def _parse_attributes(body: bytes) -> dict[int, bytes]:
-    return parse_attributes(memoryview(body))

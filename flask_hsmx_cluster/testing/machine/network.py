@@ -73,6 +73,7 @@ class Route(NamedTuple):
     metric: int = 0
 
 
+@dataclass(eq=False)
 class NetworkStack:
     """The network of one machine.
 
@@ -80,14 +81,13 @@ class NetworkStack:
     :ivar watchers: learn of each changed interface, and of each address that has come or gone.
     """
 
-    def __init__(self, scheduler: Scheduler, is_router: bool = False) -> None:
-        self.scheduler = scheduler
-        self.is_router = is_router
-        self.is_on = is_router
-        self.interfaces: dict[int, Interface] = {}
-        self.routes: list[Route] = []
-        self.taps: list[Callable[[Interface, bytes, bool], None]] = []
-        self.watchers: list[Callable[[Interface, bytes, Lease | None], None]] = []
+    scheduler: Scheduler
+    is_router: bool = False
+    is_on: bool = False
+    interfaces: dict[int, Interface] = field(default_factory=dict)
+    routes: list[Route] = field(default_factory=list)
+    taps: list[Callable[[Interface, bytes, bool], None]] = field(default_factory=list)
+    watchers: list[Callable[[Interface, bytes, Lease | None], None]] = field(default_factory=list)
 
     def add_interface(self, name: str, mac: bytes, segment: Segment, parent: Interface | None = None) -> Interface:
         interface = Interface(self, max(self.interfaces, default=1) + 1, name, mac, segment, parent)

@@ -127,17 +127,14 @@ def _open_socket(
     process = get_process()
     if fileno:
         return process.get_descriptor(fileno)
-    opened: Socket
-    if family == socket.AF_UNIX:
-        opened = Stream(process.machine, kind)
-    elif family == linux.SOCKET.AF_NETLINK:
-        opened = NetlinkSocket(process.machine, kind)
-    elif family == linux.SOCKET.AF_PACKET:
-        opened = PacketSocket(process.machine, kind, protocol)
-    else:
-        opened = {socket.SOCK_DGRAM.value: UdpSocket, socket.SOCK_STREAM.value: TcpSocket}.get(kind & 0xF, Socket)(
-            process.machine, kind
-        )
+    by_family: dict[int, Callable[..., Socket]] = {
+        socket.AF_UNIX: Stream,
+        linux.SOCKET.AF_NETLINK: NetlinkSocket,
+        linux.SOCKET.AF_PACKET: partial(PacketSocket, protocol=protocol),
+    }
+    by_kind: dict[int, type[Socket]] = {socket.SOCK_DGRAM: UdpSocket, socket.SOCK_STREAM: TcpSocket}
+    create = by_family.get(family) or by_kind.get(kind & 0xF, Socket)
+    opened = create(process.machine, kind)
     process.own(opened)
     return opened
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import concurrent.futures
 import queue
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from functools import partial
 from typing import Generic, TypeVar
@@ -28,9 +28,6 @@ class Semaphore:
 
     def release(self) -> None:
         self._free += 1
-
-    def locked(self) -> bool:
-        return not self._free
 
     def __enter__(self) -> bool:
         return self.acquire()
@@ -57,16 +54,8 @@ class RLock(Semaphore):
 
 
 class Condition(RLock):
-    _notifications = 0
-
     def notify_all(self) -> None:
-        self._notifications += 1
-
-    notify = notify_all
-
-    def wait(self, timeout: float | None = None) -> bool:
-        seen = self._notifications
-        return self.wait_for(lambda: self._notifications != seen, timeout)
+        """Do nothing: the scheduler tests a waiting thread's predicate at each change of thread."""
 
     def wait_for(self, predicate: Callable[[], object], timeout: float | None = None) -> bool:
         depth = self._depth
@@ -96,16 +85,9 @@ class Event:
 
 class Thread:
     def __init__(
-        self,
-        target: Callable[..., object] = tuple,
-        args: Sequence[object] = (),
-        kwargs: Mapping[str, object] | None = None,
-        name: str = "",
-        daemon: bool = True,
+        self, target: Callable[..., object] = tuple, args: Sequence[object] = (), name: str = "", daemon: bool = True
     ) -> None:
-        self.name = name
-        self.daemon = daemon
-        self._work = partial(target, *args, **(kwargs or {}))
+        self._work = partial(target, *args)
         self._delay_s = 0.0
         self._task: Task | None = None
 
@@ -197,8 +179,8 @@ class BackgroundScheduler:
     def start(self) -> None:
         """Do nothing: each job has its own timer."""
 
-    def get_jobs(self) -> list[str]:
-        return list(self._jobs)
+    def get_jobs(self) -> None:
+        """Do nothing: the agent calls this to wait for APScheduler's own thread."""
 
     def shutdown(self, wait: bool) -> None:
         self.pause()
