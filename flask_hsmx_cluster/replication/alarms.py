@@ -4,25 +4,23 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
-from ..core.agent_config import AgentConfig
 from ..core.backoff import Backoff
 from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.proofs import Proof
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
-from ..core.node.cluster import Cluster
-from ..core.store.store import NodeStore
+from ..core.node.part import AgentCore, AgentPart
 from ..errors import ClusterError, FindingJson, RequestRefused
 from .api import CheckResult, DatabaseReport
 from .checks.stream_health import StreamHealth
 from .failover.condition import ROWS_LOST
+from .pair_scope import FormerlySharedTables
 from .peer_api import MAX_SENT_ALARMS, PeerAlarm, PeerDatabaseInfo
 from .postgres import disk_space
 from .prepare import preflight
 from .process import ReplicatorProcess
-from .scope.scope import Scope
 from .worker_api import GetReport, StartChecks
 
 #: Timeout of the replicator's checks, which also query the peer's database, in seconds.
@@ -42,30 +40,19 @@ _AFTER_UPGRADE = Sentence(
 )
 
 
-class ReplicationAlarms:
+class ReplicationAlarms(AgentPart):
     """Finds this gateway's alarms about the database and its replication.
 
-    :param scope: the host's declaration of which tables are shared.
+    :param scope: which tables this pair shares. The peer raises the alarms about that itself.
     :param registry: the agent's raised alarms.
-    :param scope_alarms: the alarms about that declaration. The peer raises the same alarms itself.
     """
 
     def __init__(
-        self,
-        cluster: Cluster,
-        config: AgentConfig,
-        store: NodeStore,
-        worker: ReplicatorProcess,
-        scope: Callable[[], Scope],
-        registry: AlarmRegistry,
-        scope_alarms: Callable[[], Iterable[Alarm]] = tuple,
+        self, core: AgentCore, worker: ReplicatorProcess, scope: FormerlySharedTables, registry: AlarmRegistry
     ) -> None:
-        self._cluster = cluster
-        self._config = config
-        self._store = store
+        super().__init__(core)
         self._worker = worker
         self._scope = scope
-        self._scope_alarms = scope_alarms
         self._stall = ""
         self._expected_since = float("-inf")  # since when replication should be running
         self._streams = StreamHealth()
@@ -124,7 +111,8 @@ class ReplicationAlarms:
     def observe_peer_info(self, info: PeerDatabaseInfo) -> None:
         """Process the peer's list of shared tables and the peer's alarms."""
         own, peer = self._gateway_names()
-        mismatch = next(preflight.check_same_tables_are_shared(own, self._scope().digests(), peer, info["scope"]), None)
+        digests = self._scope.current.digests()
+        mismatch = next(preflight.check_same_tables_are_shared(own, digests, peer, info["scope"]), None)
         self._scope_alarm = (
             None
             if mismatch is None
@@ -197,7 +185,7 @@ class ReplicationAlarms:
         yield from self._list_own_alarms(problem)
         if self._scope_alarm is not None:
             yield self._scope_alarm
-        yield from self._scope_alarms()
+        yield from self._scope.alarms()
         yield from self.peer_alarms
 
     def _list_own_alarms(self, problem: ClusterError | None) -> Iterator[Alarm]:

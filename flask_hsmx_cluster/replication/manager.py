@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from ..core.agent_config import AgentConfig
 from ..core.backoff import Backoff, describe_situation
 from ..core.decision.health import DATABASE_GRACE_S
 from ..core.decision.model import Cause, CauseKind
@@ -18,18 +17,15 @@ from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.proofs import Proof
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import provides
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.logs import FailureLog
-from ..core.node.cluster import Cluster
 from ..core.node.manager import WorkerManager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
 from ..core.rpc.http_client import PeerRoute
 from ..core.settings.model import Settings
-from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
 from . import api, peer_api, worker_api
 from .alarms import ReplicationAlarms
@@ -43,6 +39,7 @@ from .prepare.preflight import DatabasePreflightReport
 from .process import ReplicatorProcess
 from .scope.scope import Scope
 from .scope.table_schema import Layout
+from .server_proofs import assess_server
 
 #: A link must have worked this long before replication returns to it, in seconds.
 LINK_RECOVERY_DELAY_S = 10.0
@@ -138,7 +135,7 @@ def database_is_prepared(state_dir: str) -> bool:
     return (Path(state_dir) / CREDENTIALS).exists()
 
 
-class ReplicationManager(WorkerManager[ReplicatorProcess]):
+class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
     """Configures the replicator process from the cluster settings, and starts replication on a passive gateway.
 
     The manager also notices a database that is prepared after the agent has started.
@@ -150,33 +147,23 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def __init__(
         self,
-        cluster: Cluster,
-        config: AgentConfig,
-        store: NodeStore,
-        heartbeat: HeartbeatService,
-        rpc: PeerRPC,
+        core: AgentCore,
         worker: ReplicatorProcess,
         started: Callable[[], None] = lambda: None,
         may_follow: Callable[[], bool] = lambda: True,
         registry: AlarmRegistry | None = None,
     ) -> None:
-        super().__init__(worker, started)
-        self._cluster = cluster
-        self._config = config
-        self._store = store
-        self._heartbeat = heartbeat
-        self._rpc = rpc
+        WorkerManager.__init__(self, worker, started)
+        AgentPart.__init__(self, core)
         self._may_follow = may_follow
         self._applied_setup: ReplicatorConfigJson | None = None  # the configuration that the replicator has accepted
         self._report: DatabaseReport = {}
         self._peer_info: PeerDatabaseInfo | None = None
         self._peer_info_id = ""  # the id of the node that the cached peer info describes
         self._report_error: ClusterError | None = None
-        declared = Scope.from_json(config.scope) if config.scope else Scope(())
+        declared = Scope.from_json(core.config.scope) if core.config.scope else Scope(())
         self._pair_scope = FormerlySharedTables(declared, self._fetch_formerly_shared_tables)
-        self._alarms = ReplicationAlarms(
-            cluster, config, store, worker, lambda: self._scope, registry or AlarmRegistry(), self._pair_scope.alarms
-        )
+        self._alarms = ReplicationAlarms(core, worker, self._pair_scope, registry or AlarmRegistry())
         self._peer_info_at = float("-inf")
         self._condition = DatabaseCondition.SOUND
         self._when_shared: list[Callable[[], None]] = []
@@ -215,7 +202,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self.set_up()
 
     def directories(self) -> list[str]:
-        return [directory] if (directory := self.directory()) else []
+        return [directory] if (directory := self._report.get("directory")) else []
 
     def find_database_fault(self) -> str:
         return "" if self.is_healthy() else Sentence("it answers, but its shared data cannot be used")
@@ -365,8 +352,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             "node_id": self._cluster.node_id,
             "name": self._config.node_name,
             "peer": peer,
-            "declared": self._scope.to_json(),
-            "scope": self._scope.basic().to_json(),  # a replicator of version 0.1 reads this field after a downgrade
+            "declared": self._pair_scope.current.to_json(),
+            # A replicator of version 0.1 reads this field after a downgrade.
+            "scope": self._pair_scope.current.basic().to_json(),
             "synchronous": self._config.synchronous,
             "listen": listen,
             "host_url": self._config.database_url or "",
@@ -574,10 +562,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 self._peer_info = info
         return Sentence("OK")
 
-    def proofs(self) -> Iterable[Proof]:
-        if not self.shared or self._cluster.peer() is None:
-            return ()
-        return list(self._alarms.proofs())
+    def proofs(self) -> Iterator[Proof]:
+        if self.shared:
+            if self._cluster.peer() is not None:
+                yield from self._alarms.proofs()
+            yield from assess_server(self._report, self._cluster.role(), self._config.synchronous)
 
     def alarms(self) -> Iterable[Alarm]:
         return self._alarms.alarms(self._get_problem()) if self.shared and self._cluster.revision_state() else ()
@@ -651,13 +640,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         with self._lock:
             self._ensure_running()
             self._update_scope()
-            yield self._load_credentials().dsn, self._scope.to_json()
+            yield self._load_credentials().dsn, self._pair_scope.current.to_json()
 
     # -- the scope --------------------------------------------------------------------------------------------
-
-    @property
-    def _scope(self) -> Scope:
-        return self._pair_scope.current
 
     @handles(api.GetScope)
     def get_scope(self) -> ExpandedReplicationScope:
@@ -729,10 +714,6 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Return the replicator's last report; empty before the first."""
         return self._report
 
-    def directory(self) -> str:
-        """Return PostgreSQL's data directory; "" if it is not known yet."""
-        return str(self._report.get("directory", ""))
-
     def check_links(self, routes: Mapping[str, PeerRoute], peer: str) -> Iterator[Finding]:
         """Check that both databases are reachable over the links that will change.
 
@@ -752,7 +733,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._update_scope()
         return {
             **server,
-            "scope": self._scope.digests(),
+            "scope": self._pair_scope.current.digests(),
             "alarms": self._alarms.list_alarms_for_peer(self._get_problem()),
         }
 

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-from ..core.node.cluster import Cluster
 from ..core.node.newest_data import Rows
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.rpc.dispatch import UnknownRequest, handles
 from .peer_api import CompareRows, RowsReply
 from .process import ReplicatorProcess
 from .worker_api import FindOwnWrites, GetReceivedPositions
 
 
-class RowComparison:
+class RowComparison(AgentPart):
     """The passive gateway asks, and each database searches its own WAL."""
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
-        self._cluster = cluster
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, worker: ReplicatorProcess) -> None:
+        super().__init__(core)
         self._worker = worker
 
     def compare(self) -> Rows:

@@ -6,10 +6,7 @@ from collections.abc import Iterator
 
 from ..core.health.proofs import Proof
 from ..core.i18n.sentence import Sentence
-from ..core.node.cluster import Cluster
-from ..core.node.manager import Manager
-from .api import CommitObservation, LastAuditResult
-from .manager import ReplicationManager
+from .api import CommitObservation, DatabaseReport, LastAuditResult
 
 #: Maximum age of an audit result, in seconds. The audit runs every 15 s.
 AUDIT_MAX_AGE_S = 45.0
@@ -17,23 +14,12 @@ _NO_COMMIT = CommitObservation(synchronous=False, waited=None, observed_at=None)
 _NO_AUDIT = LastAuditResult(problem="", observed_at=None)
 
 
-class ServerReadinessChecks(Manager):
-    """Reports whether the active gateway commits synchronously, and whether the passive server can take over."""
-
-    def __init__(self, cluster: Cluster, replication: ReplicationManager, synchronous: bool) -> None:
-        self._synchronous = synchronous
-        self._cluster = cluster
-        self._replication = replication
-
-    def proofs(self) -> Iterator[Proof]:
-        if not self._replication.shared:
-            return
-        report = self._replication.last_report()
-        role = self._cluster.role()
-        if role == "active" and self._synchronous:
-            yield assess_synchronous_commits(report.get("commit", _NO_COMMIT))
-        elif role == "passive":
-            yield assess_server_readiness(report.get("audit", _NO_AUDIT), report.get("commit", _NO_COMMIT))
+def assess_server(report: DatabaseReport, role: str, synchronous: bool) -> Iterator[Proof]:
+    """Yield whether the active gateway commits synchronously, or whether the passive server can take over."""
+    if role == "active" and synchronous:
+        yield assess_synchronous_commits(report.get("commit", _NO_COMMIT))
+    elif role == "passive":
+        yield assess_server_readiness(report.get("audit", _NO_AUDIT), report.get("commit", _NO_COMMIT))
 
 
 def assess_synchronous_commits(commit: CommitObservation) -> Proof:

@@ -78,7 +78,10 @@ def build_manager(directory: Path, replicator: Any) -> ReplicationManager:
     snapshot = {"node": {"role": "passive"}, "peer": None, "paths": [], "data": {"stale": None}}
     heartbeat: Any = SimpleNamespace(snapshot=lambda: snapshot)
     rpc: Any = SimpleNamespace()
-    return ReplicationManager(cluster, config, store, heartbeat, rpc, replicator)
+    core: Any = SimpleNamespace(
+        cluster=cluster, config=config, store=store, heartbeat=heartbeat, rpc=rpc, wake=None, managers=[]
+    )
+    return ReplicationManager(core, replicator)
 
 
 def build_configured_manager(directory: Path, replicator: FakeReplicator) -> ReplicationManager:

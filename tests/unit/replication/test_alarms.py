@@ -120,9 +120,10 @@ class Gateway:
         rpc: Any = SimpleNamespace(send=self.send_to_peer)
         replicator: Any = self.replicator
         self.registry = AlarmRegistry(AlarmJournal(lambda *event: self.recorded.append(event[:2])))
-        self.replication = ReplicationManager(
-            cluster, self.config, store, heartbeat, rpc, replicator, registry=self.registry
+        core: Any = SimpleNamespace(
+            cluster=cluster, config=self.config, store=store, heartbeat=heartbeat, rpc=rpc, wake=None, managers=[]
         )
+        self.replication = ReplicationManager(core, replicator, registry=self.registry)
         self.replication.set_up()
 
     def send_to_peer(self, request: PeerRequest[Any], timeout_s: float | None = None) -> Any:
