@@ -61,14 +61,19 @@ class SendAlarms(PeerRequest[None], name="data_alarms", timeout_s=3.0):
     alarms: _Alarms
 
 
-class PeerDatabaseInfo(TypedDict):
-    """Connection details of the peer's database. ``scope`` has a digest of each shared table's declaration."""
+class ServerInfo(TypedDict):
+    """The details that the other gateway needs to connect to a server."""
 
     port: PortNumber
     database: Annotated[str, printable(63), matches(".+")]
     version: Integer
     system: _SystemId
     certificate: Annotated[str, max_length(16383)]
+
+
+class PeerDatabaseInfo(ServerInfo):
+    """Connection details of the peer's database. ``scope`` has a digest of each shared table's declaration."""
+
     scope: Annotated[dict[_Name, _Name], max_length(MAX_TABLES)]
     alarms: _Alarms
 
@@ -77,15 +82,20 @@ class GetDatabaseInfo(PeerRequest[PeerDatabaseInfo], name="data_facts", timeout_
     """Ask how to connect to the other gateway's database, and for its scope and alarms."""
 
 
-class DivergencePositions(TypedDict):
+class ReceivedPositions(TypedDict):
+    """How far a database has the other gateway's WAL, in the main stream and in the bulk stream."""
+
+    lsn: _Lsn
+    bulk_lsn: _Lsn
+
+
+class DivergencePositions(ReceivedPositions):
     """Where the active gateway's data diverged from the passive one's; see :class:`.DivergencePoint`.
 
     ``system`` identifies the active gateway's database.
     """
 
     term: int
-    lsn: _Lsn
-    bulk_lsn: _Lsn
     own_lsn: _Lsn
     system: _SystemId
 
@@ -99,11 +109,9 @@ class GetPeerForkPoint(PeerRequest[PeerDivergencePoint], name="data_fork"):
     """Ask the active gateway where its data diverged from ours."""
 
 
-class RowsReply(TypedDict):
+class RowsReply(ReceivedPositions):
     """How far the active gateway has the asking gateway's WAL, and whether it has written rows that that one lacks."""
 
-    lsn: _Lsn
-    bulk_lsn: _Lsn
     has_own_writes: bool
     lacks_copy: NotRequired[bool]  #: no initial copy has joined the two databases
 

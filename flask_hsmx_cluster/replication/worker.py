@@ -12,8 +12,9 @@ from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.rpc.request import Reply, Request
 from ..core.rpc.worker import AgentSocket, Answer, WorkerDispatcher, open_agent_sockets
-from ..core.rpc.worker_api import CommitEvent, Demote, FollowerReport, Promote, RenewWriteLease, StopWrites
+from ..core.rpc.worker_api import CommitEvent, Demote, Promote, RenewWriteLease, StopWrites
 from ..errors import ClusterError, RequestRefused
+from .failover.commit_mode import NO_FOLLOWER
 from .postgres.connections import translate_errors
 from .prepare.inspection import DatabaseInspector
 from .replicator import Replicator
@@ -25,9 +26,6 @@ FOLLOWER_REPORT_INTERVAL_S = 0.2
 #: Default maximum age of a request, in seconds. An older request is refused, because the agent has stopped waiting.
 MAX_REQUEST_AGE_S = 2.0
 _NEVER_EXPIRING = frozenset(request.wire_name for request in (Demote, LeaveCluster, SetConfig))
-_FOLLOWER_UNKNOWN = FollowerReport(
-    streaming=False, caught_up=False, filled=True, lag_bytes=0, kept_bytes=0, wal_status="", brake_ms=0
-)
 
 
 class ReplyWithElectionTerm(Answer):
@@ -119,7 +117,7 @@ class ReplicationWorker:
                 follower["lag_bytes"] = max(follower["lag_bytes"], self._replicator.outgoing.lag_bytes)
             except Exception as error:
                 log.debug("The passive gateway's replication state cannot be read: %s", error)
-                follower = _FOLLOWER_UNKNOWN
+                follower = NO_FOLLOWER
             if self._dispatcher.active.is_set():
                 self._fast.write({"event": "follower", **follower})
 

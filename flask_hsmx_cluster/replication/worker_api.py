@@ -14,7 +14,7 @@ from .api import (
     SubscriptionStatus,
 )
 from .config import ReplicatorConfigJson
-from .peer_api import DivergencePositions
+from .peer_api import DivergencePositions, ReceivedPositions, ServerInfo
 from .prepare.preflight import DatabasePreflightReport
 from .scope.table_schema import LayoutJson
 
@@ -43,16 +43,6 @@ class LeaveCluster(Login, WorkerRequest[None], name="forget"):
     """Remove all database objects of this node, keep the host's data, and archive the rows in quarantine."""
 
     node_id: str
-
-
-class ServerInfo(TypedDict):
-    """The details that the peer needs to connect to this server."""
-
-    port: int
-    database: str
-    version: int
-    system: str
-    certificate: str
 
 
 class GetServerInfo(Login, WorkerRequest[ServerInfo], name="facts"):
@@ -206,13 +196,6 @@ class ConfirmWrites(WorkerRequest[WriteConfirmation], name="confirm", timeout_s=
     """Wait until the peer has all writes so far, but at most ``patience_s``."""
 
     patience_s: float
-
-
-class ReceivedPositions(TypedDict):
-    """How far a database has the other gateway's WAL, in the main stream and in the bulk stream."""
-
-    lsn: str
-    bulk_lsn: str
 
 
 CopyState = Literal["none", "served alone", "joined"]

@@ -49,7 +49,7 @@ class CommitTestPair:
 
     def stop_following(self) -> None:
         self.passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-        wait_until(lambda: not commit_mode.follower(self.active.connection, self.active.slot).streaming)
+        wait_until(lambda: not commit_mode.follower(self.active.connection, self.active.slot)["streaming"])
 
 
 class BackgroundCommit(threading.Thread):

@@ -11,7 +11,6 @@ import select
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
 from psycopg import sql
@@ -62,22 +61,10 @@ FROM pg_replication_slots s LEFT JOIN pg_stat_replication r ON r.pid = s.active_
 WHERE s.slot_name = %s
 """
 _JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s, fork_lsn = NULL, fork_bulk_lsn = NULL"
-
-
-@dataclass(frozen=True)
-class FollowerState:
-    """The state of the peer's subscriptions, as seen from the active gateway.
-
-    :param streaming: whether the peer's synchronous subscription has caught up and is streaming.
-    :param lag_bytes: the bytes of WAL that the peer has not confirmed yet.
-    :param kept_bytes: the bytes of WAL that are retained for the peer.
-    :param wal_status: the status of the peer's slot (reserved, extended, unreserved or lost), or "" without a slot.
-    """
-
-    streaming: bool
-    lag_bytes: int
-    kept_bytes: int
-    wal_status: str
+#: The report if the peer has no slot here, or if its state cannot be read.
+NO_FOLLOWER: Final = FollowerReport(
+    streaming=False, caught_up=False, filled=True, lag_bytes=0, kept_bytes=0, wal_status="", brake_ms=0
+)
 
 
 def read_standby_names(connection: Connection) -> tuple[str, str]:
@@ -111,8 +98,10 @@ def set_standby_name(connection: Connection, standby: str) -> None:
         connection.execute(sql.SQL("NOTIFY {}").format(sql.Identifier(WAITS)))
 
 
-def follower(connection: Connection, slot: str) -> FollowerState:
-    """Return the state of the peer's subscriptions.
+def follower(connection: Connection, slot: str) -> FollowerReport:
+    """Return whether the peer streams, how much WAL it has not confirmed, and how much its slot retains.
+
+    :meth:`FollowerMonitor.poll` completes the report.
 
     :param slot: the peer's replication slot on this gateway.
     """
@@ -126,7 +115,14 @@ def follower(connection: Connection, slot: str) -> FollowerState:
         (SUBSCRIPTION, slot),
         prepare=True,
     ).fetchone()
-    return FollowerState(*row) if row else FollowerState(False, 0, 0, "")
+    streaming, lag_bytes, kept_bytes, status = row or (False, 0, 0, "")
+    return {
+        **NO_FOLLOWER,
+        "streaming": streaming,
+        "lag_bytes": lag_bytes,
+        "kept_bytes": kept_bytes,
+        "wal_status": status,
+    }
 
 
 class ApplyFlushController:
@@ -157,7 +153,7 @@ class ApplyFlushController:
         self._open_peer = open_peer
         self._slots = slots
         self._peer_id = peer_id
-        self._thread: threading.Thread | None = None
+        self._thread = threading.Thread()
         self.logins = Backoff(SLOW_POLL_INTERVAL_S)
         self._diverged = FailureLog(log, "This gateway's data continues the active gateway's again")
 
@@ -166,8 +162,7 @@ class ApplyFlushController:
 
         :param restart: replace a running thread, which may hang on a connection from before the peer's absence.
         """
-        is_running = self._thread is not None and self._thread.is_alive()
-        if restart or (not is_running and self.logins.begin_attempt_if_due(boot_time_s())):
+        if restart or (not self._thread.is_alive() and self.logins.begin_attempt_if_due(boot_time_s())):
             self._thread = threading.Thread(target=self._run, name="flush control", daemon=True)
             self._thread.start()
 
@@ -228,10 +223,7 @@ class ApplyFlushController:
                 return
             timelines.record_wal_position_on_peer(own, peer)
             slots = self._slots()
-            waits, kept = peer.execute(_PEER_MODE, (SUBSCRIPTION, slots), prepare=True).fetchone() or (
-                False,
-                len(slots),
-            )
+            [(waits, kept)] = peer.execute(_PEER_MODE, (SUBSCRIPTION, slots), prepare=True).fetchall()
             if kept < len(slots):
                 self._diverged.failed("The other gateway no longer has the changes that this gateway needs")
                 subscriptions.pause(own)
@@ -345,24 +337,16 @@ class FollowerMonitor:
             self._notice_name(standby)
         # Commits may wait for the peer only once this database has recorded the peer's initial copy.
         # Without that record, a crash could lead to this gateway's writes being overwritten, not quarantined.
-        caught_up = bool(replica.streaming and follows and joined)
-        if replica.streaming and joined:
+        caught_up = bool(replica["streaming"] and follows and joined)
+        if replica["streaming"] and joined:
             self._note_received(timelines.RunPosition(*rest[:2]))
         system = setup.peer.system if setup.peer is not None else ""
-        if replica.streaming and row and system and joined != system:
+        if replica["streaming"] and row and system and joined != system:
             # WAL positions of a replaced peer database are meaningless here.
             connection.execute(_JOINED, (system,), prepare=True)
         self._previous_lsn = seen_lsn
         brake_ms = self._apply_throttle(connection, written, applied if setup.synchronous else None)
-        return FollowerReport(
-            streaming=replica.streaming,
-            lag_bytes=replica.lag_bytes,
-            kept_bytes=replica.kept_bytes,
-            wal_status=replica.wal_status,
-            caught_up=caught_up,
-            filled=bool(row is None or joined),
-            brake_ms=brake_ms,
-        )
+        return {**replica, "caught_up": caught_up, "filled": bool(row is None or joined), "brake_ms": brake_ms}
 
     def _apply_throttle(self, connection: Connection, written: int, applied: int | None) -> int:
         ms = self._throttle.update(time.monotonic(), written, applied)

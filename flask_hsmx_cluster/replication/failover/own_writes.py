@@ -7,12 +7,13 @@ from typing import Final
 
 from psycopg import errors
 
+from ..peer_api import ReceivedPositions
 from ..postgres.catalog import read_shared_tables
 from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.names import SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..postgres.pgoutput import AnyMessage, Begin, Change, Decoder, MalformedMessage, Origin, Truncate, lsn_to_int
 from ..storage import migration_state
-from ..worker_api import CopyState, ReceivedPositions
+from ..worker_api import CopyState
 from . import promotion, subscriptions, timelines
 
 SEARCH_TIMEOUT: Final = "1500ms"

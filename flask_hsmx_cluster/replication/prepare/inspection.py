@@ -12,6 +12,7 @@ from ...core.rpc.request import cast_reply
 from ...core.values import write
 from .. import worker_api
 from ..api import ExpandedReplicationScope
+from ..peer_api import ServerInfo
 from ..postgres import identity, stored_tables
 from ..postgres.connections import Connection, connect, translate_errors
 from ..scope.scope import Scope
@@ -25,7 +26,7 @@ class DatabaseInspector:
     """Answers the agent's requests about the database. Each request opens a connection with its own DSN."""
 
     @handles(worker_api.GetServerInfo)
-    def get_server_info(self, request: worker_api.GetServerInfo) -> worker_api.ServerInfo:
+    def get_server_info(self, request: worker_api.GetServerInfo) -> ServerInfo:
         with connect(request.dsn) as connection:
             [(port, database, version)] = connection.execute(
                 "SELECT current_setting('port')::int, current_database(), current_setting('server_version_num')::int"

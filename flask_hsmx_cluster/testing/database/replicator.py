@@ -14,6 +14,7 @@ from ...core.values import write
 from ...errors import RequestRefused
 from ...replication import api, worker_api
 from ...replication.failover.condition import DatabaseCondition
+from ...replication.peer_api import ServerInfo
 from ...replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 from ...replication.prepare.preflight import DatabasePreflightReport
 from ...replication.quarantine.worker_api import WorkerEndReapply
@@ -99,7 +100,7 @@ class Replicator:
         self._server.quarantine.entries.clear()
 
     @handles(worker_api.GetServerInfo)
-    def get_server_info(self) -> worker_api.ServerInfo:
+    def get_server_info(self) -> ServerInfo:
         return {"port": _PORT, "database": "simulated", "version": _VERSION, "system": "1", "certificate": ""}
 
     @handles(worker_api.SurveyDatabase)
