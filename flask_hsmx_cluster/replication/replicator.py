@@ -179,7 +179,6 @@ class Replicator:
         with self._promoter_lock:
             if self._promoter is not None:
                 self._promoter.close()
-                self._promoter = None
 
     def _admit_peer(self, connection: Connection, peer: PeerDatabase) -> None:
         """Grant the peer access, and pin its certificate."""
@@ -619,7 +618,7 @@ class Replicator:
             "directory": directory,
             "condition": condition,
             "commit": self.commits.observation(),
-            "audit": self.audit.observation(),
+            "audit": self.audit.result,
             "streams": write(streams),
             "follows": follows,
             "stall": self._stalls.stall,

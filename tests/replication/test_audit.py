@@ -167,7 +167,7 @@ def test_audit_reports_a_harmful_postgresql_setting_made_by_the_host(
     name = setting.split()[0]
     gateway.change(f"ALTER {target} SET {setting}")
     findings = gateway.audit()
-    problem = gateway.replicator.audit.observation()["problem"]
+    problem = gateway.replicator.audit.result["problem"]
     gateway.change(f"SET default_transaction_read_only = off; ALTER {target} RESET {name}")
     assert list(findings) == ([key] if key else [])
     assert (name in problem) == bool(key)
@@ -275,6 +275,6 @@ def test_untested_newer_server_version_gets_a_warning(gateway: Gateway, monkeypa
         major = connection.info.server_version // 10000
         patch.setattr(requirements, "MAX_TESTED_VERSION", major - 1)
         assert f"PostgreSQL {major} is newer" in gateway.audit()["database_untested"]
-        assert gateway.replicator.audit.observation()["problem"] == ""
+        assert gateway.replicator.audit.result["problem"] == ""
         findings = requirements.check(connection)
     assert [(finding.key, finding.blocking) for finding in findings] == [("database_untested", False)]

@@ -12,7 +12,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
-from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, slot_name
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.postgres.pgoutput import lsn_to_int
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, ReplicationSource
@@ -31,7 +31,7 @@ def count_pending_changes(gateway: GatewayDatabase) -> int:
     row = gateway.connection.execute(
         "SELECT count(*) FROM pg_logical_slot_peek_binary_changes(%s, NULL, NULL, 'proto_version', '1', "
         "'publication_names', 'hsmx_cluster') WHERE get_byte(data, 0) = ascii('I')",
-        (slot_name(gateway.peer_id),),
+        (subscriptions.get_slot_name(SUBSCRIPTION, gateway.peer_id),),
     ).fetchone()
     assert row is not None
     return int(row[0])
@@ -81,7 +81,7 @@ def test_removing_the_peer_drops_its_slot_and_turns_synchronous_commits_off(pair
     replicator = build_replicator(gateway)
     replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
     commit_mode.set_standby_name(gateway.connection, SUBSCRIPTION)
-    assert slots(gateway) == [slot_name(gateway.peer_id)]
+    assert slots(gateway) == [subscriptions.get_slot_name(SUBSCRIPTION, gateway.peer_id)]
     replicator.configure(ReplicatorConfig(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
     assert slots(gateway) == []
     assert commit_mode.read_configured_standby_name(gateway.connection) == ""

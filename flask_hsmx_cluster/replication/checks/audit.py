@@ -44,6 +44,7 @@ class ServerAudit:
     :param open_own: opens a session with the given name in this gateway's database.
     :param open_peer: logs in to the peer's database as a subscription does.
     :param continuity: records with each audit which tables have rows.
+    :ivar result: the first problem that the last audit found, and the time of that audit.
     """
 
     def __init__(
@@ -62,7 +63,7 @@ class ServerAudit:
         self._connection: Connection | None = None
         self._host_login = HostLogin("")
         self._findings: list[Finding] = []
-        self._result = LastAuditResult(problem="", observed_at=None)
+        self.result = LastAuditResult(problem="", observed_at=None)
         self._reloaded_at = ""
         self._peer_login_version = ""
         self._login_due_at = 0.0
@@ -98,15 +99,11 @@ class ServerAudit:
     def findings(self) -> list[Finding]:
         return [*self._findings, *self._login_findings]
 
-    def observation(self) -> LastAuditResult:
-        """Return the first problem that the last audit found, and the time of that audit."""
-        return self._result
-
     def run(self) -> None:
         """Audit the PostgreSQL server periodically until the process ends."""
         retries = Backoff(RETRY_INTERVAL_S, AUDIT_INTERVAL_S)
         while True:
-            if self._result["problem"] or self._login_failing_since is not None:
+            if self.result["problem"] or self._login_failing_since is not None:
                 retries.begin_attempt_if_due(boot_time_s())
             else:
                 retries.reset()
@@ -133,7 +130,7 @@ class ServerAudit:
             self._continuity.record_nonempty_tables(self._connection, self._setup)
             self._findings = blocking_first(self._collect_findings(self._connection, self._setup))
             problem = next((finding.text for finding in self._findings if finding.blocking), "")
-            self._result = LastAuditResult(problem=problem, observed_at=boot_time_s())
+            self.result = LastAuditResult(problem=problem, observed_at=boot_time_s())
 
     def _collect_findings(self, connection: Connection, setup: ReplicatorConfig) -> Iterator[Finding]:
         if obstacles := [*drift.check_config_files(connection), *drift.check_alter_system_is_allowed(connection)]:

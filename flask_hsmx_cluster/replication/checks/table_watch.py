@@ -18,7 +18,7 @@ from ...core.linux.clock import boot_time_s
 from ...errors import RequestRefused
 from ..failover import subscriptions, write_fence
 from ..postgres.catalog import read_published_tables
-from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.connections import Connection, fetch_first_value, nonblocking_transaction
 from ..postgres.names import PUBLICATIONS
 from ..prepare import table_checks
 from ..scope.scope import MIRROR_TRIGGER, Scope
@@ -67,8 +67,8 @@ class TableWatch:
         self.digest = connection.execute(_DIGEST, (names,), prepare=True).fetchall()[0][0]
         is_due = self.digest != self._inspected or boot_time_s() >= self._due_at
         if is_due and not fetch_first_value(connection, _IS_RESTORING):
-            with suppress(LockNotAvailable, RequestRefused), connection.transaction():  # the next poll tries again
-                connection.execute("SET LOCAL lock_timeout = '50ms'")
+            # After either error, the next poll tries again.
+            with suppress(LockNotAvailable, RequestRefused), nonblocking_transaction(connection, lock_timeout_ms=50):
                 self.inspect(connection, declared, scope)
                 self._inspected = self.digest
                 self._due_at = boot_time_s() + INSPECTION_INTERVAL_S

@@ -30,7 +30,7 @@ from ...core.logs import FailureLog
 from ...errors import cause_of
 from ..config import ReplicatorConfig
 from ..postgres import identity, owner_rights
-from ..postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value
+from ..postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value, nonblocking_transaction
 from ..prepare import row_counts, table_checks
 from ..storage import schema
 from . import commit_mode, subscriptions, timelines, write_fence
@@ -184,8 +184,7 @@ class DatabaseReplacementDetector:
         if self._census is None:
             return
         names = [sql.Identifier(table.schema, table.table).as_string(connection) for table in setup.scope.shared()]
-        with suppress(LockNotAvailable, UndefinedTable), connection.transaction():  # a migration is running
-            connection.execute("SET LOCAL lock_timeout = '5ms'")
+        with suppress(LockNotAvailable, UndefinedTable), nonblocking_transaction(connection):  # a migration is running
             populated = row_counts.find_nonempty_tables(connection, names)
             if _read_stored_condition(connection) is DatabaseCondition.SOUND and not _is_initial_copy_running(
                 connection

@@ -11,9 +11,11 @@ from weakref import WeakSet
 import psycopg
 
 from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import wait_until
 from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
 from ..postgres.names import NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..scope.scope import Scope
+from ..storage.schema import is_writable
 from . import commit_mode, subscriptions, write_fence
 from .commit_probe import COMMIT_PROBE
 from .condition import FINDINGS, UNPROVEN
@@ -161,7 +163,7 @@ def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bo
     :return: False if this gateway was not promoted yet. The subscriptions and their positions are then kept.
     """
     with translate_errors(Sentence("The database cannot complete the failover")):
-        if not fetch_first_value(connection, "SELECT hsmx_cluster.writable()"):
+        if not is_writable(connection):
             return False
         own_lsn = fetch_first_value(connection, "SELECT own_lsn::text FROM hsmx_cluster.node")
         if own_lsn and peer_id:
@@ -270,12 +272,9 @@ def wait_until_peer_confirms_writes(
     # PostgreSQL sends only flushed WAL, so a small replicated commit forces a flush now.
     # The peer must apply that commit too, or this gateway would stay one change ahead.
     [(position,)] = connection.execute(_MARK, prepare=True).fetchall()
-    deadline = time.monotonic() + timeout_s
-    while not _has_peer_reached_wal_position(connection, position, slot, bulk_slot):
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(POLL_INTERVAL_S)
-    return True
+    return wait_until(
+        lambda: _has_peer_reached_wal_position(connection, position, slot, bulk_slot), timeout_s, POLL_INTERVAL_S
+    )
 
 
 def _has_peer_reached_wal_position(connection: Connection, position: int, slot: str, bulk_slot: str | None) -> bool:
@@ -286,9 +285,4 @@ def _has_peer_reached_wal_position(connection: Connection, position: int, slot: 
 
 
 def _wait_for_writers(connection: Connection, timeout_s: float) -> bool:
-    deadline = time.monotonic() + timeout_s
-    while connection.execute(_WRITERS, prepare=True).fetchone() is not None:
-        if time.monotonic() >= deadline:
-            return False
-        time.sleep(POLL_INTERVAL_S)
-    return True
+    return wait_until(lambda: connection.execute(_WRITERS, prepare=True).fetchone() is None, timeout_s, POLL_INTERVAL_S)

@@ -20,7 +20,7 @@ from psycopg.rows import TupleRow
 
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable
-from ..postgres.connections import Connection
+from ..postgres.connections import Connection, nonblocking_transaction
 from ..postgres.names import SCHEMA, SEQUENCE_TRIGGER
 from ..postgres.row_sql import join_with_commas
 from ..scope.scope import Scope
@@ -257,12 +257,12 @@ class SharedSequences:
         """On the active gateway, write the changed sequence positions to a table that is replicated to the peer."""
         if self._all:
             self._report = self._report or self._build_publish_positions_query(connection)
-            with contextlib.suppress(LockNotAvailable), _nonblocking_transaction(connection):
+            with contextlib.suppress(LockNotAvailable), nonblocking_transaction(connection):
                 connection.execute(self._report, prepare=True)
 
     def advance_ahead_of_peer(self, connection: Connection) -> int:
         """On the passive gateway: advance the sequences that are not far enough ahead, and return their number."""
-        with contextlib.suppress(LockNotAvailable), _nonblocking_transaction(connection):
+        with contextlib.suppress(LockNotAvailable), nonblocking_transaction(connection):
             return self._advance_sequences(connection)
         return 0
 
@@ -309,7 +309,7 @@ class SharedSequences:
 
     def _advance_with_fallback(self, connection: Connection) -> int:
         try:
-            with _nonblocking_transaction(connection):
+            with nonblocking_transaction(connection):
                 return self._advance_sequences(connection)
         except LockNotAvailable:
             with connection.transaction():
@@ -382,14 +382,6 @@ class SharedSequences:
         return _PositionQuery(
             sql.SQL("SELECT {}").format(join_with_commas(arrays)).as_bytes(connection), tuple(sequences)
         )
-
-
-@contextlib.contextmanager
-def _nonblocking_transaction(connection: Connection) -> Iterator[None]:
-    """Open a transaction that does not wait for other sessions' locks."""
-    with connection.transaction():
-        connection.execute(b"SET LOCAL lock_timeout = '5ms'")
-        yield
 
 
 def _last_values_sql(sequences: Iterable[_Sequence]) -> sql.Composed:

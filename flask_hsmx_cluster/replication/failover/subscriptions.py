@@ -33,7 +33,6 @@ from ..postgres.names import (
     SCHEMA,
     SUBSCRIPTION,
     SUBSCRIPTION_BULK,
-    slot_name,
 )
 from ..postgres.row_sql import join_identifiers
 from ..prepare import table_checks
@@ -54,7 +53,7 @@ DROP_SLOT_TIMEOUT_S = 5.0
 TAKE_TURN: Final = "LOCK pg_catalog.pg_subscription IN SHARE ROW EXCLUSIVE MODE"
 _ALL = "insert, update, delete, truncate"
 _WITHOUT_TRUNCATE = "insert, update, delete"
-_SLOT_USABLE = b"""
+_SLOT_USABLE = """
 SELECT coalesce(wal_status <> 'lost', true) AND confirmed_flush_lsn IS NOT NULL
 FROM pg_replication_slots WHERE slot_name = %s AND database = current_database()
 """
@@ -231,8 +230,13 @@ def list_subscription_names(scope: Scope) -> tuple[str, ...]:
 
 
 def get_slot_name(subscription: str, consumer: str) -> str:
-    """Return the name of the slot on the peer from which a gateway's subscription reads."""
-    return slot_name(consumer, bulk=subscription == SUBSCRIPTION_BULK)
+    """Return the name of the slot on the peer from which a gateway's subscription reads.
+
+    The passive gateway also keeps such a slot, from which its peer resyncs after a failover.
+
+    :param consumer: the reader's node id, 32 hex digits.
+    """
+    return f"hsmx_{consumer[:12]}" + ("_bulk" if subscription == SUBSCRIPTION_BULK else "")
 
 
 # Slots -------------------------------------------------------------------------------------------------------------
@@ -260,8 +264,7 @@ def create_initial_slots(connection: Connection, scope: Scope, peer_id: str) -> 
 
 def is_slot_lost(connection: Connection, slot: str) -> bool:
     """Return whether a slot is missing or unusable."""
-    row = connection.execute(_SLOT_USABLE, (slot,)).fetchone()
-    return row is None or not row[0]
+    return not fetch_first_value(connection, _SLOT_USABLE, slot)
 
 
 def recreate_slot(connection: Connection, slot: str) -> None:

@@ -21,6 +21,7 @@ from ..postgres import owner_rights
 from ..postgres.catalog import Relation, SharedTable
 from ..postgres.connections import Connection, table, translate_errors
 from ..postgres.names import SEQUENCE_TRIGGER
+from ..postgres.row_sql import join_identifiers
 from ..prepare import table_checks
 from ..scope.scope import Scope
 from ..storage.schema import COMMIT_CHECK, SERVER_RUN_SQL
@@ -127,10 +128,7 @@ class _Trigger:
 
     def build_create_sql(self) -> sql.Composed:
         """Return the statement that creates or replaces the trigger."""
-        update = sql.SQL("UPDATE")
-        if self.columns:
-            columns = sql.SQL(", ").join(map(sql.Identifier, self.columns))
-            update = sql.SQL("UPDATE OF {}").format(columns)  # type: ignore[assignment]
+        update = sql.SQL("UPDATE OF {}").format(join_identifiers(self.columns)) if self.columns else sql.SQL("UPDATE")
         fires = (
             (_INSERT, sql.SQL("INSERT")),
             (_UPDATE, update),

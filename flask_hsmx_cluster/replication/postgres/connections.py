@@ -260,6 +260,14 @@ def fetch_first_value(connection: Connection, query: str, *parameters: object) -
     return None if row is None else row[0]
 
 
+@contextmanager
+def nonblocking_transaction(connection: Connection, lock_timeout_ms: int = 5) -> Iterator[None]:
+    """Open a transaction that hardly waits for other sessions' locks, and raises ``LockNotAvailable`` instead."""
+    with connection.transaction():
+        connection.execute(f"SET LOCAL lock_timeout = '{lock_timeout_ms}ms'".encode())
+        yield
+
+
 def reload_configuration(connection: Connection) -> None:
     with translate_errors(Sentence("PostgreSQL cannot reload its configuration")):
         connection.execute("SELECT pg_reload_conf()")

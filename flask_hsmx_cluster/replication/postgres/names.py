@@ -31,13 +31,3 @@ AGENT_ROLE = "hsmx_cluster_agent"
 PEER_ROLE = "hsmx_cluster_peer"
 #: The role that owns the subscriptions, so apply workers run with its privileges.
 APPLY_ROLE = "hsmx_cluster_apply"
-
-
-def slot_name(consumer: str, bulk: bool = False) -> str:
-    """Return the name of the replication slot that a gateway reads from.
-
-    The passive gateway also keeps such a slot, from which its peer resyncs after a failover.
-
-    :param consumer: the reader's node id, 32 hex digits.
-    """
-    return f"hsmx_{consumer[:12]}" + ("_bulk" if bulk else "")

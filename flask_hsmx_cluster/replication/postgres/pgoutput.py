@@ -51,9 +51,6 @@ class UnchangedToastValue(Enum):
 
     UNCHANGED = "unchanged"
 
-    def __repr__(self) -> str:
-        return "UNCHANGED"
-
 
 UNCHANGED: Final = UnchangedToastValue.UNCHANGED
 #: One value of a row: text, NULL, or not sent because unchanged.

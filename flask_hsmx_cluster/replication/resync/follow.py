@@ -31,7 +31,7 @@ from ..postgres.connections import (
     translate_errors,
     wait_for_peer_wal_flush,
 )
-from ..postgres.names import PUBLICATIONS, SCHEMA, slot_name
+from ..postgres.names import PUBLICATIONS, SCHEMA, SUBSCRIPTION
 from ..postgres.row_sql import SharedRowsSql
 from ..scope.scope import Scope
 from ..storage import archived_copies, migration_state
@@ -90,7 +90,7 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: CopyOrRe
         for name in streams:  # the copy includes everything that the slots hold so far
             subscriptions.recreate_slot(peer, subscriptions.get_slot_name(name, gateways.own_id))
         with export_snapshot(
-            gateways, f"{slot_name(gateways.own_id)}_copy", OPEN_TRANSACTION_TIMEOUT_S
+            gateways, f"{subscriptions.get_slot_name(SUBSCRIPTION, gateways.own_id)}_copy", OPEN_TRANSACTION_TIMEOUT_S
         ) as peer_snapshot:
             progress["step"] = Sentence("Copying the other gateway's data")
             copy = InitialCopy(gateways, tables, progress)

@@ -47,12 +47,12 @@ class _CopyStopped(Exception):
 class _PageRange:
     """A range of pages in one table.
 
-    If ``pages`` is None, the range is the whole table. If its end is None, the range extends to the last page.
+    ``pages`` has the first page, and the first page after the range. None leaves that end open.
     """
 
     table: SharedTable
     here: SharedTable
-    pages: tuple[int, int | None] | None
+    pages: tuple[int | None, int | None]
     bytes: int
 
     @property
@@ -101,7 +101,7 @@ class InitialCopy:
             total_rows += rows
             total_bytes += size
             starts = range(0, max(pages, 1), RANGE_PAGES)
-            spans = [*zip(starts, [*starts[1:], None], strict=True)] if whole else [None]
+            spans = [*zip(starts, [*starts[1:], None], strict=True)] if whole else [(None, None)]
             ranges += [_PageRange(table, local_table, span, size // len(spans)) for span in spans]
             self._open[table.oid] = len(spans)
         # The largest table's ranges are begun first, so that no worker is left alone with them at the end.
@@ -136,12 +136,13 @@ class InitialCopy:
     def _copy(self, own: Connection, peer: Connection, part: _PageRange) -> None:
         table = part.table
         how = sql.SQL("(FORMAT binary)" if part.binary else "")
-        pages = sql.SQL("")
-        if part.pages is not None:
-            first, last = part.pages
-            pages = sql.SQL(" AND t.ctid >= {}").format(sql.Literal(f"({first},0)"))  # type: ignore[assignment]
-            if last is not None:
-                pages += sql.SQL(" AND t.ctid < {}").format(sql.Literal(f"({last},0)"))  # type: ignore[assignment]
+        pages = sql.Composed(
+            [
+                sql.SQL(" AND t.ctid {} {}").format(sql.SQL(sign), f"({page},0)")
+                for sign, page in zip((">=", "<"), part.pages, strict=True)
+                if page is not None
+            ]
+        )
         query = sql.SQL("COPY ({}{}) TO STDOUT {}").format(SharedRowsSql(table).select(table.columns), pages, how)
 
         def load() -> int:

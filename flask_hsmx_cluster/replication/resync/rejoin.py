@@ -166,7 +166,8 @@ class _Rejoin:
         ]
         self._own_lsn = fetch_first_value(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         self._reasons: list[str] = []
-        self._was_passive = self._own_went_back = self._peer_went_back = False
+        self._was_passive = False
+        self._own_went_back = self._peer_went_back = ""  # the evidence, if there is any
         # True if a migration has already quarantined this gateway's own rows, and no rows were written since.
         self._only_migrated = False
         # These streams lack changes, because their slots on the peer were recreated.
@@ -213,14 +214,14 @@ class _Rejoin:
         remade = self._remade = self._discard_wal_positions() if back or migrated else lost_there
         if migrated:
             self._reasons.append(Sentence("The database was migrated"))
-        for branch in lost_here:
-            self._reasons.append(
-                Sentence("The replication slot %(slot)s on this gateway was lost", slot=branch.own_slot)
-            )
-        for branch in lost_there:
-            self._reasons.append(
-                Sentence("The replication slot %(slot)s on the active gateway was lost", slot=branch.peer_slot)
-            )
+        self._reasons += [
+            Sentence("The replication slot %(slot)s on this gateway was lost", slot=branch.own_slot)
+            for branch in lost_here
+        ]
+        self._reasons += [
+            Sentence("The replication slot %(slot)s on the active gateway was lost", slot=branch.peer_slot)
+            for branch in lost_there
+        ]
         if left_there:
             self._reasons.append(Sentence("The active gateway took over before its own resync had finished"))
         self._was_passive = self._has_stayed_passive()
@@ -286,7 +287,7 @@ class _Rejoin:
             for branch in self._branches
         ]
         reasons.append(timelines.detect_reverted_passive_gateway(self._own, self._peer))
-        own_went_back = next(filter(None, reasons), "")
+        self._own_went_back = next(filter(None, reasons), "")
         positions = [
             (stream.origin_lsn, stream.name == SUBSCRIPTION)
             for stream in subscriptions.read_subscription_states(self._own)
@@ -297,21 +298,19 @@ class _Rejoin:
             for lsn, main in positions
         ]
         reasons.append(timelines.detect_reverted_passive_gateway(self._peer, self._own))
-        peer_went_back = next(filter(None, reasons), "")
-        self._own_went_back = bool(own_went_back)
-        self._peer_went_back = bool(peer_went_back)
-        if own_went_back:
+        self._peer_went_back = next(filter(None, reasons), "")
+        if self._own_went_back:
             self._reasons.append(
-                Sentence("This gateway's database went back in time: %(evidence)s", evidence=own_went_back)
+                Sentence("This gateway's database went back in time: %(evidence)s", evidence=self._own_went_back)
             )
-        if peer_went_back:
+        if self._peer_went_back:
             self._reasons.append(
-                Sentence("The active gateway's database went back in time: %(evidence)s", evidence=peer_went_back)
+                Sentence("The active gateway's database went back in time: %(evidence)s", evidence=self._peer_went_back)
             )
         streams = {stream.name for stream in subscriptions.read_subscription_states(self._own)}
         if changed := bool(streams) and streams != set(subscriptions.list_subscription_names(self._scope)):
             self._reasons.append(Sentence("The division into shared and bulk tables has changed"))
-        return bool(own_went_back or peer_went_back or changed)
+        return bool(self._own_went_back or self._peer_went_back or changed)
 
     def _discard_wal_positions(self) -> list[_DivergedStream]:
         """Discard all stored WAL positions, and return the streams that need new slots.

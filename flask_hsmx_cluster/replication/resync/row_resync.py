@@ -80,6 +80,7 @@ class _TableBeingReplaced:
     here: SharedTable
     owner: TableOwnerSession
     whole: bool = False
+    has_marked_keys: bool = False
     #: The numbers of replaced rows and of new rows.
     known: int = 0
     unknown: int = 0
@@ -167,7 +168,6 @@ class RowReplacement:
             )
         self._buffered_keys: dict[Name, set[tuple[bool, Key]]] = {}
         self._count = 0
-        self._raw: set[Name] = set()
         self.rows = 0
 
     def add(self, name: Name, key: Key | None, *, ours: bool) -> None:
@@ -206,20 +206,17 @@ class RowReplacement:
         for name, table in self._tables.items():
             if only is not None and name not in only:
                 continue
-            shared = table.theirs
-            mirror = table.ours
             if not table.shared.key:
-                if read_range_digest(self._own, mirror, KeyRange()) != read_range_digest(
-                    self._peer, shared, KeyRange()
-                ):
+                own_digest = read_range_digest(self._own, table.ours, KeyRange())
+                if own_digest != read_range_digest(self._peer, table.theirs, KeyRange()):
                     self.add(name, None, ours=True)
                 continue
             after: Key | None = None
             while True:
-                part, peer_digest = read_next_chunk(self._peer, shared, after, CHUNK_ROWS)
-                if read_range_digest(self._own, mirror, part) != peer_digest:
-                    own_digests = read_row_digests(self._own, mirror, part)
-                    for key in find_differing_keys(own_digests, read_row_digests(self._peer, shared, part)):
+                part, peer_digest = read_next_chunk(self._peer, table.theirs, after, CHUNK_ROWS)
+                if read_range_digest(self._own, table.ours, part) != peer_digest:
+                    own_digests = read_row_digests(self._own, table.ours, part)
+                    for key in find_differing_keys(own_digests, read_row_digests(self._peer, table.theirs, part)):
                         self.add(name, key, ours=True)
                 after = part.upto
                 if after is None:
@@ -228,11 +225,11 @@ class RowReplacement:
     def fetch(self) -> None:
         """Fetch the peer's rows for all marked keys."""
         self._write_buffered_keys()
-        for name, table in self._tables_with_marked_rows():
+        for table in self._tables_with_marked_rows():
             self._create_temp_table(table, "new", table.ours.source)
             if table.whole:
                 self._copy_rows(table.theirs.source, table, known=True)
-            elif name in self._raw:
+            else:
                 self._separate_existing_and_new_keys(table)
                 if table.known:
                     self._fetch_rows_by_key(table, known=True)
@@ -271,7 +268,7 @@ class RowReplacement:
         earlier value is lost, and the change is shown as a conflict.
         """
         with self._disable_planner_methods(_LOOPING_JOINS):
-            for _, table in self._tables_with_marked_rows():
+            for table in self._tables_with_marked_rows():
                 if table.shared.key and not table.whole:
                     self._store_earlier_rows_of_table(table)
 
@@ -322,9 +319,7 @@ class RowReplacement:
         :param only: the tables to handle, or None for all tables.
         """
         kept = 0
-        for name, table in self._tables_with_marked_rows():
-            if only is not None and name not in only:
-                continue
+        for table in self._tables_with_marked_rows(only):
             rows = table.ours
             old = build_row_text_sql(rows.fields("o"))
             new = build_row_text_sql(rows.fields("n"))
@@ -363,7 +358,7 @@ class RowReplacement:
                 copy.write_row((*name, Jsonb(key)))
         self._own.execute("ANALYZE pg_temp.hsmx_created")
         kept = 0
-        for table in (table for name, table in self._tables_with_marked_rows() if name in only):
+        for table in self._tables_with_marked_rows(only):
             same, nth = table.build_old_new_row_match_sql()
             changes = table.select(
                 "SELECT text 'delete', {row_key}, NULL::jsonb, {base}::jsonb "
@@ -407,7 +402,7 @@ class RowReplacement:
         first. All other rows are updated in place, which touches the fewest pages.
         """
         with self._disable_planner_methods(_SCANNING_JOINS):
-            for _, table in self._tables_with_marked_rows():
+            for table in self._tables_with_marked_rows():
                 checked = old_rows.find_tables_whose_checks_may_reject_rows(table.shared, table.here)
                 self.rows += old_rows.store_despite_checks(
                     table.owner, self._peer, checked, partial(self._apply, table)
@@ -463,15 +458,19 @@ class RowReplacement:
             )
         return count
 
-    def _tables_with_marked_rows(self) -> list[tuple[Name, _TableBeingReplaced]]:
-        return [(name, table) for name, table in self._tables.items() if table.whole or name in self._raw]
+    def _tables_with_marked_rows(self, only: Collection[Name] | None = None) -> list[_TableBeingReplaced]:
+        return [
+            table
+            for name, table in self._tables.items()
+            if (table.whole or table.has_marked_keys) and (only is None or name in only)
+        ]
 
     def _write_buffered_keys(self) -> None:
         """Write the buffered keys to temporary tables."""
         for name, buffered in self._buffered_keys.items():
             table = self._tables[name]
-            if name not in self._raw:
-                self._raw.add(name)
+            if not table.has_marked_keys:
+                table.has_marked_keys = True
                 self._create_temp_table(table, "raw", table.statement("SELECT {key}, true AS ours FROM {source} AS o"))
             columns = [*table.ours.aliases(table.shared.key), "ours"]
             copy_in.load_rows(

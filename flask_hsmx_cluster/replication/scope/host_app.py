@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from flask import current_app
-from sqlalchemy import MetaData
+from sqlalchemy import MetaData, make_url
 
 from ...core.web.state import state
 from ..api import Coverage
 from ..rules import Declaration, rules_where
 from .coverage import build_coverage
 from .declare import DeclaredScope, read_sharing_declarations
-from .host_database import HostModels, find_models, get_database_url, is_postgresql
+from .host_database import HostModels, find_models, get_database_url
 
 
 @dataclass(frozen=True)
@@ -33,7 +33,8 @@ class HostDatabase:
     local_interfaces: str
 
     def is_replicable(self) -> bool:
-        return is_postgresql(self.url())
+        url = self.url()
+        return url is not None and make_url(url).get_backend_name() == "postgresql"
 
     def url(self) -> str | None:
         """Return the URL of the host's database, or None."""

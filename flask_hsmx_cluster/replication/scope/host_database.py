@@ -10,7 +10,6 @@ from typing import Any
 
 from flask import current_app
 from sqlalchemy import URL, Engine, MetaData
-from sqlalchemy.engine import make_url
 
 from ...core.database_address import SOCKET_DIRECTORY, DatabaseAddress, parse_database_url
 from ...errors import ConfigError
@@ -99,11 +98,6 @@ def _register_alembic_comparator() -> None:
         upgrade.ops[:] = [operation for operation in upgrade.ops if getattr(operation, "schema", None) not in ours]
 
     comparators.dispatch_for("schema")(exclude_cluster_schemas)
-
-
-def is_postgresql(url: str | None) -> bool:
-    """Return whether a database can be replicated."""
-    return url is not None and make_url(url).get_backend_name() == "postgresql"
 
 
 def get_database_url(db: Any) -> str | None:

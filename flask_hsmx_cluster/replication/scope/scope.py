@@ -24,6 +24,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated, Literal, TypeVar, get_args
@@ -219,10 +220,9 @@ class Scope:
     def __post_init__(self) -> None:
         if len(self.tables) > MAX_TABLES:
             raise ConfigError(f"A scope has at most {MAX_TABLES} tables.", "Leave tables out of the models.")
-        names = [table.name for table in self.tables]
-        twice = next((name for name in names if names.count(name) > 1), "") if len(set(names)) < len(names) else ""
-        if twice:
-            raise ConfigError(f"Table {twice} is declared twice.", "Declare it once.")
+        for name, count in Counter(table.name for table in self.tables).items():
+            if count > 1:
+                raise ConfigError(f"Table {name} is declared twice.", "Declare it once.")
 
     def shared(self) -> tuple[TableScope, ...]:
         """Return the tables that are shared, bulk ones included."""
