@@ -95,10 +95,9 @@ class ReplicationAlarms(AgentPart):
         under_way = bool(following["under_way"])
         if role != "passive":
             self._follow_failure = None  # only a passive gateway replicates from its peer
-        elif following.get("error") and not under_way:
-            self._follow_failure = ClusterError(following["error"], following.get("remedy", ""))
         elif not under_way:
-            self._follow_failure = None
+            error = following.get("error")
+            self._follow_failure = ClusterError(error, following.get("remedy", "")) if error else None
         # A resync attempt does not clear the alarm of a stalled apply worker.
         if not (under_way and self._stall):
             if role != "passive" or peer_role != "active" or under_way:

@@ -123,10 +123,10 @@ class Replicator:
     # -- set-up -----------------------------------------------------------------------------------------------
 
     @handles(worker_api.SetConfig)
-    def set_config(self, request: worker_api.SetConfig) -> worker_api.ConfigureResult:
-        return self.configure(parse_config(request.setup), request.keep_lease)
+    def set_config(self, request: worker_api.SetConfig) -> None:
+        self.configure(parse_config(request.setup), request.keep_lease)
 
-    def configure(self, setup: ReplicatorConfig, keep_lease: bool) -> worker_api.ConfigureResult:
+    def configure(self, setup: ReplicatorConfig, keep_lease: bool) -> None:
         """Set up the cluster's schema, publications, write fence, slots and peer access for a configuration."""
         self.audit.suspend()
         self.continuity.inspect(setup)
@@ -161,7 +161,6 @@ class Replicator:
         self._sequences = SharedSequences(connection, setup.scope)
         self.tables.needs_repair = False
         self.audit.resume(connection, setup)
-        return {"writable": schema.is_writable(connection)}
 
     def share_present_tables(self, force: bool = False) -> None:
         """Configure again if a migration has changed the shared tables."""
@@ -197,7 +196,7 @@ class Replicator:
         )
 
     @handles(worker_api.OrderPeerAddresses)
-    def order_peer_addresses(self, request: worker_api.OrderPeerAddresses) -> worker_api.ChangedSubscriptions:
+    def order_peer_addresses(self, request: worker_api.OrderPeerAddresses) -> None:
         peer = self.setup.peer
         if (
             peer is None
@@ -205,11 +204,10 @@ class Replicator:
             or set(request.addresses) != set(peer.addresses)
             or self.following.under_way()
         ):
-            return {"changed": []}
+            return
         self._set_peer_addresses(peer, request.addresses)
-        if changed := subscriptions.set_conninfo(self.connection(), self._peer_dsn):
+        if subscriptions.set_conninfo(self.connection(), self._peer_dsn):
             self._flush_control.ensure_running(restart=True)
-        return {"changed": changed}
 
     def _remove_peer(self, connection: Connection) -> None:
         """Remove the former peer's subscriptions, slots and access."""
@@ -459,7 +457,7 @@ class Replicator:
                 subscriptions.pause(self.connection())
 
     @handles(worker_api.MaintainPassive)
-    def maintain_passive(self) -> worker_api.SubscriptionList:
+    def maintain_passive(self) -> None:
         connection = self.connection()
         setup = self.setup
         timelines.record_start_lsn(connection)
@@ -486,7 +484,6 @@ class Replicator:
                 self._flush_control.logins.reset_if_changed(self._stalls.stall)
                 self._flush_control.ensure_running()
                 self._launcher.observe(connection, streams, time.monotonic(), self._stalls.retries.delay_s)
-        return {"streams": write(streams)}
 
     def _are_all_subscriptions_enabled(
         self, connection: Connection, streams: Sequence[subscriptions.SubscriptionState]

@@ -11,7 +11,6 @@ from .api import (
     CopyOrResyncStatus,
     DatabaseReport,
     ExpandedReplicationScope,
-    SubscriptionStatus,
 )
 from .config import ReplicatorConfigJson
 from .peer_api import DivergencePositions, ReceivedPositions, ServerInfo
@@ -99,11 +98,7 @@ class ListStillShared(RequestWithDsnAndScope, WorkerRequest[TableNames], name="s
 # -- the configuration ----------------------------------------------------------------------------------------
 
 
-class ConfigureResult(TypedDict):
-    writable: bool
-
-
-class SetConfig(WorkerRequest[ConfigureResult], name="configure", timeout_s=60.0):
+class SetConfig(WorkerRequest[None], name="configure", timeout_s=60.0):
     """Create or update our schema, publications, write fence, slots and the peer's access.
 
     :ivar keep_lease: whether a write lease that is still valid is kept, because this gateway may be active. Otherwise
@@ -114,11 +109,7 @@ class SetConfig(WorkerRequest[ConfigureResult], name="configure", timeout_s=60.0
     keep_lease: bool
 
 
-class ChangedSubscriptions(TypedDict):
-    changed: list[str]
-
-
-class OrderPeerAddresses(WorkerRequest[ChangedSubscriptions], name="reach"):
+class OrderPeerAddresses(WorkerRequest[None], name="reach"):
     """On the passive gateway: change the order in which the peer's addresses are tried."""
 
     addresses: list[str]
@@ -138,11 +129,7 @@ class PauseSubscriptions(WorkerRequest[None], name="pause"):
     """
 
 
-class SubscriptionList(TypedDict):
-    streams: list[SubscriptionStatus]
-
-
-class MaintainPassive(WorkerRequest[SubscriptionList], name="tend_passive"):
+class MaintainPassive(WorkerRequest[None], name="tend_passive"):
     """On the passive gateway, keep the sequences ahead of the peer's, and advance the replication slots."""
 
 

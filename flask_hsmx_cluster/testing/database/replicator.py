@@ -76,14 +76,13 @@ class Replicator:
     # -- membership -------------------------------------------------------------------------------------------
 
     @handles(worker_api.SetConfig)
-    def configure(self, request: worker_api.SetConfig) -> worker_api.ConfigureResult:
+    def configure(self, request: worker_api.SetConfig) -> None:
         peer = request.setup["peer"]
         self._server.node_id = request.setup["node_id"]
         self._server.is_fenced = True
         self._server.peer_addresses = peer.addresses if peer else ()
         if not request.keep_lease:
             self.demote()
-        return {"writable": self._server.has_lease}
 
     @handles(worker_api.StandBy)
     @handles(failover_api.Demote)
@@ -204,17 +203,16 @@ class Replicator:
         return self._following
 
     @handles(worker_api.OrderPeerAddresses)
-    def order_addresses(self) -> worker_api.ChangedSubscriptions:
-        return {"changed": []}
+    def order_addresses(self) -> None:
+        """The simulated databases need no addresses."""
 
     @handles(worker_api.PauseSubscriptions)
     def pause(self) -> None:
         self._server.follows = False
 
     @handles(worker_api.MaintainPassive)
-    def maintain_passive(self) -> worker_api.SubscriptionList:
+    def maintain_passive(self) -> None:
         self._server.is_synchronous = False
-        return {"streams": self._list_subscriptions()}
 
     def _list_subscriptions(self) -> list[api.SubscriptionStatus]:
         return [
