@@ -89,6 +89,7 @@ def test_a_viewer_sees_no_administrator_buttons(make_app: Any, paired: RealAgent
 
 @pytest.mark.parametrize("scene", ["failed-over"], indirect=True)
 def test_takeover_time_is_shown_in_the_users_time_zone_with_its_reason(client: Any, scene: RealAgent) -> None:
+    scene.pair.wait(10)  # the reason comes with the other gateway's next report
     scene.amend("status", active={"since_s": 12.0})
     client.set_cookie("hsmx_zone", "Asia/Tokyo")
     (since,) = find_texts(r'data-key="since">(.*?)</p>', client.get(PREFIX + "/").text)
