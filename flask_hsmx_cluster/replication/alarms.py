@@ -173,6 +173,7 @@ class ReplicationAlarms(AgentPart):
         """Reset the alarm state, because this gateway has left its cluster."""
         self._report = {}
         self._follow_failure = None
+        self._stall = ""
         self._streams = StreamHealth()
         self.clear_peer_alarms(gone=True)
 

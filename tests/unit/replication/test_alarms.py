@@ -186,6 +186,14 @@ def test_stalled_worker_triggers_a_check_and_an_alarm_with_the_cause(gateway: Ga
     assert gateway.recorded.count(("alarm_apply_stopped", "info")) == 1
 
 
+def test_stall_is_forgotten_with_the_cluster(gateway: Gateway) -> None:
+    gateway.replicator.stall = "failing"
+    gateway.poll(int(STALL_ALARM_DELAY_S) + 1)
+    assert "apply_stopped" in gateway.alarms()
+    gateway.replication._alarms.forget()
+    assert "apply_stopped" not in {alarm.key for alarm in gateway.replication.alarms()}
+
+
 def test_alarm_for_a_missing_apply_worker_names_no_table_as_the_cause(gateway: Gateway) -> None:
     gateway.replicator.checks["findings"] = [{**MISSING, "key": "table_identity"}]
     gateway.replicator.stall = "missing"
