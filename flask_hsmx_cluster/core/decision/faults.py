@@ -88,7 +88,7 @@ class FaultRules:
         is_explained = bool(doubted) and doubted <= cut_off  # by a fact, in which the peer does no better
         if not is_explained and (move := self._choose_move_in_doubt(peer)):
             return move
-        if is_new or core.doubts.served_ports():  # the reference addresses are a guess too
+        if is_new or peer.failed_takeover or core.doubts.served_ports():  # the reference addresses are a guess too
             mine -= {Cause(CauseKind.NO_REFERENCE)}
         is_fit = not unreached and _facts(peer.causes) <= core.health.causes
         is_healthier = tables.is_healthier(frozenset(cause for cause in mine if cause.kind not in DOUBTS), peer.causes)

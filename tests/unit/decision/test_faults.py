@@ -157,6 +157,13 @@ def test_unreachable_reference_moves_the_role_only_while_nobody_is_served() -> N
     assert observe(core, Traffic("lan0", served=True)) is None
 
 
+def test_unreachable_reference_does_not_move_the_role_to_a_gateway_that_has_returned_it() -> None:
+    core = create_gateway()
+    core.health.causes = {REFERENCE}
+    core.peer = replace(PASSIVE, failed_takeover=True)
+    assert observe(core) is None
+
+
 def test_offer_is_withdrawn_if_the_answer_shows_the_same_fact() -> None:
     core = create_gateway()
     core.handle(events.Carrier("lan0", False), core.now)
