@@ -398,9 +398,7 @@ def _list_calls(gateway: Gateway) -> list[Callable[[], object]]:
 class _DiscardingReport:
     """A preflight report that discards its findings."""
 
-    checked: dict[str, bool] = {}
-
-    def add(self, _key: str, findings: Any) -> None:
+    def add(self, _key: str, findings: Any, **_options: Any) -> None:
         list(findings)
 
 
