@@ -288,7 +288,9 @@ class ConnectionTracking(Participant):
                     stdin=subprocess.DEVNULL,
                     stdout=output,
                     stderr=output,
-                    process_group=0,  # A signal must also reach the child that flushes the kernel's table.
+                    # A signal must also reach the child that flushes the kernel's table. And with the priority of the
+                    # agent's session, a whole table would take the processors from the guests.
+                    start_new_session=True,
                 )
         except OSError as error:
             self._record_failure(now_s, ClusterError(cause_of(error)))

@@ -79,6 +79,8 @@ class Gateway:
         self.started_by: dict[int, tuple[str, ...]] = {}
         #: Whether the guests' queues outlast a power cut. Adding thousands of them again takes minutes.
         self.keeps_queues = False
+        #: The agent's session gets the priority that its unit asks for.
+        self.raises_priority = True
         self.agent: subprocess.Popen[bytes] | None = None
         self.web: subprocess.Popen[bytes] | None = None
         #: The gateway's PostgreSQL server, after :meth:`add_postgres`.
@@ -257,7 +259,8 @@ class Gateway:
     def start_agent(self) -> None:
         argv = (sys.executable, "-m", "flask", "--app", self.app, "cluster", "agent")
         self.agent = self._start("agent", AGENT_UID, AGENT_CAPABILITIES, *argv)
-        raise_priority(self.agent.pid)
+        if self.raises_priority:
+            raise_priority(self.agent.pid)
 
     def start_web(self) -> None:
         options = ("--config", "python:sample_app.lab.web_server", "--bind", self.web_address)

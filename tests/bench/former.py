@@ -14,6 +14,7 @@ def install(lab: Lab) -> None:
     for gateway in lab.gateways:
         gateway.environment["PYTHONPATH"] = str(source.with_name(f"former-{gateway.name}"))
         Installation(gateway).begin(source)
+        gateway.raises_priority = "autogroup" in "".join(unit.read_text() for unit in source.rglob("*.service"))
         if server := gateway.postgres:  # this version has prepared it, but 0.1.0 and 0.2.0 demand other settings
             with (server.data / "postgresql.auto.conf").open("a") as conf:
                 conf.write("track_commit_timestamp = on\n")
