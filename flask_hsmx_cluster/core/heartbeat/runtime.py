@@ -425,7 +425,6 @@ class NodeRuntime:
                     if not self.services.send_role_change_stage(BEFORE_ACTIVE, self.core.why, effect.term):
                         self.dispatch(events.ServicesReady(effect.term, False))
                 case events.RetireServices():
-                    self.writer.quiet_period.begin()
                     term = self.core.term
                     if not self.services.send_role_change_stage(BEFORE_PASSIVE, effect.why, term, drains=effect.drains):
                         self.dispatch(events.ServicesReady(term, True))
