@@ -7,6 +7,7 @@ CLI). Automatic changes are recorded as the agent's events; ``flask cluster watc
 
 from __future__ import annotations
 
+import inspect
 import logging
 from collections.abc import Mapping
 from typing import Any
@@ -99,6 +100,8 @@ def send_safely(signal: NamedSignal, sender: object, /, **keywords: object) -> N
         return
     for receiver in signal.receivers_for(sender):
         try:
+            if inspect.iscoroutinefunction(receiver):
+                raise TypeError("A receiver must not be a coroutine function.")
             receiver(sender, **keywords)
         except Exception:
             log.exception("A receiver of the signal %s has failed", signal.name)

@@ -106,6 +106,15 @@ def test_a_failing_signal_receiver_does_not_prevent_the_refused_write_page(
     assert "A receiver of the signal write-refused has failed" in caplog.text
 
 
+def test_a_receiver_that_would_never_be_awaited_is_logged(app: Flask, caplog: pytest.LogCaptureFixture) -> None:
+    async def receive(_sender: object) -> None:
+        """Never runs."""
+
+    with signals.write_refused.connected_to(receive):
+        signals.send_safely(signals.write_refused, app)
+    assert "must not be a coroutine function" in caplog.text
+
+
 def test_refused_write_page_has_no_link_to_the_active_gateway_if_the_agent_is_down(app: Flask) -> None:
     answer = host(app, refused()).post("/voucher")
     assert answer.status_code == 409
