@@ -272,6 +272,7 @@ def main() -> None:
     fast_socket, slow_socket = open_agent_sockets()
     os.umask(0o002)  # the firmware's user shares the group and must be able to change received files
     os.nice(NICENESS)
+    os.setsid()  # the agent's session has a high priority
     libc = ctypes.CDLL(None)
     for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # rsync and ssh do not need these capabilities
         libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, capability, 0, 0)

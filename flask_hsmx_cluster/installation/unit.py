@@ -100,6 +100,7 @@ def render(site: Site) -> str:
         "Environment": [*dict.fromkeys(variables), quote(f"FLASK_APP={app}")],
         "ExecStart": [" ".join(map(quote, (*site.command, "cluster", "agent")))],
         "ExecStartPost": [*dict.fromkeys((*defaults["ExecStartPost"], *former.get("ExecStartPost", ())))],
+        "LimitNICE": former.get("LimitNICE", defaults["LimitNICE"]),
         "StateDirectory": [name] if in_var_lib else [],
     }
     # A hand-written unit may grant extra capabilities, so the new unit's bounding set must include them.

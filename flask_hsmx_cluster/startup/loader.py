@@ -110,7 +110,7 @@ class Loader:
                 launch.command,
                 {**launch.environment, REPORT_FD: str(inherited)},
                 file_actions=[(os.POSIX_SPAWN_DUP2, descriptor, inherited)],
-                setpgroup=0,
+                setsid=True,
             )
         except OSError:
             os.close(descriptor)

@@ -98,10 +98,11 @@ def test_regenerated_systemd_unit_keeps_the_sites_settings(root: Path) -> None:
 
 def test_regenerated_unit_keeps_the_sites_commands_beside_the_shipped_one() -> None:
     [shipped] = unit.read(unit.SHIPPED.read_text())["ExecStartPost"]
-    text = BY_HAND + "ExecStartPost=/usr/bin/logger started\n"
+    text = BY_HAND + "ExecStartPost=/usr/bin/logger started\nLimitNICE=-15\n"
     for _ in range(2):
         text = unit.render(replace(SITE, former=text))
         assert unit.read(text)["ExecStartPost"] == [shipped, "/usr/bin/logger started"]
+        assert unit.read(text)["LimitNICE"] == ["-15"]
 
 
 def test_a_dhcp_uplink_gives_the_agent_the_right_to_low_ports(root: Path) -> None:
