@@ -88,6 +88,11 @@ class Watcher:
         self._records: list[Any] = []
         self._rest = ""
 
+    @property
+    def pid(self) -> int:
+        assert self._process is not None
+        return self._process.pid
+
     def __enter__(self) -> Self:
         with tempfile.NamedTemporaryFile() as output:
             # Open the file again, to get a read position that is independent of the writer's..

@@ -104,6 +104,8 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
         addresses = stack.enter_context(AddressWatch(active.namespace, passive.namespace))
         ping = stack.enter_context(Pinger(lab.client, lab.outside))
         ping.wait_for_reply(0)
+        with contextlib.suppress(PermissionError):  # a guest has a processor of its own, and waits for no gateway's
+            os.sched_setscheduler(ping.pid, os.SCHED_FIFO, os.sched_param(1))
         stream = stack.enter_context(Conversation(lab))
         if not all(call.survived(0, timeout_s=15) for call in calls.values()):
             raise LabError("a call does not get through")
