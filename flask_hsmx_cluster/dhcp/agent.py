@@ -8,4 +8,4 @@ from .manager import LeaseManager
 
 def register(agent: Agent) -> None:
     if agent.config.dhcp_uplink:
-        agent.add(LeaseManager(agent.cluster, agent.config, agent.store, agent.rpc, agent.wake))
+        agent.add(LeaseManager(agent))

@@ -8,11 +8,10 @@ from __future__ import annotations
 import json
 import logging
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from ..core.agent_config import AgentConfig
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.health.status import provides
@@ -21,12 +20,10 @@ from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io
 from ..core.linux.clock import boot_time_s
 from ..core.linux.virtual_mac import virtual_mac
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
-from ..core.store.store import NodeStore
 from ..core.values import read, write
 from ..errors import ClusterError
 from . import api, kernel
@@ -49,28 +46,20 @@ ASK_INTERVAL_S = LONG_REBOOT_S + 15.0
 _CHECK_PROVIDER = Sentence("Check the modem and the provider. The client keeps asking.")
 
 
-class LeaseManager(Manager):
-    """Follows the DHCP client on the active gateway, and the other gateway's copy of the lease.
-
-    :param wake: a function that makes a periodic job run immediately.
-    """
+class LeaseManager(AgentPart, Manager):
+    """Follows the DHCP client on the active gateway, and the other gateway's copy of the lease."""
 
     URGENT_JOBS = (FOLLOW_JOB,)
     IS_LISTED_FIRST = True
 
-    def __init__(
-        self, cluster: Cluster, config: AgentConfig, store: NodeStore, rpc: PeerRPC, wake: Callable[[str], None]
-    ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._rpc = rpc
-        self._wake = wake
-        self._port = config.dhcp_uplink
-        self._client = Client(Path(config.state_dir), self._port)
+    def __init__(self, core: AgentCore) -> None:
+        super().__init__(core)
+        self._port = core.config.dhcp_uplink
+        self._client = Client(Path(core.config.state_dir), self._port)
         self._modem = ModemWatch(self._port)
         self._asked_at = boot_time_s()
         #: In memory: it survives the agent's restart, but not a reboot, after which its age would be unknown.
-        self._path = Path(config.state_dir, file_io.MEMORY_LINK, "dhcp-lease")
+        self._path = Path(core.config.state_dir, file_io.MEMORY_LINK, "dhcp-lease")
         self._lock = threading.Lock()
         self._answer: Answer | None = None
         self._has_news = False

@@ -10,5 +10,5 @@ from .worker_api import PPPOE
 
 def register(agent: Agent) -> None:
     if services := agent.find(ServicesManager):
-        pppoe = agent.add(PPPoEManager(agent.cluster, agent.config, agent.store, agent.rpc, services))
+        pppoe = agent.add(PPPoEManager(agent, services))
         services.add_participant(PPPOE, pppoe.plan_participant)

@@ -14,7 +14,6 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ..core.agent_config import AgentConfig
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.health.status import provides
@@ -22,14 +21,12 @@ from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io
 from ..core.linux.clock import boot_time_s
 from ..core.linux.netlink import RequestSocket
-from ..core.node.cluster import Cluster
 from ..core.node.manager import DORMANT_INTERVAL_S, Manager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
 from ..core.settings.model import Settings
 from ..core.settings.pppoe import MAX_CONNECTIONS, Connection
-from ..core.store.store import NodeStore
 from ..core.values import read, write
 from ..errors import ClusterError, RequestRefused
 from ..services.manager import ServicesManager
@@ -57,7 +54,7 @@ class LastSessions:
     peer: Sessions = field(default_factory=list)
 
 
-class PPPoEManager(Manager):
+class PPPoEManager(AgentPart, Manager):
     """Watches the connections and runs operators' commands.
 
     :param services: the manager of the services worker, which is the process that dials.
@@ -65,13 +62,8 @@ class PPPoEManager(Manager):
 
     DORMANT_JOBS = (PPPOE_JOB,)
 
-    def __init__(
-        self, cluster: Cluster, config: AgentConfig, store: NodeStore, rpc: PeerRPC, services: ServicesManager
-    ) -> None:
-        self._cluster = cluster
-        self._config = config
-        self._store = store
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, services: ServicesManager) -> None:
+        super().__init__(core)
         self._services = services
         self._states: dict[str, str] = {}
         self._sent_sessions: list[Session] = []
@@ -83,7 +75,7 @@ class PPPoEManager(Manager):
         self._obstacle: Alarm | None = None
         #: When the peer last reported its sessions.
         self._reported_at: float | None = None
-        self._path = Path(config.state_dir, "pppoe-sessions")
+        self._path = Path(core.config.state_dir, "pppoe-sessions")
         self._last = LastSessions()
         self._saved = write(self._last)
 

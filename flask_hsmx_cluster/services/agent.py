@@ -19,6 +19,6 @@ def register(agent: Agent) -> None:
     agent.add(services)
     if services.guest_monitor:
         agent.add(services.guest_monitor)
-    agent.add(ConntrackMonitor(agent.cluster, agent.config, agent.heartbeat, agent.rpc, services.conntrack_status))
+    agent.add(ConntrackMonitor(agent, services.conntrack_status))
     if agent.config.conntrack:
-        agent.add(ConntrackPeerWatcher(agent.cluster, agent.store, agent.rpc, services.set_conntrack_peer))
+        agent.add(ConntrackPeerWatcher(agent, services.set_conntrack_peer))

@@ -7,15 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ..core.agent_config import AgentConfig
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, RequestRefused
@@ -82,25 +79,15 @@ def find_worst_fault(
     return None
 
 
-class ConntrackMonitor(Manager):
+class ConntrackMonitor(AgentPart, Manager):
     """Raises the same alarm on both gateways if either one gets no conntrackd messages from the other.
 
     :param get_status: returns the worker's last report on conntrackd.
     """
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        config: AgentConfig,
-        heartbeat: HeartbeatService,
-        rpc: PeerRPC,
-        get_status: Callable[[], ConntrackStatus],
-    ) -> None:
-        self._cluster = cluster
-        self._rpc = rpc
-        self._config = config
-        self._heartbeat = heartbeat
-        self._planner = Planner(cluster, config)
+    def __init__(self, core: AgentCore, get_status: Callable[[], ConntrackStatus]) -> None:
+        super().__init__(core)
+        self._planner = Planner(core.cluster, core.config)
         self._get_status = get_status
         self._peer_health = HEALTHY
         self._reported_at = self._refused_at = float("-inf")

@@ -6,12 +6,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from itertools import islice
 
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
-from ..core.store.store import NodeStore
 from ..errors import ClusterError
 from .conntrack_nat import read_local_addresses
 from .peer_api import MAX_OWN_ADDRESSES, ExchangeOwnAddresses, OwnAddress, OwnAddresses
@@ -20,18 +18,14 @@ from .planner import ConntrackPeer
 POLL_INTERVAL_S = 5.0
 
 
-class ConntrackPeerWatcher(Manager):
+class ConntrackPeerWatcher(AgentPart, Manager):
     """Exchanges the gateways' own addresses whenever they change.
 
     :param on_change: gets what is known about the other gateway.
     """
 
-    def __init__(
-        self, cluster: Cluster, store: NodeStore, rpc: PeerRPC, on_change: Callable[[ConntrackPeer], None]
-    ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, on_change: Callable[[ConntrackPeer], None]) -> None:
+        super().__init__(core)
         self._on_change = on_change
         self._peer_addresses: tuple[OwnAddress, ...] = ()
         self._delivered: tuple[str, tuple[OwnAddress, ...]] | None = None

@@ -4,27 +4,25 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import MAX_AGE_S, Proof
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.heartbeat.topology import group_shared_addresses_by_port
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.linux.injection import CannotInject
 from ..core.linux.virtual_mac import device_name
-from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..core.settings.model import Settings
 from ..errors import ClusterError
 from ..firewall.named_ports import find_broken_references, read_references
-from ..services.config import ServicesConfig
+from ..services.config import read_services_config
 from .findings import build_outage_alarm, build_warning, summarise_tests
 from .model import Step, UplinkTestResult, find_dialled_port, list_guest_paths
 from .peer_api import MAX_RETRACED, ExchangeUplinkReports, UplinkReport
@@ -65,30 +63,14 @@ class Site(NamedTuple):
     dialled_port: str = ""
 
 
-class UplinkManager(Manager):
-    """Sends the test packets, and raises the alarms about the guests' paths.
-
-    :param read_firmware: a function that returns the firmware's services and hooks.
-    :param wake: a function that makes a periodic job run immediately.
-    """
+class UplinkManager(AgentPart, Manager):
+    """Sends the test packets, and raises the alarms about the guests' paths."""
 
     IS_LISTED_FIRST = True
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        heartbeat: HeartbeatService,
-        rpc: PeerRPC,
-        tracer: Tracer,
-        read_firmware: Callable[[], ServicesConfig],
-        wake: Callable[[str], None],
-    ) -> None:
-        self._cluster = cluster
-        self._heartbeat = heartbeat
-        self._rpc = rpc
+    def __init__(self, core: AgentCore, tracer: Tracer) -> None:
+        super().__init__(core)
         self._tracer = tracer
-        self._read_firmware = read_firmware
-        self._wake = wake
         self._site = Site()
         self._site_lock = threading.Lock()
         self._tracer_lock = threading.Lock()
@@ -182,7 +164,7 @@ class UplinkManager(Manager):
         A hook may load rules, and a service or the provider may bring the route. But a step that passes for one
         network here does not wait for the takeover.
         """
-        firmware = self._read_firmware()
+        firmware = read_services_config(self._config.services)
         brings_route = firmware.services or site.dialled_port
         loaded_later = _RULE_STEPS if firmware.hooks else {Step.ROUTE} if brings_route else set()
         passing = {(watch.path.address.version, step) for watch in site.watches for step in watch.trace.passed}

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 
 from ..core.decision.doubts import OBSERVATION_S
 from ..core.decision.events import GuestsChecked, TrafficObserved
 from ..core.decision.model import CheckResult
 from ..core.health.status import provides
-from ..core.heartbeat.interface import HeartbeatService
 from ..core.linux.clock import boot_time_s
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC
+from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..errors import ClusterError
@@ -39,28 +38,16 @@ DIALLING_TIMEOUT_S = 60.0
 SAMPLE_LIFETIME_S = 120.0
 
 
-class TrafficManager(Manager):
-    """Observes the guests' traffic. Both gateways have the kernel's table, so that a takeover has nothing to do.
-
-    :param wake: a function that makes a periodic job run immediately.
-    """
+class TrafficManager(AgentPart, Manager):
+    """Observes the guests' traffic. Both gateways have the kernel's table, so that a takeover has nothing to do."""
 
     URGENT_JOBS = (TRAFFIC_JOB,)
 
-    def __init__(
-        self,
-        tests: UplinkManager,
-        table: TrafficTable,
-        heartbeat: HeartbeatService,
-        rpc: PeerRPC,
-        wake: Callable[[str], None],
-    ) -> None:
+    def __init__(self, core: AgentCore, tests: UplinkManager, table: TrafficTable) -> None:
+        super().__init__(core)
         self._tests = tests
         self._table = table
         self._observer = TrafficObserver(table)
-        self._heartbeat = heartbeat
-        self._rpc = rpc
-        self._wake = wake
         self._lock = threading.Lock()  # held while the table is used
         self._site = Site()
         self._dialled_at = -math.inf

@@ -266,10 +266,10 @@ def _add_worker_features(gateway: Gateway) -> None:
     files._own_keys = {"key": KEY, "secret": "5" * 64}
     client = ServicesClient(None, store.record)
     services = ServicesManager(cluster, config, heartbeat, rpc, services_worker, client)
-    agent.add(ConntrackMonitor(cluster, config, heartbeat, rpc, services.conntrack_status))
-    agent.add(ConntrackPeerWatcher(cluster, store, rpc, services.set_conntrack_peer))
+    agent.add(ConntrackMonitor(agent, services.conntrack_status))
+    agent.add(ConntrackPeerWatcher(agent, services.set_conntrack_peer))
     agent.add(GuestMonitor(ServicesConfig(), heartbeat, rpc, list))
-    agent.add(PPPoEManager(cluster, config, store, rpc, services))
+    agent.add(PPPoEManager(agent, services))
 
 
 def record_conversation(pair: FuzzPair) -> list[tuple[str, Any]]:

@@ -16,6 +16,7 @@ from flask_hsmx_cluster.dhcp import client, kernel, manager, text, watch
 from flask_hsmx_cluster.dhcp.manager import LeaseManager
 from flask_hsmx_cluster.dhcp.peer_api import GetLease, LeaseReport
 from flask_hsmx_cluster.errors import ConfigError, PeerUnavailable
+from tests.unit.agent_core import make_core
 from tests.unit.settings.examples import GOOD
 
 ADDRESS = "203.0.113.20/24"
@@ -39,7 +40,8 @@ class Gateway:
 
     def restart(self) -> None:
         config = SimpleNamespace(state_dir=str(self.directory), dhcp_uplink="wan0")
-        self.manager = LeaseManager(self, config, self, self, lambda _job: None)
+        core = make_core(cluster=self, config=config, store=self, rpc=self, wake=lambda _job: None)
+        self.manager = LeaseManager(core)
         self.manager.start()
 
     def send(self, request: object) -> LeaseReport | None:

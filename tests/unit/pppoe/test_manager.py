@@ -15,6 +15,7 @@ from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.pppoe import manager
 from flask_hsmx_cluster.pppoe.api import SetConnection
 from flask_hsmx_cluster.pppoe.manager import PPPoEManager
+from tests.unit.agent_core import make_core
 from tests.unit.services.peer_requests import receive
 
 MAC = "02:00:00:00:00:0a"
@@ -39,7 +40,7 @@ class FakeCluster:
         self.reply: dict[str, Any] | Exception = {}
         self.workers_sessions: list[dict[str, Any]] = []
 
-        self.manager = PPPoEManager(self, self.config, self, self, self)  # type: ignore[arg-type]
+        self.manager = PPPoEManager(make_core(cluster=self, config=self.config, store=self, rpc=self), self)
 
     @property
     def peer_sessions(self) -> Any:

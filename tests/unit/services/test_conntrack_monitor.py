@@ -12,6 +12,7 @@ from flask_hsmx_cluster.core.health.alarms import AlarmRegistry
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.services import conntrack_monitor
 from flask_hsmx_cluster.services.text import describe_conntrack_and_internet
+from tests.unit.agent_core import make_core
 from tests.unit.services.peer_requests import deliver
 
 DEAF = {"hears": False, "silent": ["sync0", "backup0"]}
@@ -43,7 +44,8 @@ class Pair:
         config: Any = SimpleNamespace(node_name=name, services="", state_dir="/nonexistent")
         heartbeat: Any = SimpleNamespace(snapshot=lambda: {"peer": {"name": peer}, "paths": self.paths})
         rpc: Any = SimpleNamespace(send=send)
-        return conntrack_monitor.ConntrackMonitor(cluster, config, heartbeat, rpc, lambda: self.statuses[name])
+        core = make_core(cluster=cluster, config=config, heartbeat=heartbeat, rpc=rpc)
+        return conntrack_monitor.ConntrackMonitor(core, lambda: self.statuses[name])
 
     def advance_and_get_alarms(self, seconds: int) -> list[str]:
         """Advance the clock, and return the alarms of both gateways."""

@@ -11,6 +11,7 @@ from flask_hsmx_cluster.services import conntrack_peer
 from flask_hsmx_cluster.services.conntrack_peer import ConntrackPeerWatcher
 from flask_hsmx_cluster.services.peer_api import OwnAddress, OwnAddresses
 from flask_hsmx_cluster.services.planner import ConntrackPeer
+from tests.unit.agent_core import make_core
 
 PEER_ADDRESSES = (OwnAddress(ip_address("203.0.113.12"), "wan0"),)
 
@@ -33,7 +34,8 @@ def gateway(monkeypatch):
     )
     cluster = SimpleNamespace(settings=lambda: settings, node_id="a")
     store = SimpleNamespace(peer=lambda: gateway)
-    gateway.watcher = ConntrackPeerWatcher(cluster, store, SimpleNamespace(send=send), gateway.known.append)
+    core = make_core(cluster=cluster, store=store, rpc=SimpleNamespace(send=send))
+    gateway.watcher = ConntrackPeerWatcher(core, gateway.known.append)
     return gateway
 
 

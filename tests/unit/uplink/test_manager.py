@@ -24,6 +24,7 @@ from flask_hsmx_cluster.uplink.model import Step, UplinkTestResult, list_guest_p
 from flask_hsmx_cluster.uplink.peer_api import MAX_SAMPLE, ExchangeUplinkReports, ShareServedGuests
 from flask_hsmx_cluster.uplink.traffic_manager import TrafficManager
 from flask_hsmx_cluster.uplink.traffic_table import ANSWER_MEMORY_S, ATTEMPT_MEMORY_S, Guest
+from tests.unit.agent_core import make_core
 from tests.unit.settings.examples import GOOD
 
 SETTINGS = replace(GOOD, virtual_ips=GOOD.virtual_ips[:1])
@@ -99,8 +100,10 @@ class Gateway:
             node_id="",
             leased_port=None,
         )
-        self.tests = UplinkManager(self.cluster, heartbeat, self, self, lambda: pair.firmware, self.wake)
-        self.traffic = TrafficManager(self.tests, self.table, heartbeat, self, self.wake)
+        config = SimpleNamespace(services="")
+        core = make_core(cluster=self.cluster, config=config, heartbeat=heartbeat, rpc=self, wake=self.wake)
+        self.tests = UplinkManager(core, self)
+        self.traffic = TrafficManager(core, self.tests, self.table)
 
     def wake(self, job):
         self.due_at[job] = 0
@@ -185,6 +188,7 @@ def pair(monkeypatch):
     for module in (manager, traffic_manager):
         monkeypatch.setattr(module, "boot_time_s", lambda: pair.now)
     monkeypatch.setattr(manager, "read_references", list)
+    monkeypatch.setattr(manager, "read_services_config", lambda _text: pair.firmware)
     pair.run(1)
     return pair
 
