@@ -89,10 +89,13 @@ class Dialler:
             return None
         return Session(self.connection.name, progress.session, progress.concentrator_mac, progress.own_mac)
 
-    def retry_now(self, now: float) -> None:
-        """Skip the redial delay, and give up a search for the provider that began under worse conditions."""
+    def reset_redial_delay(self) -> None:
         self.attempts = 0
         self.due_at = 0.0
+
+    def retry_now(self, now: float) -> None:
+        """Skip the redial delay, and give up a search for the provider that began under worse conditions."""
+        self.reset_redial_delay()
         if self.pppd is not None and self.pppd.log.stage == "discovery":
             self.release(now)
 
@@ -105,11 +108,9 @@ class Dialler:
     def dial(self, program: str, directory: Path, now: float) -> None:
         self.attempts = self.attempts + 1
         self.since = now
-        self.pppd = Pppd(self.connection, program, directory)
         try:
-            self.pppd.start()
+            self.pppd = Pppd(self.connection, program, directory)
         except ConfigError as error:
-            self.pppd = None
             self.fault = join_sentences([error.message, error.remedy])
             self._schedule_redial(now, REDIAL_DELAYS_S)
 
@@ -157,8 +158,7 @@ class Dialler:
         self._kill_at = 0.0
         self.since = now
         if ended:
-            self.attempts = 0
-            self.due_at = 0.0
+            self.reset_redial_delay()
             return now
         self.fault = progress.fault
         self.refused = progress.wrong_password
@@ -188,10 +188,7 @@ class PPPoE(Participant):
         self._changed = threading.Condition()
         self._diallers: dict[str, Dialler] = {}
         self._leaving: list[Dialler] = []  # the diallers of connections that were removed or changed
-        self._program = "/usr/sbin/pppd"
-        self._directory = Path("/nonexistent")
-        self._bound_s = 1.5
-        self._known_sessions: tuple[Session, ...] = ()
+        self._setup = PPPoESetup()
         self._serving = False
         self._stopped = False
         self._may_dial_at = 0.0
@@ -206,23 +203,17 @@ class PPPoE(Participant):
         with self._changed:
             if setup.connections and self._thread is None:
                 self._start_dialling_thread(Path(setup.directory))
-            self._program = setup.program
-            self._bound_s = setup.bound_s
             diallers = {}
             for connection in setup.connections:
-                dialler = self._diallers.pop(connection.name, None)
-                if dialler is None or dialler.connection != connection:
-                    if dialler is not None:
-                        self._leaving.append(dialler)
-                    dialler = Dialler(connection)
-                diallers[connection.name] = dialler
-            self._leaving += self._diallers.values()
+                known = self._diallers.get(connection.name)
+                diallers[connection.name] = known if known and known.connection == connection else Dialler(connection)
+            self._leaving += [dialler for dialler in self._diallers.values() if dialler not in diallers.values()]
             self._diallers = diallers
-            for session in set(setup.others).difference(self._known_sessions):
+            for session in set(setup.others).difference(self._setup.others):
                 # After a quick failover, the session that blocks the line is reported only now.
                 if session.name in diallers and session.mac != read_mac(diallers[session.name].connection.port):
                     diallers[session.name].retry_now(boot_time_s())
-            self._known_sessions = setup.others
+            self._setup = setup
             self._wake()
 
     def is_awaited(self, stage: Stage) -> bool:
@@ -235,25 +226,36 @@ class PPPoE(Participant):
     def after_active(self) -> None:
         """Dial, as soon as the other gateway's sessions have ended."""
         with self._changed:
-            released = self._transition.released
             if self._serving or self._stopped:
                 return
             now = boot_time_s()
             for dialler in self._diallers.values():
                 dialler.paused = False
-                dialler.attempts = 0
-                dialler.due_at = 0.0
+                dialler.reset_redial_delay()
                 dialler.fault = ""
             self._serving = True
-            self._may_dial_at = now if released else now + self._bound_s + MARGIN_S
+            self._may_dial_at = now if self._transition.released else now + self._setup.bound_s + MARGIN_S
             self._wake()
 
     def before_passive(self) -> None:
-        """Disconnect every session cleanly and wait for that, because the peer dials once it becomes active."""
-        self._disconnect_all()
+        """Disconnect every session cleanly and wait for that, because the peer dials once it becomes active.
 
-    def after_passive(self) -> None:
-        self._disconnect_all()
+        Those that take longer than :data:`DISCONNECT_TIMEOUT_S` are killed.
+        """
+        with self._changed:
+            self._serving = False
+            now = boot_time_s()
+            for dialler in self._list_diallers():
+                dialler.release(now)
+            self._wake()
+            if not self._changed.wait_for(
+                lambda: all(dialler.pppd is None for dialler in self._list_diallers()), DISCONNECT_TIMEOUT_S
+            ):
+                for dialler in self._list_diallers():
+                    dialler.kill()
+                self._wake()
+
+    after_passive = before_passive
 
     def stop_now(self) -> None:
         with self._changed:
@@ -292,8 +294,7 @@ class PPPoE(Participant):
                     Sentence("%(name)s is disabled in the settings.", name=name), Sentence("Enable it first.")
                 )
             dialler.paused = not request.connect
-            dialler.due_at = 0.0
-            dialler.attempts = 0
+            dialler.reset_redial_delay()
             self._wake()
 
     def status(self) -> PPPoEReport:
@@ -302,7 +303,7 @@ class PPPoE(Participant):
             return {
                 "connections": [self._build_connection_status(dialler, now) for dialler in self._diallers.values()],
                 "sessions": [write(session) for dialler in self._diallers.values() for session in dialler.sessions],
-                "others": write(self._known_sessions),
+                "others": write(self._setup.others),
                 "alarms": [
                     alarm.as_dict() for dialler in self._diallers.values() for alarm in self._build_alarms(dialler, now)
                 ],
@@ -317,7 +318,6 @@ class PPPoE(Participant):
         """
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory.chmod(0o700)
-        self._directory = directory
         terminate_orphaned_pppd_processes(directory)
         self._thread = threading.Thread(target=self._run, name="pppoe dialler", daemon=True)
         self._thread.start()
@@ -339,9 +339,7 @@ class PPPoE(Participant):
 
     def _dial_or_disconnect_as_needed(self, now: float) -> float:
         """Dial or disconnect each connection as needed. Return when to poll again, in seconds on the boot clock."""
-        next_polls = [now + 60]
-        for dialler in self._list_diallers():
-            next_polls.append(dialler.poll(now) if dialler.pppd is not None else now + 60)
+        next_polls = [dialler.poll(now) for dialler in self._list_diallers() if dialler.pppd is not None]
         self._leaving = [dialler for dialler in self._leaving if dialler.pppd is not None]
         for dialler in self._leaving:
             dialler.release(now)
@@ -356,10 +354,10 @@ class PPPoE(Participant):
                 due_at = max(dialler.due_at, self._may_dial_at)
                 if now >= due_at:
                     self._terminate_former_sessions(dialler)
-                    dialler.dial(self._program, self._directory, now)
+                    dialler.dial(self._setup.program, Path(self._setup.directory), now)
                     due_at = now
                 next_polls.append(due_at)
-        return min(next_polls)
+        return min([*next_polls, now + 60])
 
     def _terminate_former_sessions(self, dialler: Dialler) -> None:
         """End the connection's former sessions at the provider, unless another connection now has the same id."""
@@ -367,7 +365,7 @@ class PPPoE(Participant):
         in_use = [
             replace(session, name=connection.name) for other in self._list_diallers() if (session := other.session)
         ]
-        for former in dict.fromkeys([*dialler.sessions, *self._known_sessions]):
+        for former in dict.fromkeys([*dialler.sessions, *self._setup.others]):
             if former.name == connection.name and former not in in_use:
                 send_padt(connection.port, former.mac, former.concentrator_mac, former.session)
 
@@ -376,21 +374,6 @@ class PPPoE(Participant):
 
     def _should_dial(self, dialler: Dialler) -> bool:
         return self._serving and dialler.connection.enabled and not dialler.paused
-
-    def _disconnect_all(self) -> None:
-        """Disconnect every session, and kill those that take longer than :data:`DISCONNECT_TIMEOUT_S`."""
-        with self._changed:
-            self._serving = False
-            now = boot_time_s()
-            for dialler in self._list_diallers():
-                dialler.release(now)
-            self._wake()
-            if not self._changed.wait_for(
-                lambda: all(dialler.pppd is None for dialler in self._list_diallers()), DISCONNECT_TIMEOUT_S
-            ):
-                for dialler in self._list_diallers():
-                    dialler.kill()
-                self._wake()
 
     def _wake(self) -> None:
         with contextlib.suppress(BlockingIOError):  # A full pipe means that the thread is about to wake up anyway.

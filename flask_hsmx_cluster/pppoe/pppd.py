@@ -22,8 +22,8 @@ from pathlib import Path
 from ..core.i18n.sentence import Sentence, replace_unprintable
 from ..core.linux import file_io
 from ..core.linux.packets import pack_mac
+from ..core.settings.pppoe import Connection
 from ..errors import ConfigError, cause_of
-from .config import Connection
 
 #: An unprivileged pppd can load its plugin only through this file in /etc/ppp/peers, which root has written.
 PEER_FILE = "hsmx-cluster"
@@ -231,42 +231,31 @@ _EXITS = {
 
 
 class Pppd:
-    """A pppd process. Use it from one thread, which must outlive it; any thread may call :meth:`kill`.
+    """Starts a pppd process, which dials the connection.
+
+    Use it from one thread, which must outlive it; any thread may call :meth:`kill`.
 
     :param program: path of pppd.
     :param directory: where the options file goes; no other program uses it.
+    :raises ConfigError: there is no such port, no pppd, or its file cannot be written.
     """
 
     def __init__(self, connection: Connection, program: str, directory: Path) -> None:
         self.connection = connection
         self.log = PppdLog()
         self.code: int | None = None
-        self._program = program
         self._file = directory / f"{connection.name}.options"
-        self._process: subprocess.Popen[bytes] | None = None
         self._rest = b""
         self._stop_requested = False
-
-    def start(self) -> None:
-        """Start pppd, which dials the connection.
-
-        :raises ConfigError: there is no such port, no pppd, or its file cannot be written.
-        """
         privileged = os.geteuid() == 0
         # setpriv makes pppd die with this process.
         # That fails if pppd is setuid root, which terminate_orphaned_pppd_processes() ends later.
-        argv = [
-            "setpriv",
-            "--pdeathsig",
-            "TERM",
-            self._program,
-            *build_arguments(self.connection, privileged, self._file),
-        ]
-        self.log.own_mac = read_mac(self.connection.port)
+        argv = ["setpriv", "--pdeathsig", "TERM", program, *build_arguments(connection, privileged, self._file)]
+        self.log.own_mac = read_mac(connection.port)
         if not self.log.own_mac:  # Check the port first, because pppd would report a missing port as an unknown option.
-            raise ConfigError(Sentence("This gateway has no interface %(port)s.", port=self.connection.port))
+            raise ConfigError(Sentence("This gateway has no interface %(port)s.", port=connection.port))
         try:
-            file_io.write(self._file, options(self.connection, privileged))
+            file_io.write(self._file, options(connection, privileged))
             self._process = subprocess.Popen(
                 argv,
                 stdin=subprocess.DEVNULL,
@@ -285,17 +274,16 @@ class Pppd:
 
     def fileno(self) -> int:
         """Return the file descriptor of pppd's log."""
-        assert self._process is not None and self._process.stdout is not None
+        assert self._process.stdout is not None
         return self._process.stdout.fileno()
 
     def read(self) -> bool:
         """Read the pending log output; return whether pppd still runs."""
-        process = self._process
-        if process is None or self.code is not None:
+        if self.code is not None:
             return False
         closed = False
         left = MAX_LOG
-        try:
+        with contextlib.suppress(BlockingIOError):
             while left > 0:
                 if closed := not (data := os.read(self.fileno(), 65536)):
                     break
@@ -310,15 +298,13 @@ class Pppd:
             else:
                 self.log.fault = Sentence("pppd was killed because it flooded its log.")
                 self.kill()
-        except BlockingIOError:
-            pass
         try:
-            code = process.wait(0.2 if closed else 0)
+            code = self._process.wait(0.2 if closed else 0)
         except subprocess.TimeoutExpired:
             return True
         self._remove_options_file()
-        assert process.stdout is not None
-        process.stdout.close()
+        assert self._process.stdout is not None
+        self._process.stdout.close()
         self.code = code
         self._terminate_session()
         if not self.log.fault and not self._stop_requested:
@@ -344,9 +330,8 @@ class Pppd:
 
     def _send_signal_to_pppd(self, number: signal.Signals) -> None:
         self._stop_requested = True
-        if self._process is not None and self.code is None:
-            with contextlib.suppress(OSError):
-                self._process.send_signal(number)
+        with contextlib.suppress(OSError):
+            self._process.send_signal(number)
 
     def _remove_options_file(self) -> None:
         with contextlib.suppress(OSError):

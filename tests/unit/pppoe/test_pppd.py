@@ -253,7 +253,6 @@ def test_options_file_is_private_and_removed_once_pppd_has_read_it(tmp_path: Pat
     echo "$@" >{tmp_path}/told; env >>{tmp_path}/told
     echo; exit 19"""
     run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
-    run.start()
     read_until_exit(run)
     assert (tmp_path / "mode").read_text() == "600\n"
     assert 'password "geheim"' in (tmp_path / "seen").read_text()
@@ -269,7 +268,6 @@ def test_options_file_is_kept_while_pppd_has_loaded_its_plugin_but_not_yet_read_
     echo Plugin pppoe.so loaded.; while [ ! -e {tmp_path}/go ]; do sleep 0.02; done
     cp "$options" {tmp_path}/seen; echo PPP session is 1; exit 16"""
     run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
-    run.start()
     select.select([run], [], [], 5)
     assert run.read()
     (tmp_path / "go").touch()
@@ -280,7 +278,6 @@ def test_options_file_is_kept_while_pppd_has_loaded_its_plugin_but_not_yet_read_
 
 def test_pppd_is_not_killed_for_many_short_log_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, "exec sleep 60"), tmp_path)
-    run.start()
     pieces = [f"PPP session is {number}\n".encode() for number in range(1, 30)]
 
     def read(_file: int, _most: int) -> bytes:
@@ -301,9 +298,8 @@ def test_pppd_is_not_killed_for_many_short_log_writes(tmp_path: Path, monkeypatc
 
 
 def test_dialling_on_a_missing_network_port_reports_an_error(tmp_path: Path) -> None:
-    run = pppd.Pppd(Connection("fibre", "gone0", "hotel", "geheim"), create_fake_pppd(tmp_path, "exit 2"), tmp_path)
     with pytest.raises(ConfigError, match="no interface gone0"):
-        run.start()
+        pppd.Pppd(Connection("fibre", "gone0", "hotel", "geheim"), create_fake_pppd(tmp_path, "exit 2"), tmp_path)
     assert not list(tmp_path.glob("*.options"))
 
 
@@ -315,15 +311,13 @@ def test_session_terminate_packet_is_sent_if_pppd_exits_without_sending_it(
     monkeypatch.setattr(pppd, "send_padt", lambda *arguments: sent.append(arguments))
     script = f"echo PPP session is 7; echo Connected to 02:AA:BB:CC:DD:EE via interface lo; {how}"
     run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
-    run.start()
     read_until_exit(run)
     run.kill()
     assert sent == [("lo", run.log.own_mac, "02:aa:bb:cc:dd:ee", 7)]
 
 
 def test_missing_pppd_is_reported_with_a_remedy_and_leaves_no_file(tmp_path: Path) -> None:
-    run = pppd.Pppd(ON_LO, str(tmp_path / "missing"), tmp_path)
-    run.start()  # setpriv starts, and reports that pppd is missing
+    run = pppd.Pppd(ON_LO, str(tmp_path / "missing"), tmp_path)  # setpriv starts, and reports that pppd is missing
     read_until_exit(run)
     assert run.log.fault
     assert not list(tmp_path.glob("*.options"))
@@ -332,7 +326,6 @@ def test_missing_pppd_is_reported_with_a_remedy_and_leaves_no_file(tmp_path: Pat
 def test_orphaned_pppd_is_terminated(tmp_path: Path) -> None:
     script = "trap 'exit 5' TERM; echo PPP session is 1; while :; do sleep 0.05; done"
     run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
-    run.start()
     while not run.log.session:
         assert run.read()
         select.select([run], [], [], 5)

@@ -363,7 +363,6 @@ def test_pppd_that_floods_its_log_is_killed(tmp_path: Path) -> None:
     program.write_text("#!/bin/sh\nexec yes 'PPP session is 7'\n")
     program.chmod(0o755)
     run = Pppd(Connection("fibre", "lo", "hotel", "geheim"), str(program), tmp_path)
-    run.start()
     assert within(60, lambda: not run.read())
     assert run.log.fault == "pppd was killed because it flooded its log."
     assert run.code is not None
