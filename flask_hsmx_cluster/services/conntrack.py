@@ -178,29 +178,30 @@ class ConnectionTracking(Participant):
         """Keep conntrackd running as the role requires, and poll it."""
         if self._draining and self._active:
             self._pause()  # The first tick comes halfway through the drain. By then, new connections go to the peer.
-        if self._setup is None or (self._paused and self._active):
+        setup = self._setup
+        if setup is None or (self._paused and self._active):
             return
         if self._process is not None and self._process.poll() is not None:
-            self._handle_conntrackd_exit(now_s)
-        if self._process is not None and self._is_configuration_outdated():
+            self._handle_conntrackd_exit(setup, now_s)
+        if self._process is not None and self._is_configuration_outdated(setup):
             self._kill()
         if self._active:
-            self._translations.remove(now_s, (*self._setup.shared, *self._setup.aliases))
+            self._translations.remove(now_s, (*setup.shared, *setup.aliases))
             # A hang-up closes the masqueraded connections, so the reports to the peer must stop before it.
             self.exclusive = self._translations.has_dialled_address()
         if self._process is None and now_s >= self._next_start_s:
-            self._start(now_s)
+            self._start(setup, now_s)
         try:
-            self._supervise(now_s)
+            self._supervise(setup, now_s)
         except ClusterError:
             if not self._silenced:  # An emergency stop interrupts commands.
                 raise
 
-    def _supervise(self, now_s: float) -> None:
-        if self._setup is None or self._process is None:
+    def _supervise(self, setup: ConntrackSetup, now_s: float) -> None:
+        if self._process is None:
             return
         if not self._ready:
-            if self._setup.control_socket.exists():
+            if setup.control_socket.exists():
                 self._initialize_daemon(now_s)
             elif now_s > self._started_s + _START_TIMEOUT_S:
                 self._send_signal(signal.SIGKILL)
@@ -211,12 +212,12 @@ class ConnectionTracking(Participant):
             self._run_command_or_kill_daemon("-R", "-B")
         is_peer_missing = self._copy is _Copy.OUTDATED and now_s > self._started_s + _FIRST_MESSAGE_TIMEOUT_S
         if not self._active and self._copy is not _Copy.CURRENT and (is_poll_due or not is_peer_missing):
-            self._renew_copy(now_s)
+            self._renew_copy(setup, now_s)
         if is_poll_due:
             self._next_poll_s = now_s + _POLL_INTERVAL_S
-            self._poll(now_s)
+            self._poll(setup, now_s)
             if port := self._reception.find_working_link_port():
-                self._change_link(port, now_s)
+                self._change_link(setup, port, now_s)
 
     def status(self) -> ConntrackReport:
         alarms = []
@@ -260,18 +261,15 @@ class ConnectionTracking(Participant):
     def _is_running(self) -> bool:
         return self._ready and self._process is not None and self._process.poll() is None
 
-    def _is_configuration_outdated(self) -> bool:
-        assert self._setup is not None
-        has_new_peer_address = not self._setup.peer_addresses.keys() <= self._ignored
+    def _is_configuration_outdated(self, setup: ConntrackSetup) -> bool:
+        has_new_peer_address = not setup.peer_addresses.keys() <= self._ignored
         return self._started_as_active != self._active or (self._active and has_new_peer_address)
 
-    def _start(self, now_s: float) -> None:
-        assert self._setup is not None
-        setup = self._setup
+    def _start(self, setup: ConntrackSetup, now_s: float) -> None:
         try:
             self._ignored = {*read_local_addresses(), *setup.peer_addresses}
             # Load the packet rules first, because they make the kernel load the module nf_conntrack.
-            self._load_nftables_rules()
+            nftables.replace_table(TABLE, render_packet_rules(setup))
             Path(setup.directory).mkdir(mode=0o700, exist_ok=True)
             file_io.write(
                 setup.config_file,
@@ -314,24 +312,24 @@ class ConnectionTracking(Participant):
         self._problem = None
         self._trouble.over()
 
-    def _handle_conntrackd_exit(self, now_s: float) -> None:
-        assert self._process is not None and self._setup is not None
+    def _handle_conntrackd_exit(self, setup: ConntrackSetup, now_s: float) -> None:
+        assert self._process is not None
         code = self._process.returncode
         self._process = None
+        self._ready = False
         if now_s - self._started_s > _STABLE_UPTIME_S:
             self._restart_delay_s = _MIN_RESTART_DELAY_S
         if self._silenced:
-            self._ready = self._silenced = False
+            self._silenced = False
             # Restart only after the shared addresses expire, or conntrackd would report their connections as closed.
-            self._next_start_s = now_s + self._setup.lease_s
+            self._next_start_s = now_s + setup.lease_s
             return
-        output = _read_file_tail(self._setup.output_file).strip().splitlines()
-        self._ready = False
+        output = _read_file_tail(setup.output_file).strip().splitlines()
         self._entries = {}
         why = (
             _LOG_PREFIX.sub("", output[-1])[-200:] if output else Sentence("it exited with status %(code)s", code=code)
         )
-        remedy = Sentence("It is restarted automatically. Its log is %(output)s.", output=self._setup.output_file)
+        remedy = Sentence("It is restarted automatically. Its log is %(output)s.", output=setup.output_file)
         self._record_failure(now_s, ClusterError(Sentence("it did not answer") if self._hung else why, remedy))
 
     def _record_failure(self, now_s: float, problem: ClusterError) -> None:
@@ -347,12 +345,12 @@ class ConnectionTracking(Participant):
         self._next_start_s = now_s + self._restart_delay_s
         self._restart_delay_s = min(2 * self._restart_delay_s, _MAX_RESTART_DELAY_S)
 
-    def _change_link(self, port: str, now_s: float) -> None:
+    def _change_link(self, setup: ConntrackSetup, port: str, now_s: float) -> None:
         """Restart conntrackd on another link. By itself, it changes links only when a link loses its carrier."""
         log.info("conntrackd receives no messages: switching to %s", port)
         self._kill()
         self._first_port = port
-        self._start(now_s)
+        self._start(setup, now_s)
 
     def _send_signal(self, number: signal.Signals) -> None:
         process = self._process
@@ -376,9 +374,8 @@ class ConnectionTracking(Participant):
 
     # -- its commands ---------------------------------------------------------------------------------------------
 
-    def _renew_copy(self, now_s: float) -> None:
+    def _renew_copy(self, setup: ConntrackSetup, now_s: float) -> None:
         """Replace the kernel's connections with those of the active gateway, one step at a time."""
-        assert self._setup is not None
         before = self._received_bytes
         counters = parse_link_counters(self._run_command_or_kill_daemon("-s link"))
         self._received_bytes = sum(link.size for link in counters.values())
@@ -392,7 +389,7 @@ class ConnectionTracking(Participant):
                 self._heard_at = self._next_poll_s = now_s
             return
         # The worker of a restarted agent begins as passive, even on a gateway that serves.
-        if self._copy is _Copy.OUTDATED and self._received_bytes and not self._has_shared_address():
+        if self._copy is _Copy.OUTDATED and self._received_bytes and not _has_shared_address(setup):
             self._copy = _Copy.FLUSHING
             self._run_command_or_kill_daemon("-F")
         if self._copy is _Copy.FLUSHING and _wait_briefly(lambda: not self._run_command_or_kill_daemon("-s process")):
@@ -401,36 +398,30 @@ class ConnectionTracking(Participant):
             self._fill_deadline_s = now_s + _FILL_TIMEOUT_S
             self._run_command_or_kill_daemon("-n")
 
-    def _has_shared_address(self) -> bool:
-        assert self._setup is not None
-        return not read_local_addresses().keys().isdisjoint(self._setup.shared)
-
     def _commit_cache(self) -> None:
         """Write the connections of an older peer to the kernel. Until now they were only in conntrackd's cache."""
         began = time.monotonic()
         self._run_command("-c")
         self._commit = {"took_ms": round((time.monotonic() - began) * 1000, 1), "entries": self._entries.get("peer")}
 
-    def _poll(self, now_s: float) -> None:
+    def _poll(self, setup: ConntrackSetup, now_s: float) -> None:
         """Count the connections, and check that the packet rules still exist."""
-        assert self._setup is not None
         entries = parse_connection_counts(self._run_command_or_kill_daemon("-s"))
         with suppress(OSError):
             if "peer" not in entries:  # The peer's connections are in the kernel, beside a few of this gateway's.
                 entries["peer"] = int(_CONNTRACK_COUNT.read_text())
                 self._full = entries["peer"] >= _FULL_SHARE * int(_CONNTRACK_MAX.read_text())
-            if self._setup.output_file.stat().st_size > _MAX_LOG_BYTES:
-                os.truncate(self._setup.output_file, 0)
+            if setup.output_file.stat().st_size > _MAX_LOG_BYTES:
+                os.truncate(setup.output_file, 0)
         self._entries = entries
-        self._poll_link_counters(now_s)
+        self._poll_link_counters(setup, now_s)
         try:
             nftables.run("nft", "list", "table", "inet", TABLE)
         except ClusterError:  # Another program has flushed the whole nftables ruleset.
-            self._load_nftables_rules()
+            nftables.replace_table(TABLE, render_packet_rules(setup))
         self._problem = None
 
-    def _poll_link_counters(self, now_s: float) -> None:
-        assert self._setup is not None
+    def _poll_link_counters(self, setup: ConntrackSetup, now_s: float) -> None:
         counters = parse_link_counters(self._run_command_or_kill_daemon("-s link"))
         heard = self._reception.has_new_messages
         self._reception.record_counters(counters)
@@ -439,13 +430,9 @@ class ConnectionTracking(Participant):
         # The peer's conntrackd may have restarted and missed updates, so resynchronise.
         if self._reception.has_new_messages and not heard:
             self._run_command("-B" if self._active else "-n")
-        send_probes([link for link in self._setup.links if link.port in counters and not counters[link.port].used])
+        send_probes([link for link in setup.links if link.port in counters and not counters[link.port].used])
         with suppress(OSError):
             self._no_events = _EVENTS.read_text().strip() == "0"
-
-    def _load_nftables_rules(self) -> None:
-        assert self._setup is not None
-        nftables.replace_table(TABLE, render_packet_rules(self._setup))
 
     def _run_command_or_kill_daemon(self, *options: str) -> str:
         """Run a conntrackd command. If conntrackd does not respond, kill it, so that it is restarted."""
@@ -464,6 +451,10 @@ class ConnectionTracking(Participant):
         assert self._setup is not None
         command = (self._setup.program, "-C", str(self._setup.config_file))
         return "".join(nftables.run(*command, *option.split(), timeout_s=_COMMAND_TIMEOUT_S) for option in options)
+
+
+def _has_shared_address(setup: ConntrackSetup) -> bool:
+    return not read_local_addresses().keys().isdisjoint(setup.shared)
 
 
 def _wait_briefly(condition: Callable[[], bool]) -> bool:

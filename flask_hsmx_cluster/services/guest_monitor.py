@@ -7,6 +7,7 @@ also ill health if the self-tests show that the peer would do better, or if the 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 
 from ..core.decision.events import GuestsChecked
 from ..core.decision.model import Cause, CauseKind, CheckResult
@@ -236,12 +237,10 @@ class GuestMonitor:
 
     def _fetch_peer_results(self, failing: bool) -> Results:
         peer = self._heartbeat.snapshot()["peer"]
-        if not peer or peer["role"] != "passive":
-            return {}
-        try:
-            return self._rpc.send(GetGuestChecks(failing=failing))["checks"]
-        except ClusterError:  # a peer of an older version does not know this request
-            return {}
+        if peer and peer["role"] == "passive":
+            with suppress(ClusterError):  # a peer of an older version does not know this request
+                return self._rpc.send(GetGuestChecks(failing=failing))["checks"]
+        return {}
 
     @handles(GetGuestChecks)
     def get_guest_checks(self, request: GetGuestChecks) -> PeerGuestChecks:

@@ -45,22 +45,19 @@ class Checks(Participant):
 
     def __init__(self, runner: Runner) -> None:
         self._runner = runner
-        self._owner = ""
-        self._checks: list[Check] = []
+        self._setup = FirmwareSetup()
         self._results: dict[str, _CheckResult] = {}
         self._due: dict[str, float] = {}
         self._thread: threading.Thread | None = None
 
     def configure(self, data: Mapping[str, object]) -> None:
-        setup = read(FirmwareSetup, data)
-        self._owner = setup.owner
-        self._checks = list(setup.checks)
-        has_callables = any(not check.command for check in self._checks)
-        self._runner.register_participant(self.name, setup.runner if has_callables else (), self._owner)
+        self._setup = read(FirmwareSetup, data)
+        has_callables = any(not check.command for check in self._setup.checks)
+        self._runner.register_participant(self.name, self._setup.runner if has_callables else (), self._setup.owner)
         self._runner.ensure_running()
         self._results = {}
         self._due = {}
-        if self._checks and self._thread is None:
+        if self._setup.checks and self._thread is None:
             self._thread = threading.Thread(target=self._run, name="checks", daemon=True)
             self._thread.start()
 
@@ -70,13 +67,13 @@ class Checks(Participant):
     def status(self) -> ChecksReport:
         now = boot_time_s()
         return {
-            "checks": [self._build_check_status(check, now) for check in self._checks],
-            "proofs": [write(self._build_readiness_proof(check)) for check in self._checks if check.moves_role],
+            "checks": [self._build_check_status(check, now) for check in self._setup.checks],
+            "proofs": [write(self._build_readiness_proof(check)) for check in self._setup.checks if check.moves_role],
             "alarms": [alarm.as_dict() for alarm in self._build_alarms()],
         }
 
     def _build_alarms(self) -> Iterator[Alarm]:
-        for check in self._checks:
+        for check in self._setup.checks:
             if (result := self._results.get(check.name)) and result.problem:
                 text = Sentence(
                     "Check %(name)s fails on this gateway: %(problem)s", name=check.name, problem=result.problem
@@ -101,7 +98,7 @@ class Checks(Participant):
         else:
             text = Sentence("Check %(name)s passes on the passive gateway.", name=name)
         # The checks run one after another, so their timeouts add up.
-        max_age_s = MAX_AGE_S + check.every_s + sum(other.limit_s for other in self._checks)
+        max_age_s = MAX_AGE_S + check.every_s + sum(other.limit_s for other in self._setup.checks)
         return Proof(key, subject, not result.problem, text, result.at, max_age_s)
 
     def _build_check_status(self, check: Check, now: float) -> CheckStatus:
@@ -117,7 +114,7 @@ class Checks(Participant):
 
     def _run(self) -> None:
         while True:
-            for check in self._checks:
+            for check in self._setup.checks:
                 if boot_time_s() >= self._due.get(check.name, 0.0) and (check.command or self._runner.ready):
                     with contextlib.suppress(AppNotLoaded):  # the check did not run, so its last result stays
                         self._results[check.name] = self._run_check(check)
@@ -131,7 +128,7 @@ class Checks(Participant):
         """
         try:
             if check.command:
-                mark = f"{self._owner}:checks"
+                mark = f"{self._setup.owner}:checks"
                 Program(check.command, mark, privileged=False).wait_for_success(check.limit_s)
             else:
                 self._runner.call(check.number, check.limit_s, None)

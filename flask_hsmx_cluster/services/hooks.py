@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import logging
 import os
@@ -14,6 +15,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import TypedDict
 
+from ..core.backoff import Backoff
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable, restore_translatable_texts
@@ -69,10 +71,9 @@ class Runner:
         self._program: Program | None = None
         self._pid = 0  # The process that has loaded the app. It may be a service, for which the program only stands.
         self._socket: socket.socket | None = None
-        self._number = 0
+        self._call_ids = itertools.count(1)
         self._waiting: dict[int, Future[str]] = {}
-        self._started_at = float("-inf")
-        self._restart_delay_s = 0.0
+        self._restarts = Backoff(MIN_RESTART_DELAY_S, MAX_RESTART_DELAY_S)
         self._lock = threading.Lock()  # This lock guards the state of the calls. It is held only briefly.
         self._process_lock = threading.Lock()  # This lock is held while the runner starts or stops, which can be slow.
         self.ready = False  #: True once the runner process has loaded the app.
@@ -88,7 +89,7 @@ class Runner:
             self._users = self._users | {user} if argv else self._users - {user}
             if argv and (argv, f"{owner}:app") != (self._argv, self._mark):
                 self._stop()
-                self._restart_delay_s = 0.0
+                self._restarts.reset()
                 self._argv = argv
                 self._mark = f"{owner}:app"
                 kill_leftovers(self._mark)
@@ -115,14 +116,12 @@ class Runner:
                         self.responsive_at = boot_time_s()
                     return
                 self._stop()  # Stop explicitly, because a child process of a hook may keep the connection open.
-            if self._users and boot_time_s() - self._started_at >= self._restart_delay_s:
+            if self._users and self._restarts.begin_attempt_if_due(boot_time_s()):
                 self._start()
         finally:
             self._process_lock.release()
 
     def _start(self) -> None:
-        self._started_at = boot_time_s()
-        self._restart_delay_s = min(max(MIN_RESTART_DELAY_S, 2 * self._restart_delay_s), MAX_RESTART_DELAY_S)
         own_socket, runner_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with runner_socket:
             program = Program(
@@ -151,8 +150,7 @@ class Runner:
         with self._lock:
             if self._socket is None:
                 raise AppNotLoaded(Sentence("the app is not loaded."), _SEE_LOG)
-            self._number += 1
-            call_id = self._number
+            call_id = next(self._call_ids)
             answer = Future[str]()
             waiting = self._waiting
             program = self._program
@@ -201,7 +199,7 @@ class Runner:
                         if self._socket is own_socket:
                             self._pid = self._pid if self.ready else _read_pid(data)
                             self.ready = True
-                            self._restart_delay_s = MIN_RESTART_DELAY_S
+                            self._restarts.delay_s = MIN_RESTART_DELAY_S
                     _dispatch_reply(data, waiting)
             with self._lock:
                 if self._socket is own_socket:  # the runner exited unexpectedly

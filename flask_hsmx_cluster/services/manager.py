@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from functools import partial
+from typing import cast
 
 from ..core.agent_config import AgentConfig
 from ..core.decision.model import Cause, CauseKind
@@ -124,9 +125,8 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         """Start the worker if it is needed and does not run, and configure it if anything has changed."""
         with ExitStack() as afterwards, self._lock_worker_for_setup():
             settings = self._cluster.settings()
-            plans = (
-                self._build_participant_plans(settings) if settings else {}
-            )  # outside of a cluster there are no roles
+            # Outside of a cluster there are no roles.
+            plans = self._build_participant_plans(settings) if settings else {}
             follow = bool(plans)
             self._needs_proof = any(plan.needs_proof for plan in plans.values())
             self._conntrack_absent = settings is not None and self._planner.is_conntrackd_missing(settings)
@@ -259,7 +259,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
     def get_participant_report(self, key: ParticipantReportKey[Report]) -> Report | None:
         """Return a participant's last report; None before the first."""
-        return key.extract_report(self._report["participants"])
+        return cast("Report | None", self._report["participants"].get(key.name))
 
     def set_conntrack_peer(self, peer: ConntrackPeer) -> None:
         self._planner.conntrack_peer = peer

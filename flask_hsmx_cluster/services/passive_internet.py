@@ -197,9 +197,7 @@ class PassiveInternet(Participant):
             took_ms = round((time.monotonic() - began) * 1000, 1)
             through_peer = f"dev {link.port} " in run("ip", "route", "get", reached)
             result: PassiveInternetReport = {"state": "reachable", "took_ms": took_ms, "through_peer": through_peer}
-        except ClusterError as error:
-            result = {"state": "unreachable", "problem": error.message}
-        except OSError as error:
+        except (ClusterError, OSError) as error:
             result = {"state": "unreachable", "problem": cause_of(error)}
         if result["state"] != self._probe_result.get("state"):
             log.info("The internet is %s (%s port %d)", result["state"], *target)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, Any, Generic, TypedDict, TypeVar
+from typing import Annotated, Generic, TypedDict, TypeVar
 
 from ..core.health.status import AlarmJson
 from ..core.linux.nftables import validate_address, validate_port
@@ -56,15 +56,11 @@ class GetReport(WorkerRequest[WorkerReport], name="look", timeout_s=3.0):
     """Return the stage and each participant's report."""
 
 
+@dataclass(frozen=True)
 class ParticipantReportKey(Generic[Report]):
     """The name that identifies a participant in messages to and from the worker, and the type of its report."""
 
-    def __init__(self, name: str) -> None:
-        self.name = name
-
-    def extract_report(self, reports: Mapping[str, Any]) -> Report | None:
-        report: Report | None = reports.get(self.name)
-        return report
+    name: str
 
 
 # -- services, hooks and checks -------------------------------------------------------------------------------

@@ -28,41 +28,33 @@ _REMEDIES = {
 def describe_failure(step: Step, path: GuestInternetPath, trace: UplinkTestResult) -> str:
     network = str(path.address.network)
     uplink = trace.uplink
-    match step:
-        case Step.CARRIER:
-            return Sentence("The uplink %(uplink)s has no carrier.", uplink=uplink)
-        case Step.ROUTER:
-            return Sentence("The router on the uplink %(uplink)s does not answer.", uplink=uplink)
-        case Step.ROUTE:
-            return Sentence("The kernel does not route packets from %(network)s to the uplink.", network=network)
-        case Step.LOCAL_ROUTE:
-            return Sentence("Packets to %(network)s do not leave through %(port)s.", network=network, port=path.port)
-        case Step.ARP:
-            return Sentence("The kernel does not answer ARP or neighbour discovery on %(port)s.", port=path.port)
-        case Step.FORWARD:
-            return Sentence(
-                "A test packet from %(network)s does not leave through %(uplink)s.", network=network, uplink=uplink
-            )
-        case Step.NAT:
-            return Sentence(
-                "A test packet from %(network)s leaves through %(uplink)s without NAT.", network=network, uplink=uplink
-            )
-        case Step.UPLINK_ARP:
-            return Sentence("The kernel does not answer ARP for the NAT address on %(uplink)s.", uplink=uplink)
-        case Step.REPLY:
-            return Sentence(
-                "A test reply from %(uplink)s does not get through to %(network)s.", network=network, uplink=uplink
-            )
-        case Step.TCP:
-            return Sentence(
-                "Pings from %(network)s leave through %(uplink)s, but TCP port 80 does not.",
-                network=network,
-                uplink=uplink,
-            )
-        case Step.PING:
-            return Sentence("Pings and TCP port 80 from %(network)s get no answer.", network=network)
-        case Step.PEER:
-            return Sentence("The active gateway does not answer on %(port)s.", port=path.port)
+    problems = {
+        Step.CARRIER: Sentence("The uplink %(uplink)s has no carrier.", uplink=uplink),
+        Step.ROUTER: Sentence("The router on the uplink %(uplink)s does not answer.", uplink=uplink),
+        Step.ROUTE: Sentence("The kernel does not route packets from %(network)s to the uplink.", network=network),
+        Step.LOCAL_ROUTE: Sentence(
+            "Packets to %(network)s do not leave through %(port)s.", network=network, port=path.port
+        ),
+        Step.ARP: Sentence("The kernel does not answer ARP or neighbour discovery on %(port)s.", port=path.port),
+        Step.FORWARD: Sentence(
+            "A test packet from %(network)s does not leave through %(uplink)s.", network=network, uplink=uplink
+        ),
+        Step.NAT: Sentence(
+            "A test packet from %(network)s leaves through %(uplink)s without NAT.", network=network, uplink=uplink
+        ),
+        Step.UPLINK_ARP: Sentence("The kernel does not answer ARP for the NAT address on %(uplink)s.", uplink=uplink),
+        Step.REPLY: Sentence(
+            "A test reply from %(uplink)s does not get through to %(network)s.", network=network, uplink=uplink
+        ),
+        Step.TCP: Sentence(
+            "Pings from %(network)s leave through %(uplink)s, but TCP port 80 does not.",
+            network=network,
+            uplink=uplink,
+        ),
+        Step.PING: Sentence("Pings and TCP port 80 from %(network)s get no answer.", network=network),
+        Step.PEER: Sentence("The active gateway does not answer on %(port)s.", port=path.port),
+    }
+    return problems[step]
 
 
 def summarise_tests(watches: Sequence[PathWatch]) -> tuple[bool | None, str]:

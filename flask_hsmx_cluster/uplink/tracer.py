@@ -315,9 +315,7 @@ class _UplinkTestRun:
         asks_arp = is_ethernet and len(public) == 4 and self._results[Step.NAT] and not lacks_address
         if asks_arp:
             frames.append(build_neighbour_request_frame(self._nobody, source_mac, public))
-
-        def send() -> None:
-            self._injector.inject(link.device, frames)
+        send = partial(self._injector.inject, link.device, frames)
 
         def is_reply(packet: Packet) -> bool:
             return self._is_packet_sent_to_guest(packet, Kind.ECHO_REPLY) and packet.source == self._outside

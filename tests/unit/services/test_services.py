@@ -426,14 +426,14 @@ def test_hook_runner_loads_the_app_once_and_forks_a_process_for_each_call(
         [alarm] = checks.status()["alarms"]
         assert "Check poor fails on this gateway: it returned False." in alarm["text"]
         monkeypatch.setattr(services_hooks, "MIN_RESTART_DELAY_S", 3600.0)
-        assert within(20, lambda: runner._restart_delay_s == 3600), "from the next answer on"
+        assert within(20, lambda: runner._restarts.delay_s == 3600), "from the next answer on"
         os.kill(program, signal.SIGKILL)
         assert within(60, lambda: hooks.tick(boot_time_s()) or not hooks.status()["ready"])
         with pytest.raises(AppNotLoaded):
             runner.call(4, 20.0, None)
         assert checks.status()["checks"][0]["state"] == "good", "that says nothing of this gateway's health"
         assert "hooks_app" in str(hooks.status()["alarms"]), "that nobody is called is known"
-        runner._restart_delay_s = 0.0
+        runner._restarts.reset()
 
         def again() -> bool:
             hooks.tick(boot_time_s())
