@@ -87,7 +87,7 @@ def fill(rows: list[Row], options: argparse.Namespace) -> Iterator[None]:
                         hotel.wait_until_ready()
                         wait_for_calm(hotel.lab)
                         yield
-        except (LabError, ClusterError, OSError) as error:  # a gateway that loses its role also loses its route
+        except (LabError, ClusterError, OSError) as error:
             _add_failure(row, error)
 
 

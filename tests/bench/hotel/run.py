@@ -7,6 +7,7 @@ away, come afterwards: both gateways share the processors and the kernel's locks
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import select
 import time
@@ -38,6 +39,8 @@ _UNDER_WAY_S = 0.05
 #: A run begins when both gateways together use less than this share of a core, or after this many seconds.
 _CALM_SHARE = 0.4
 _CALM_TIMEOUT_S = 10
+#: A tuned keepalived fails over while many connections are opened. Its hotel is filled again, this often at most.
+_KEEPALIVED_ATTEMPTS = 6
 
 
 @dataclass
@@ -164,16 +167,26 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
 
 
 def _prepare(hotel: Hotel, run: Run) -> Gateway:
-    """Wait for a full and calm hotel, and return its active gateway."""
-    active = hotel.wait_until_ready()
+    """Wait for a full and calm hotel, and return its active gateway. Only keepalived may fail over meanwhile."""
+    for _ in range(1 if isinstance(hotel, Firmware) else _KEEPALIVED_ATTEMPTS):
+        active = hotel.wait_until_ready()
+        try:
+            _fill(hotel, active, run)
+            if hotel.wait_until_ready() is active:
+                return active
+        except OSError as error:
+            if error.errno != errno.ENETUNREACH:  # a gateway that loses its role also loses its route
+                raise
+        run.notes.append("a false failover before the fault")
+    raise LabError("the role moved without a fault")
+
+
+def _fill(hotel: Hotel, active: Gateway, run: Run) -> None:
     hotel.crowd.connect(active)
     if lacking := hotel.crowd.wait_until_replicated(hotel.lab.other(active)):
         run.notes.append(f"the passive gateway lacked {lacking} connections before the fault")
     if not wait_for_calm(hotel.lab):
         run.notes.append("the gateways were busy before the fault")
-    if isinstance(hotel, Firmware) and hotel.wait_until_ready() is not active:
-        raise LabError("the role moved without a fault")
-    return active
 
 
 def _cause(hotel: Hotel, case: str, active: Gateway, stack: contextlib.ExitStack) -> float:
