@@ -81,6 +81,14 @@ def test_conntrackd_config_lists_the_sync_link_before_the_backup_link() -> None:
     assert "LockFile /state/c/lock" in text
 
 
+@pytest.mark.parametrize("connections", [65_536, 262_144, 10_485_760])
+def test_receive_buffer_holds_both_tables_of_a_role_change_if_the_kernel_allows(connections: int) -> None:
+    text = render_configuration(parse_setup(setup(Path("/state/c"))), OWN, connections, active=False)
+    (size,) = set(map(int, re.findall(r"RcvSocketBuffer (\d+)", text)))
+    table_bytes = 150 * connections  # as /proc/net/udp shows it
+    assert min(2 * table_bytes, 2**31) <= 2 * size <= 2**31
+
+
 def test_connections_of_the_gateways_themselves_are_not_replicated() -> None:
     text = render_configuration(parse_setup(setup(Path("/state/c"))), OWN, 262144, active=True)
     ignored = re.search(r"Address Ignore \{\n(.*?)\n\t\t\}", text, re.DOTALL)
@@ -317,6 +325,19 @@ def test_passive_gateway_is_ready_only_after_it_has_flushed_and_fetched_the_conn
     receive(tmp_path, 1_000_008)
     tracking.tick(next(now_s))
     assert tracking.status()["heard_at"] is not None
+
+
+@pytest.mark.parametrize(("active", "commands"), [(True, []), (False, ["-F"])])
+def test_first_messages_of_the_peer_cause_no_further_copy_of_the_table(tmp_path, tracking, active, commands) -> None:
+    now_s = start(tracking, tmp_path, active=active)
+    receive(tmp_path, 0)
+    tracking.tick(now_s + 5)
+    assert not tracking.status()["hears"]
+    receive(tmp_path, 8)
+    (tmp_path / "statisticsprocess").write_text("PID=7 type=flush\n")
+    tracking.tick(now_s + 10)
+    assert tracking.status()["hears"]
+    assert take_new_commands(tmp_path) == commands
 
 
 def test_gateway_with_a_shared_address_never_flushes_its_connections(tmp_path, tracking, local) -> None:
