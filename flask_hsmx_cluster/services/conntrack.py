@@ -427,8 +427,9 @@ class ConnectionTracking(Participant):
         self._reception.record_counters(counters)
         if counters and self._reception.has_new_messages and (self._active or self._copy is _Copy.CURRENT):
             self._heard_at = now_s
-        if self._copy is _Copy.CURRENT and self._reception.has_new_messages and not heard:
-            self._run_command("-n")  # the copy has missed updates
+        # The peer's conntrackd may have restarted and missed updates, so resynchronise.
+        if self._reception.has_new_messages and not heard:
+            self._run_command("-B" if self._active else "-n")
         send_probes([link for link in setup.links if link.port in counters and not counters[link.port].used])
         with suppress(OSError):
             self._no_events = _EVENTS.read_text().strip() == "0"

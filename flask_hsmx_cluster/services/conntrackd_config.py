@@ -20,9 +20,9 @@ UDP_PORT = 3780
 TABLE = "hsmx_conntrack"
 #: The limits of conntrackd's socket buffers, in bytes. The kernel doubles the size, and keeps it in an ``int``.
 _MIN_BUFFER_BYTES = 1249280
-_MAX_BUFFER_BYTES = 1 << 30
-#: A waiting connection takes about 150 bytes, so this holds three tables. It takes memory only while they wait.
-_BUFFER_BYTES_PER_CONNECTION = 256
+_MAX_BUFFER_BYTES = (1 << 30) - 1
+#: A waiting connection takes about 150 bytes, so this holds four tables. It takes memory only while they wait.
+_BUFFER_BYTES_PER_CONNECTION = 320
 #: Room for the kernel's events on the active gateway, in bytes. It takes memory only while conntrackd is behind.
 #: After an overflow, the peer lacks connections until conntrackd reads the table again 30 s later.
 _EVENT_BUFFER_BYTES = 32 << 20
@@ -72,8 +72,8 @@ def render_configuration(
     :param first_port: the port of the link to use first; empty for the sync link.
     """
     links = sorted(setup.links, key=lambda link: link.port != first_port)
-    # A table arrives faster than the kernel takes it, and twice after a role change. Both must fit into the buffer,
-    # because a conntrackd that has just started does not repeat lost messages.
+    # A table arrives faster than the kernel takes it, and up to four times after a role change. All must fit into the
+    # buffer, because a conntrackd that has just started does not repeat lost messages.
     buffer_bytes = min(max(_MIN_BUFFER_BYTES, _BUFFER_BYTES_PER_CONNECTION * connections), _MAX_BUFFER_BYTES)
     event_bytes = _EVENT_BUFFER_BYTES if active else _MIN_BUFFER_BYTES
     channels = "\n".join(_render_link_section(link, buffer_bytes, first=link is links[0]) for link in links)

@@ -82,11 +82,11 @@ def test_conntrackd_config_lists_the_sync_link_before_the_backup_link() -> None:
 
 
 @pytest.mark.parametrize("connections", [65_536, 262_144, 10_485_760])
-def test_receive_buffer_holds_both_tables_of_a_role_change_if_the_kernel_allows(connections: int) -> None:
+def test_receive_buffer_holds_all_tables_of_a_role_change_if_the_kernel_allows(connections: int) -> None:
     text = render_configuration(parse_setup(setup(Path("/state/c"))), OWN, connections, active=False)
     (size,) = set(map(int, re.findall(r"RcvSocketBuffer (\d+)", text)))
     table_bytes = 150 * connections  # as /proc/net/udp shows it
-    assert min(2 * table_bytes, 2**31) <= 2 * size <= 2**31
+    assert min(4 * table_bytes, 2**31 - 2) <= 2 * size < 2**31
 
 
 def test_connections_of_the_gateways_themselves_are_not_replicated() -> None:
@@ -325,19 +325,6 @@ def test_passive_gateway_is_ready_only_after_it_has_flushed_and_fetched_the_conn
     receive(tmp_path, 1_000_008)
     tracking.tick(next(now_s))
     assert tracking.status()["heard_at"] is not None
-
-
-@pytest.mark.parametrize(("active", "commands"), [(True, []), (False, ["-F"])])
-def test_first_messages_of_the_peer_cause_no_further_copy_of_the_table(tmp_path, tracking, active, commands) -> None:
-    now_s = start(tracking, tmp_path, active=active)
-    receive(tmp_path, 0)
-    tracking.tick(now_s + 5)
-    assert not tracking.status()["hears"]
-    receive(tmp_path, 8)
-    (tmp_path / "statisticsprocess").write_text("PID=7 type=flush\n")
-    tracking.tick(now_s + 10)
-    assert tracking.status()["hears"]
-    assert take_new_commands(tmp_path) == commands
 
 
 def test_gateway_with_a_shared_address_never_flushes_its_connections(tmp_path, tracking, local) -> None:
@@ -598,6 +585,17 @@ def test_tracked_connections_are_kept_during_a_link_outage_and_resynced_afterwar
     take_new_commands(tmp_path)
     assert poll(6, 3) == (True, [])
     assert "-n" in take_new_commands(tmp_path)
+
+
+def test_active_gateway_sends_its_table_when_it_hears_the_peer_again(tmp_path, tracking) -> None:
+    """The peer's request for the table may have been lost."""
+    now_s = start(tracking, tmp_path, active=True)
+    receive(tmp_path, 0)
+    tracking.tick(now_s + 5)
+    assert take_new_commands(tmp_path) == []
+    receive(tmp_path, 8)
+    tracking.tick(now_s + 10)
+    assert take_new_commands(tmp_path) == ["-B"]
 
 
 def test_conntrackd_switches_to_the_link_on_which_probes_arrive(tmp_path: Path, poll: Poll) -> None:
