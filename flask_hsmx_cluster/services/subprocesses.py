@@ -11,6 +11,7 @@ import os
 import select
 import signal
 import subprocess
+import time
 from collections.abc import Collection, Mapping, Sequence
 from io import FileIO
 from pathlib import Path
@@ -29,6 +30,9 @@ MAX_LINE_LENGTH = 200
 MAX_OUTPUT = 1024 * 1024
 #: This many bytes at the end of the output are searched for secrets. That is enough for a private key.
 _TAIL_BYTES = 8192
+#: The search for leftover processes waits this long for one that is in ``exec``, in seconds, and at most this often.
+_EXEC_WAIT_S = 0.001
+_MAX_PASSES = 200
 #: These options of setpriv replace a preexec_fn, which is unsafe in a process with threads.
 _TIED = ("--pdeathsig", "KILL")
 _WITHOUT_PRIVILEGES = ("--inh-caps=-all", "--ambient-caps=-all")
@@ -202,18 +206,32 @@ def kill_leftovers(*marks: str) -> int:
     if not marks:
         return 0
     wanted = {f"{MARK}={mark}".encode() for mark in marks}
-    ended: set[int] = set()
+    ended = 0
     examined: set[str] = set()
-    for _pass in range(2):  # Search twice, because a process briefly shows no environment during exec.
-        for pid in set(filter(str.isdigit, os.listdir("/proc"))) - examined:
-            try:
-                with FileIO(f"/proc/{pid}/environ") as file:
-                    environment = file.readall()
-                if not wanted.isdisjoint(environment.split(b"\0")):
+    for _pass in range(_MAX_PASSES):
+        # The list is read again, because a process may have forked since.
+        if not (pids := set(filter(str.isdigit, os.listdir("/proc"))) - examined):
+            break
+        examined |= pids
+        for pid in pids:
+            with contextlib.suppress(OSError):  # The process has ended, or belongs to another user.
+                environment = _read_environment(pid)
+                if environment is None:
+                    examined.remove(pid)
+                    time.sleep(_EXEC_WAIT_S)
+                elif not wanted.isdisjoint(environment):
                     os.kill(int(pid), signal.SIGKILL)
-                    ended.add(int(pid))
-                if environment:
-                    examined.add(pid)
-            except OSError:  # The process has ended, or belongs to another user.
-                examined.add(pid)
-    return len(ended)
+                    ended += 1
+    return ended
+
+
+def _read_environment(pid: str) -> list[bytes] | None:
+    """Return a process's environment; None while the process is in ``exec``, and shows none or only a part."""
+    with FileIO(f"/proc/{pid}/environ") as file:
+        environment = file.readall()
+        if environment:
+            return environment.split(b"\0") if os.pread(file.fileno(), 1, 0) else None
+    # The fields of proc_pid_stat(5), by their numbers. A zombie has no memory, and exec sets the code's address last.
+    stat = dict(enumerate(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split(), 3))
+    memory, code, start, end = (int(stat[number]) for number in (23, 26, 50, 51))
+    return [] if not memory or (code and start == end) else None

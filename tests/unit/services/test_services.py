@@ -25,7 +25,7 @@ from flask_hsmx_cluster.services.hooks import AppNotLoaded, Hooks, Runner
 from flask_hsmx_cluster.services.interface import Transition
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
 from flask_hsmx_cluster.services.process import ServicesProcess
-from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, kill_leftovers
+from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, _read_environment, kill_leftovers
 from tests.support.waiting import within
 
 from .processes import SLEEP, find_marked_processes
@@ -114,6 +114,24 @@ def test_leftover_processes_are_found_by_their_environment_marker(tmp_path: Path
     )
     assert kill_leftovers(str(tmp_path)) == 1
     assert within(10, lambda: not find_marked_processes(str(tmp_path)))
+
+
+@pytest.mark.parametrize("padding", [0, 100_000])
+def test_leftover_process_is_found_while_it_changes_its_program(tmp_path: Path, padding: int) -> None:
+    chain = ["/bin/sh", "-c", f"setsid {'env ' * 500} sleep 60 & exit 0"]
+    for _ in range(40):
+        Program(chain, str(tmp_path), environment={"PADDING": "x" * padding}).wait_for_success(10)
+        assert kill_leftovers(str(tmp_path)) >= 1
+        assert within(10, lambda: not find_marked_processes(str(tmp_path)))
+
+
+def test_process_without_an_environment_is_not_waited_for() -> None:
+    bare = Program(["env", "-i", "/bin/sleep", "60"], "")
+    try:
+        assert within(10, lambda: _read_environment(str(bare._process.pid)) == [])
+    finally:
+        bare.send(signal.SIGKILL)
+        bare.wait(10)
 
 
 # The firmware's services ------------------------------------------------------------------------------------
