@@ -8,7 +8,7 @@ from itertools import product
 from statistics import median
 
 from .contenders import DEFAULT_HEARTBEAT_MS, KEEPALIVED, split_contender
-from .run import CALLS, CASES, Run
+from .run import CALLS, CASES, FALSE_FAILOVER, Run
 
 BUSY = "busy"
 _TIMES = ("ping", "stream", "login", "writes")
@@ -38,6 +38,10 @@ class Row:
     def is_sound(self) -> bool:
         """Return whether every run gave figures and lost nothing."""
         return not self.failures and not any(run.figures.get(name) for run in self.runs for name in _LOSSES)
+
+    def has_false_failover(self) -> bool:
+        """Return whether the role moved without a fault: in the busy minutes, or while the hotel was filled."""
+        return any(run.figures.get("false_failovers") or FALSE_FAILOVER in run.notes for run in self.runs)
 
     def format(self) -> str:
         start = f"{self.guests:>6} {self.contender:<14}{self.case:<9}{len(self.runs):>4}"
@@ -76,9 +80,10 @@ def format_shares(table: Sequence[Row]) -> Iterator[str]:
         for row in table
         if row.runs and row.case != BUSY
     }
+    unstable = {row.contender for row in table if row.has_false_failover()}
     tightest: dict[str, int] = {}
     for row in table:
-        if row.case == BUSY and row.runs and not row.runs[0].figures["false_failovers"]:
+        if row.case == BUSY and row.runs and row.contender not in unstable:
             software, heartbeat_ms = split_contender(row.contender)
             tightest[software] = min(heartbeat_ms, tightest.get(software, heartbeat_ms))
     contenders = dict.fromkeys(split_contender(row.contender)[0] for row in table)

@@ -41,6 +41,7 @@ _CALM_SHARE = 0.4
 _CALM_TIMEOUT_S = 10
 #: A tuned keepalived fails over while many connections are opened. Its hotel is filled again, this often at most.
 _KEEPALIVED_ATTEMPTS = 6
+FALSE_FAILOVER = "a false failover before the fault"
 
 
 @dataclass
@@ -97,7 +98,7 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
     """
     lab = hotel.lab
     run = Run()
-    active = _prepare(hotel, run)
+    active = prepare(hotel, run)
     passive = lab.other(active)
     with contextlib.ExitStack() as stack:
         calls = {
@@ -166,7 +167,7 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
     return run
 
 
-def _prepare(hotel: Hotel, run: Run) -> Gateway:
+def prepare(hotel: Hotel, run: Run) -> Gateway:
     """Wait for a full and calm hotel, and return its active gateway. Only keepalived may fail over meanwhile."""
     for _ in range(1 if isinstance(hotel, Firmware) else _KEEPALIVED_ATTEMPTS):
         active = hotel.wait_until_ready()
@@ -177,7 +178,7 @@ def _prepare(hotel: Hotel, run: Run) -> Gateway:
         except OSError as error:
             if error.errno != errno.ENETUNREACH:  # a gateway that loses its role also loses its route
                 raise
-        run.notes.append("a false failover before the fault")
+        run.notes.append(FALSE_FAILOVER)
     raise LabError("the role moved without a fault")
 
 
