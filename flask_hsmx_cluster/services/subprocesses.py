@@ -30,9 +30,9 @@ MAX_LINE_LENGTH = 200
 MAX_OUTPUT = 1024 * 1024
 #: This many bytes at the end of the output are searched for secrets. That is enough for a private key.
 _TAIL_BYTES = 8192
-#: The search for leftover processes waits this long for one that is in ``exec``, in seconds, and at most this often.
+#: After its first pass, the search for leftover processes goes on for at most this long, in seconds.
+SEARCH_TIMEOUT_S = 0.08
 _EXEC_WAIT_S = 0.001
-_MAX_PASSES = 200
 #: These options of setpriv replace a preexec_fn, which is unsafe in a process with threads.
 _TIED = ("--pdeathsig", "KILL")
 _WITHOUT_PRIVILEGES = ("--inh-caps=-all", "--ambient-caps=-all")
@@ -208,10 +208,9 @@ def kill_leftovers(*marks: str) -> int:
     wanted = {f"{MARK}={mark}".encode() for mark in marks}
     ended = 0
     examined: set[str] = set()
-    for _pass in range(_MAX_PASSES):
-        # The list is read again, because a process may have forked since.
-        if not (pids := set(filter(str.isdigit, os.listdir("/proc"))) - examined):
-            break
+    deadline = float("inf")
+    # The list is read again, because a process may have forked since.
+    while boot_time_s() < deadline and (pids := set(filter(str.isdigit, os.listdir("/proc"))) - examined):
         examined |= pids
         for pid in pids:
             with contextlib.suppress(OSError):  # The process has ended, or belongs to another user.
@@ -222,6 +221,7 @@ def kill_leftovers(*marks: str) -> int:
                 elif not wanted.isdisjoint(environment):
                     os.kill(int(pid), signal.SIGKILL)
                     ended += 1
+        deadline = min(deadline, boot_time_s() + SEARCH_TIMEOUT_S)
     return ended
 
 

@@ -41,7 +41,9 @@ class Row:
 
     def has_false_failover(self) -> bool:
         """Return whether the role moved without a fault: in the busy minutes, or while the hotel was filled."""
-        return any(run.figures.get("false_failovers") or FALSE_FAILOVER in run.notes for run in self.runs)
+        return FALSE_FAILOVER in self.failures or any(
+            run.figures.get("false_failovers") or FALSE_FAILOVER in run.notes for run in self.runs
+        )
 
     def format(self) -> str:
         start = f"{self.guests:>6} {self.contender:<14}{self.case:<9}{len(self.runs):>4}"

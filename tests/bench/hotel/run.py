@@ -119,7 +119,7 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
         else:
             time.sleep(0.3)  # conntrackd sends the stream's entry meanwhile
         if _find_claim(addresses, passive, 0):
-            raise LabError("the role moved without a fault")
+            raise LabError(FALSE_FAILOVER)
         at = _cause(hotel, case, active, stack)
         began = time.monotonic()
         logged_in = reception.log_in(1) if reception else None
@@ -179,7 +179,7 @@ def prepare(hotel: Hotel, run: Run) -> Gateway:
             if error.errno != errno.ENETUNREACH:  # a gateway that loses its role also loses its route
                 raise
         run.notes.append(FALSE_FAILOVER)
-    raise LabError("the role moved without a fault")
+    raise LabError(FALSE_FAILOVER)
 
 
 def _fill(hotel: Hotel, active: Gateway, run: Run) -> None:

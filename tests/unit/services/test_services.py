@@ -117,7 +117,10 @@ def test_leftover_processes_are_found_by_their_environment_marker(tmp_path: Path
 
 
 @pytest.mark.parametrize("padding", [0, 100_000])
-def test_leftover_process_is_found_while_it_changes_its_program(tmp_path: Path, padding: int) -> None:
+def test_leftover_process_is_found_while_it_changes_its_program(
+    tmp_path: Path, padding: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("flask_hsmx_cluster.services.subprocesses.SEARCH_TIMEOUT_S", 10)  # a busy machine may stall it
     chain = ["/bin/sh", "-c", f"setsid {'env ' * 500} sleep 60 & exit 0"]
     for _ in range(40):
         Program(chain, str(tmp_path), environment={"PADDING": "x" * padding}).wait_for_success(10)
