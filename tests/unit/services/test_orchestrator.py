@@ -14,6 +14,7 @@ from flask_hsmx_cluster.services.interface import Participant, Stage, Transition
 from flask_hsmx_cluster.services.managed_services import STOP_TIMEOUT_S
 from flask_hsmx_cluster.services.orchestrator import BEFORE_STEP_TIMEOUT_S, Orchestrator
 from flask_hsmx_cluster.services.passive_internet import PassiveInternet
+from flask_hsmx_cluster.services.subprocesses import SEARCH_TIMEOUT_S
 from tests.support.waiting import within
 
 from .fakes import LoggingParticipant
@@ -104,7 +105,7 @@ def test_role_change_components_of_all_features_run_in_a_fixed_order() -> None:
 
 def test_step_timeout_exceeds_the_time_to_kill_services_and_pppd() -> None:
     """A process that is killed only after the handover could overlap with the peer's."""
-    assert max(DISCONNECT_TIMEOUT_S, STOP_TIMEOUT_S) < BEFORE_STEP_TIMEOUT_S
+    assert max(DISCONNECT_TIMEOUT_S, STOP_TIMEOUT_S + SEARCH_TIMEOUT_S) < BEFORE_STEP_TIMEOUT_S
 
 
 def start_orchestrator(
