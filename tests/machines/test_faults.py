@@ -86,9 +86,6 @@ def on_active(command: str) -> Fault:
 
 
 def back_a_version(pair: Pair) -> None:
-    for gateway in pair.gateways.values():  # the page asks for this in words
-        gateway.run("""chgrp hsmx-cluster /opt/firmware/settings.py
-            echo "HSMX_CLUSTER_ALLOWED_UIDS = [$(id -u firmware)]" >>/opt/firmware/settings.py""")
     with tempfile.TemporaryDirectory() as directory:
         former = extract_release(list_released_commits()[-1], Path(directory, "former"))
         pair.in_turn("Going back a version", FORMER=pair.put_wheel(source=former))

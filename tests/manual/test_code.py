@@ -60,7 +60,7 @@ def shell(text: str) -> None:
         if program.startswith("./"):
             assert os.access(REPOSITORY / program, os.X_OK), program
         else:
-            assert program in {".", "cd", "set", *ON_A_GATEWAY} or shutil.which(program), program
+            assert program in {".", "case", "cd", "esac", "set", *ON_A_GATEWAY} or shutil.which(program), program
     for module in re.findall(r"python -m ([\w.]+)", commands):
         assert importlib.util.find_spec(module), module
 
