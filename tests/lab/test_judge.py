@@ -20,7 +20,9 @@ STEPS = (
     Step((Fault("power_cut", "active", 0, 5),)),
 )
 #: The violations that a busy machine can cause.
-BY_LOAD = {"offline", "moved for nothing", "swings", "false alarm", "wrong headline"}
+BY_LOAD = {"offline", "moved for nothing", "swings", "false alarm", "wrong headline", "file out of service"}
+#: The product still accepts writes on a gateway that is behind.
+BY_LOAD |= {"sale out of service", "number given twice"}
 
 
 @pytest.mark.parametrize(

@@ -6,12 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.tools.judge import harms, simulated
+from tests.tools.judge import harms
 from tests.tools.judge.harms import Harm
 from tests.tools.judge.headlines import Served, Sight, list_wrong_headlines
 from tests.tools.judge.record import Absence, Blow, Move, Record, Span, Write
 from tests.tools.judge.run import Result, play_episodes, read_results, summarise
 from tests.tools.judge.schedule import draw_episode
+from tests.tools.judge.simulated import stage as simulated
 from tests.tools.judge.verdict import judge
 
 
@@ -111,7 +112,7 @@ def test_third_move_for_one_fault_is_a_swing() -> None:
 def test_quarantine_is_right_only_if_both_gateways_accepted_writes() -> None:
     sale = Write("1", "a", 10)
     both = [Write("0", "b", 5), sale, Write("2", "b", 20)]
-    assert find([], writes=both, absences=[Absence(sale, 30, True)]) == []
+    assert find([], writes=both, absences=[Absence(sale, 30, True)]) == ["sale out of service"]
     assert find([], writes=both, absences=[Absence(sale, 15, True)]) == ["needless quarantine"]
     assert find([], writes=both, absences=[Absence(sale, 30, False)]) == ["write lost"]
 

@@ -12,32 +12,42 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Sequence
+from fnmatch import fnmatch
 from functools import partial
 from pathlib import Path
 
 from tests.bench.results import REPOSITORY, describe_commit
 
-from .run import Result, list_violations, play_episode, play_episodes, summarise
+from .report import format_table
+from .run import Result, list_violations, play_episode, play_episodes, read_results, summarise
 from .schedule import SCENARIOS, Episode, draw_episode, try_kinds
+from .table import list_cells
 
-_STAGES = {"simulated": ".simulated", "lab": ".lab.stage"}
+_STAGES = {"simulated": ".simulated.stage", "lab": ".lab.stage"}
 #: What an earlier commit needs from this one, to be judged on its own simulator.
 _OWN_FILES = ("tests/tools/judge", "tests/simulation/traffic.py")
 
 
 def main(arguments: Sequence[str]) -> int:
     options = _parse(arguments)
-    name = f"judge-{options.stage}-{options.former or describe_commit()}-{options.scenario or options.seed}"
+    what = f"table-{options.seed}" if options.table else options.scenario or options.seed
+    name = f"judge-{options.stage}-{options.former or describe_commit()}-{what}"
     options.out = (
         options.out or REPOSITORY / ".work" / "bench" / "-".join([name, *options.sites, *options.kinds[:3]])
     ).resolve()
     if options.former and options.stage == "simulated":
-        return _run_in_former_tree(options.former, [*arguments, "--former=", f"--out={options.out}"])
+        beside = [f"--beside={options.beside.resolve()}"] if options.beside else []
+        return _run_in_former_tree(options.former, [*arguments, "--former=", f"--out={options.out}", *beside])
+    earlier = read_results(options.beside / "results.jsonl") if options.beside else []
+    if options.beside and not (earlier and all("cell" in result for result in earlier)):
+        sys.exit(f"{options.beside} has no results of the table. Name the directory of a run with --table.")
     options.out.mkdir(parents=True, exist_ok=True)
     path = options.out / "results.jsonl"
     if options.again:
         path.unlink(missing_ok=True)
     numbers = options.only or (itertools.count(1) if options.hours else range(1, options.episodes + 1))
+    if options.table:
+        numbers = list(_choose_cells(options))
     results = []
     try:
         for result in play_episodes(partial(_play, options), numbers, options.hours or 1e9, options.jobs, path):
@@ -46,6 +56,8 @@ def main(arguments: Sequence[str]) -> int:
                 print(line, flush=True)
     except KeyboardInterrupt:
         print("\ninterrupted; call it again to go on from here", file=sys.stderr)
+    if options.table:
+        print(f"\n{format_table(results, earlier)}\n")
     print(f"{summarise(results)}\nThe results are in {path}.")
     return int(any(map(list_violations, results)))
 
@@ -54,6 +66,8 @@ def _play(options: argparse.Namespace, number: int) -> Result:
     stage = importlib.import_module(_STAGES[options.stage], __package__)
     if options.former:
         importlib.import_module("tests.bench.former").COMMIT = options.former
+    if options.table:
+        return play_episode(stage.open_pair, _choose_cells(options)[number], options.out)
     sites = [site for site in stage.SITES if site.name in options.sites or not options.sites]
     if len(sites) < len(options.sites):
         sys.exit(f"No such site. There are {', '.join(site.name for site in stage.SITES)}.")
@@ -65,6 +79,18 @@ def _play(options: argparse.Namespace, number: int) -> Result:
             sys.exit(f"The site {episode.site.name} has no {', '.join(unknown)}, but {', '.join(episode.site.kinds)}.")
         episode = Episode(options.seed, number, episode.site, try_kinds(episode.site, options.kinds))
     return play_episode(stage.open_pair, episode, options.out)
+
+
+def _choose_cells(options: argparse.Namespace) -> dict[int, Episode]:
+    stage = importlib.import_module(_STAGES[options.stage], __package__)
+    cells = list_cells(options.seed, stage.TABLE_SITE, stage.PACE)
+    chosen = {}
+    for pattern in options.table:
+        matches = {episode.number: episode for episode in cells if fnmatch(episode.cell, pattern)}
+        if not matches:
+            sys.exit(f"No cell of this stage matches {pattern}. Cells have names such as {cells[0].cell}.")
+        chosen |= matches
+    return chosen
 
 
 def _run_in_former_tree(commit: str, arguments: list[str]) -> int:
@@ -87,6 +113,8 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     length.add_argument("--episodes", type=int, default=1, help="play this many (default: 1)")
     length.add_argument("--hours", type=float, help="play until the episodes add up to this time")
     length.add_argument("--only", type=int, nargs="+", metavar="EPISODE", help="play these episodes")
+    length.add_argument("--table", nargs="+", metavar="STATE/EVENT/ROLE", help="play these cells; '*' is a wildcard")
+    parser.add_argument("--beside", type=Path, metavar="DIR", help="compare the table with that of an earlier run")
     parser.add_argument("--scenario", choices=SCENARIOS, help="play these faults instead of drawn ones")
     parser.add_argument("--kinds", nargs="+", default=[], metavar="KIND", help="or each of these faults once")
     parser.add_argument("--sites", nargs="+", default=[], metavar="SITE", help="only these kinds of site")

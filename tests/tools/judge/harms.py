@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from enum import Flag, auto
 from typing import Literal
 
 Service = Literal["browse", "buy"]
@@ -15,6 +16,22 @@ SILENT_S = 30.0
 DATABASE_GRACE_S = 10.0
 #: A gateway whose programs have started or resumed counts as able to serve this much later.
 BOOT_S = 10.0
+#: Writes wait this long for an absent gateway that may know more, and ten times as long after its clean stop.
+STALE_WAIT_S = 60.0
+CLEAN_STOP_WAIT_S = 10 * STALE_WAIT_S
+
+
+class Trait(Flag):
+    """What a kind of fault means for the data, beyond its harm."""
+
+    NONE = 0
+    HOLDS_COPY = auto()  #: the standby may fall behind
+    NO_COPY = auto()  #: the gateway has never had a complete copy
+    BREAKS_DATABASE = auto()
+    CLEAN_STOP = auto()
+    CUTS_LINKS = auto()  #: the gateways hear each other only on the guests' network
+    CUTS_LAN = auto()  #: they hear each other only on their own links
+    SPLITS = auto()  #: they hear each other nowhere, and guests reach both
 
 
 @dataclass(frozen=True)

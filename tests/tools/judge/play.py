@@ -68,6 +68,8 @@ class Player:
         for step in self._episode.steps:
             self._play_faults(step)
             if not self._recover():
+                if self._episode.cell:
+                    self._record.broken["not whole"] = ", ".join(sorted(self._pair.list_critical_alarms()))
                 return
             self._pair.selling = True
             self._wait(step.rest_s)
@@ -83,7 +85,7 @@ class Player:
         before = 0.0
         for at, event, number in sorted(events):
             self._wait(at - before)  # a slow deed, such as a boot, delays all that follow
-            if at - before >= QUICK_S:
+            if at - before >= QUICK_S and not self._episode.cell:  # a cell's faults last equally long in each run
                 self._check_headlines()
             before = at
             if event == 0:
@@ -99,6 +101,8 @@ class Player:
                 repair()
                 blow.end = self._pair.now()
             self._deed_at = self._pair.now()
+        last = dealt.get(len(step.faults) - 1)
+        self._record.event = last[0] if last else None
 
     def _check_headlines(self) -> None:
         """Let the present state last until each gateway's verdict is right, or its time is over."""
@@ -118,7 +122,7 @@ class Player:
 
     def _deal(self, fault: Fault, gateway: str) -> tuple[Blow, Repair] | None:
         kind = self._episode.site.kinds[fault.kind]
-        blow = Blow(fault.kind, kind.harm, None if kind.whole else gateway, self._pair.now())
+        blow = Blow(fault.kind, kind.harm, None if kind.whole else gateway, self._pair.now(), traits=kind.traits)
         repair = self._pair.inject(fault, gateway)
         if repair is None:
             return None
@@ -150,6 +154,7 @@ class Player:
             steady = steady + 1 if whole else 0
         self._note_alarms()
         now = pair.now()
+        self._record.audits.append(now)
         self._record.absences += [Absence(write, now, kept) for write, kept in pair.find_absent(writes).items()]
         pair.empty_quarantine()
         self._healthy = True

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
-from .harms import SERVICES, Harm, Service
+from .harms import SERVICES, Harm, Service, Trait
 
 GATEWAYS = ("a", "b")
 FOREVER = float("inf")
+WriteKind = Literal["sale", "bulk", "file"]
 
 
 class Span(NamedTuple):
@@ -45,6 +46,7 @@ class Blow:
     gateway: str | None
     start: float
     end: float = FOREVER
+    traits: Trait = Trait.NONE
 
     def __str__(self) -> str:
         return f"{self.kind} on {self.gateway or 'both'} from {self.start:.1f} to {self.end:.1f} s"
@@ -67,11 +69,16 @@ class Move(NamedTuple):
 
 
 class Write(NamedTuple):
-    """A row or file that a gateway has acknowledged."""
+    """A row or file that a gateway has acknowledged.
+
+    :param numbers: the invoice number and the voucher on a sale's receipt.
+    """
 
     name: str
     gateway: str
     at: float
+    kind: WriteKind = "sale"
+    numbers: tuple[str, ...] = ()
 
 
 class Absence(NamedTuple):
@@ -96,6 +103,8 @@ class Record:
     """One episode.
 
     :param own_s: see :class:`.schedule.Site`.
+    :param event: the last fault of the last step, unless it was refused.
+    :param audits: when the judge looked for the absences, after each step.
     :param alarms: the critical alarms of a healthy site, and when each was first seen.
     :param headlines: how many of the gateways' verdicts were compared with what guests got.
     :param broken: the safety invariants that the stage found broken, with a text for each.
@@ -104,9 +113,11 @@ class Record:
 
     own_s: float = 0.0
     blows: list[Blow] = field(default_factory=list)
+    event: Blow | None = None
     outages: dict[Service, list[Span]] = field(default_factory=lambda: {service: [] for service in SERVICES})
     moves: list[Move] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)
+    audits: list[float] = field(default_factory=list)
     absences: list[Absence] = field(default_factory=list)
     alarms: dict[str, float] = field(default_factory=dict)
     headlines: int = 0

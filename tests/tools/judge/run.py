@@ -11,6 +11,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from .control import compare_with_control, measure
 from .play import NotJudged, Pair, Player
 from .record import Record
 from .schedule import Episode
@@ -25,11 +26,16 @@ def play_episode(open_pair: OpenPair, episode: Episode, directory: Path) -> Resu
     """Play an episode on a new pair, and judge it. After a violation, the pair's logs are left in the directory."""
     record = Record(episode.site.own_s)
     result: Result = {"seed": episode.seed, "episode": episode.number, "site": episode.site.name, "seconds": 0.0}
+    if episode.cell:
+        result["cell"] = episode.cell
     try:
         with open_pair(episode, record) as pair:
             Player(episode, pair, record).play()
             result["seconds"] = round(pair.now(), 1)
         result |= _sum_up(record)
+        if episode.cell:
+            result["figures"] = measure(record)
+            result["findings"] += map(asdict, compare_with_control(record))
     except NotJudged as failure:
         result |= {"error": str(failure), "faults": [str(blow) for blow in record.blows]}
     if list_violations(result):
@@ -89,7 +95,7 @@ def play_episodes(
 
 def list_violations(result: Result) -> list[str]:
     """Return an episode's violations as lines. An episode that could not be played counts as one."""
-    title = f"seed {result['seed']}, episode {result['episode']}, {result['site']}"
+    title = f"seed {result['seed']}, episode {result['episode']}, {result.get('cell', result['site'])}"
     if "error" in result:
         return [f"{title}: not judged: {result['error']}"]
     return [f"{title}: {each['name']}: {each['text']}" for each in result["findings"] if not each["apart"]]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from .harms import BOOT_S, DEATH, FACT, SILENT, Harm
+from .harms import BOOT_S, DEATH, FACT, SILENT, Harm, Trait
 
 #: A role when the fault begins, or the gateway that the step's previous fault has spared.
 Target = Literal["active", "passive", "other"]
@@ -31,6 +31,7 @@ class Kind:
     whole: bool = False
     alone: bool = False
     longest_s: float = float("inf")
+    traits: Trait = Trait.NONE
 
 
 @dataclass(frozen=True)
@@ -80,12 +81,16 @@ class Step:
 
 @dataclass(frozen=True)
 class Episode:
-    """What happens to one newly formed pair."""
+    """What happens to one newly formed pair.
+
+    :param cell: its name in the table, if it is not drawn.
+    """
 
     seed: int
     number: int
     site: Site
     steps: tuple[Step, ...]
+    cell: str = ""
 
 
 @dataclass(frozen=True)

@@ -6,8 +6,10 @@ import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from .harms import BOOT_S, DEATH, HARMLESS, MISLEADING, SERVICES, Harm, Service
-from .record import FOREVER, GATEWAYS, Blow, Finding, Move, Record, Span, merge, other
+from .books import audit
+from .harms import HARMLESS, MISLEADING, SERVICES, Harm, Service
+from .record import FOREVER, GATEWAYS, Blow, Finding, Move, Record, Span, merge
+from .waits import list_waits
 
 #: Each simulated sale waits for its commit. That is no outage.
 COMMIT_S = 0.005
@@ -18,8 +20,6 @@ MOVE_AFTERMATH_S = 10.0
 RETURN_S = 20.0
 #: One guest must not cause more than a trial and a return in this time. So a trial may hold up the next for as long.
 DAMPING_S = 600.0
-#: Writes may wait this long for a gateway that may know more.
-STALE_WAIT_S = 60.0
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ def judge(record: Record) -> list[Finding]:
     """Return the violations, and what is counted apart."""
     return [
         *filter(None, (_judge_outage(record, outage) for outage in list_outages(record))),
-        *_judge_writes(record),
+        *audit(record),
         *_judge_moves(record),
         *_judge_swings(record),
         *record.wrong_headlines,
@@ -96,18 +96,9 @@ def _list_reasons(record: Record, outage: Outage) -> Iterator[tuple[str, Span]]:
     for stall in record.stalls:
         yield "the judge's machine stood still", stall
     if outage.service == "buy":
-        yield from _list_waits_for_data(record, outage.able)
+        yield from list_waits(record)
     if stopping and all(blow.harm.moves == "trial" for blow in stopping):
         yield from _list_bars_to_trials(record, outage)
-
-
-def _list_waits_for_data(record: Record, able: str) -> Iterator[tuple[str, Span]]:
-    """Yield when a gateway that was dead itself could not ask the other one for newer writes."""
-    deaths = [blow for blow in record.blows if blow.harm is DEATH]
-    for own, others in itertools.product(deaths, deaths):
-        if own.strikes(able) and others.strikes(other(able)) and own.span.overlaps(others.span):
-            end = min(others.span.end, max(own.end, others.start) + BOOT_S + STALE_WAIT_S)
-            yield "writes wait for a gateway that may know more", Span(own.end, end)
 
 
 def _list_bars_to_trials(record: Record, outage: Outage) -> Iterator[tuple[str, Span]]:
@@ -136,7 +127,7 @@ def _list_causes(record: Record, move: Move) -> list[Blow]:
 
 def _brings_newest_data(record: Record, move: Move, blow: Blow) -> bool:
     """Return whether the role goes to a gateway that is back from this fault, and was the last to accept a write."""
-    if not (blow.strikes(move.target) and blow.harm.moves == "at once" and blow.end <= move.at):
+    if not (blow.strikes(move.target) and blow.harm.moves != "never" and blow.end <= move.at):
         return False
     earlier = (write for write in reversed(record.writes) if write.at < move.at)
     last = next((write for write in earlier if write.gateway == move.source or write.at < blow.end), None)
@@ -160,17 +151,3 @@ def _judge_swings(record: Record) -> Iterator[Finding]:
             reported_until = first.at + DAMPING_S
             faults = ", ".join(str(blow) for blow in record.blows if blow.span.overlaps(Span(first.at, third.at)))
             yield Finding("swings", f"three moves from {first.at:.1f} to {third.at:.1f} s; {faults or 'no fault'}")
-
-
-def _judge_writes(record: Record) -> Iterator[Finding]:
-    for at, absences in itertools.groupby(record.absences, key=lambda absence: absence.at):
-        last = {write.gateway: write.at for write in record.writes if write.at <= at}
-        wrong: dict[str, list[str]] = {}
-        for write, _, quarantined in absences:
-            if not quarantined:
-                wrong.setdefault("write lost", []).append(write.name)
-            elif last.get(other(write.gateway), -FOREVER) < write.at:
-                wrong.setdefault("needless quarantine", []).append(write.name)
-        faults = ", ".join([str(blow) for blow in record.blows if blow.start < at][-2:])
-        for name, writes in wrong.items():
-            yield Finding(name, f"{len(writes)} at {at:.1f} s, such as {writes[0]}, after {faults}")

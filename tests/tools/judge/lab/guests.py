@@ -14,7 +14,7 @@ from sample_app.lab import Lab
 
 from ..harms import Service
 from ..headlines import Served
-from ..record import Record, Span, Write
+from ..record import Record, Span, Write, WriteKind
 from .hotel import DEAD_HOST, Hotel
 
 #: A guest tries this often, whether or not its earlier attempts have ended. That is the precision of an outage.
@@ -33,6 +33,7 @@ FORGER_PERIOD_S = 30.0
 FORGER_ANSWERED_S = 8.0
 #: A timer that is this late shows that this machine stood still, s.
 STALL_S = 0.5
+_KINDS: dict[str, WriteKind] = {"sale": "sale", "voucher": "sale", "metering": "bulk", "uploads": "file"}
 
 
 @dataclass(frozen=True)
@@ -198,7 +199,7 @@ class Guests:
     async def _write(self, device: Device, name: str) -> bool:
         status, gateway = await _request(device, device.router, f"/shop/{name}", "")
         if status == 200:
-            self._record.writes.append(Write(name, gateway.decode(), self._now()))
+            self._record.writes.append(Write(name, gateway.decode(), self._now(), _KINDS[name.partition("/")[0]]))
         return status == 200
 
     async def _try_without_login(self, device: Device) -> None:

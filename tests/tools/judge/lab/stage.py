@@ -87,7 +87,7 @@ class LabPair:
             path.write_text(name)
             path.chmod(0o664)
             os.chown(path, WEB_UID, GROUP)
-            self._record.writes.append(Write(name, lab.a.name, self.now()))
+            self._record.writes.append(Write(name, lab.a.name, self.now(), "file"))
         self.wait(PATIENCE_S)
         until(lambda: ledger.list_in_service(lab.b, {}) >= set(_PAGES), "the pages are not copied")
         until(self.is_serving, "the guests are not served to begin with")

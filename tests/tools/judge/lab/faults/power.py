@@ -56,7 +56,7 @@ def _save_until_synchronised(machine: Machine, name: str) -> None:
     save_file(portal_of(active) / name, name.encode())
     copy = portal_of(machine.lab.other(active)) / name
     if within(_COPY_TIMEOUT_S, lambda: copy.exists() and is_synchronised(active)):
-        machine.record.writes.append(Write(name, active.name, machine.now()))
+        machine.record.writes.append(Write(name, active.name, machine.now(), "file"))
 
 
 @fault(DEATH)

@@ -1,4 +1,4 @@
-"""The simulated stage: the shipped decision cores with default settings, in the world of ``tests/simulation``."""
+"""The simulator's sites and pairs, as the judge uses them."""
 
 from __future__ import annotations
 
@@ -11,18 +11,19 @@ from flask_hsmx_cluster.core.decision.model import ArbiterUse
 from flask_hsmx_cluster.core.heartbeat.status import alarms
 from tests.simulation import faults
 from tests.simulation.arbiter import ArbiterWorld
-from tests.simulation.database import Replication
 from tests.simulation.invariants import Checks
 from tests.simulation.machine import Machine
 from tests.simulation.run import suppress_logging
-from tests.simulation.traffic import UPLINK, Internet
+from tests.simulation.traffic import Internet
 from tests.simulation.world import World
 
-from . import harms
-from .harms import Service
-from .play import Repair
-from .record import Record, Span, Write
-from .schedule import Episode, Fault, Kind, Pace, Site
+from .. import harms
+from ..harms import Service, Trait
+from ..play import Repair
+from ..record import Record, Span, Write
+from ..schedule import Episode, Fault, Kind, Pace, Site
+from .faults import FAULTS, Scene
+from .shop import Shop
 
 PACE = Pace(steps=16, repeats=6, longest_s=400.0)
 #: The pair runs this long before the first fault.
@@ -37,12 +38,18 @@ _VARIANTS = {
     "cut_links": {"kind": "cut", "which": "cables"},
     "cut_heartbeats": {"kind": "cut", "which": "all"},
 }
-#: Faults of the way to the internet, by the set of :class:`Internet` that lists the gateways which have them.
-_UPLINK_FAULTS = {
-    "forward_policy_drop": "blocked",
-    "answers_dropped": "unanswered",
-    "https_dropped": "partly_blocked",
-    "upload_shaping": "misleading",
+#: The table uses the lab's names.
+_TABLE_VARIANTS = {
+    **_VARIANTS,
+    "power_cut": {"kind": "power_off", "which": ""},
+    "cut_lan": {"kind": "lan_dead"},
+    "cut_wan": {"kind": "answers_dropped"},
+    "restart_agent": {"kind": "agent_restart"},
+    "stop_database": {"kind": "database_crash"},
+    "disk_full": {"kind": "only_disk_full"},
+    "failover": {"kind": "fail_over"},
+    "large_write": {"kind": "peer_lags"},
+    "migrated_alone": {"kind": "peer_lags"},
 }
 
 
@@ -51,7 +58,8 @@ def _kinds(kind: Kind, names: str) -> dict[str, Kind]:
 
 
 _EVERYWHERE = {
-    **_kinds(Kind(harms.DEATH), "power_off kill late_lease crash_between freeze pause agent_stop"),
+    **_kinds(Kind(harms.DEATH), "power_off kill late_lease crash_between freeze pause"),
+    "agent_stop": Kind(harms.DEATH, traits=Trait.CLEAN_STOP),
     "freeze_between": Kind(harms.DEATH, alone=True, longest_s=10.0),
     "boot_both": Kind(harms.DEATH, whole=True, alone=True),
     **_kinds(Kind(harms.FACT), "pull_lan pull_wan"),
@@ -59,7 +67,8 @@ _EVERYWHERE = {
     **_kinds(Kind(harms.SILENT), "forward_policy_drop answers_dropped"),
     "https_dropped": Kind(harms.INVISIBLE),
     **_kinds(Kind(harms.IMPAIRMENT), "check_fails disk_full kernel_refuses_one own_address_lost"),
-    **_kinds(Kind(harms.IMPAIRMENT, whole=True, alone=True), "isolation cut_heartbeats forged_guest"),
+    **_kinds(Kind(harms.IMPAIRMENT, whole=True, alone=True, traits=Trait.SPLITS), "isolation cut_heartbeats"),
+    "forged_guest": Kind(harms.IMPAIRMENT, whole=True, alone=True),
     "reference_dead": Kind(harms.IMPAIRMENT, whole=True),
     **_kinds(Kind(harms.NUISANCE, whole=True), "cut_sync jitter late duplicates reordering"),
     **_kinds(Kind(harms.NUISANCE, whole=True, alone=True), "cut_links loss corruption guest_has_address"),
@@ -79,6 +88,7 @@ _WITH_DATA = {
 _WITH_ARBITER = {
     **_WITH_DATA,
     **_kinds(Kind(harms.NUISANCE, whole=True, alone=True), " ".join(sorted(faults.NEEDS_ARBITER))),
+    "parting": Kind(harms.NUISANCE, whole=True, alone=True, traits=Trait.SPLITS),
 }
 SITES = [
     Site("router", _EVERYWHERE),
@@ -88,6 +98,26 @@ SITES = [
     Site("arbiter_asked", _WITH_ARBITER),
     Site("arbiter_required", _WITH_ARBITER, ARBITER_S),
 ]
+TABLE_SITE = Site(
+    "table",
+    {
+        **_kinds(Kind(harms.DEATH), "power_off power_cut"),
+        "reboot": Kind(harms.DEATH, traits=Trait.CLEAN_STOP),
+        "pull_lan": Kind(harms.FACT, traits=Trait.CUTS_LAN),
+        "pull_wan": Kind(harms.FACT),
+        "cut_lan": Kind(harms.SILENT, traits=Trait.CUTS_LAN),
+        "cut_wan": Kind(harms.SILENT),
+        "provider_down": Kind(harms.SILENT, whole=True),
+        "restart_agent": Kind(harms.NUISANCE),
+        **_kinds(Kind(harms.DEAD_DATABASE), "stop_database disk_full"),
+        "failover": Kind(harms.REQUEST, ("active",)),
+        "maintenance": Kind(harms.REQUEST),
+        "pull_links": Kind(harms.NUISANCE, whole=True, traits=Trait.HOLDS_COPY | Trait.CUTS_LINKS),
+        **_kinds(Kind(harms.NUISANCE, traits=Trait.HOLDS_COPY), "tariffs_locked large_write migrated_alone"),
+        "join_without_copy": Kind(harms.NUISANCE, traits=Trait.HOLDS_COPY | Trait.NO_COPY),
+        "slow_portal": Kind(harms.IMPAIRMENT, traits=Trait.HOLDS_COPY),
+    },
+)
 
 
 @contextlib.contextmanager
@@ -103,10 +133,11 @@ def open_pair(episode: Episode, record: Record) -> Iterator[SimulatedPair]:
 
 
 class SimulatedPair:
-    """See :class:`.play.Pair`."""
+    """See :class:`..play.Pair`."""
 
     def __init__(self, episode: Episode, record: Record) -> None:
         self._record = record
+        self._variants = _TABLE_VARIANTS if episode.site is TABLE_SITE else _VARIANTS
         self._selling = True
         self._offline_since: dict[Service, float] = {}
         world = self.world = _create_world(episode)
@@ -117,8 +148,9 @@ class SimulatedPair:
         self.checks = Checks(world, world.now)
         world.watchers.append(self._watch)
         world.observers.append(self._watch_after_claim)
-        if world.replication:
-            self._keep_ledger(world.replication)
+        if isinstance(world.replication, Shop):
+            world.replication.on_attempt = self._note_attempt
+            world.replication.on_sale = self._note_sale
 
     @property
     def selling(self) -> bool:
@@ -137,18 +169,11 @@ class SimulatedPair:
 
     def inject(self, fault: Fault, gateway: str) -> Repair:
         world = self.world
-        internet = self._internet
-        if fault.kind == "pull_wan":
-            world.set_carrier(gateway, UPLINK, False)
-            return lambda: world.set_carrier(gateway, UPLINK, True)
-        if fault.kind == "forged_guest":
-            internet.forging = True
-            return lambda: setattr(internet, "forging", False)
-        if fault.kind in _UPLINK_FAULTS:
-            affected: set[str] = getattr(internet, _UPLINK_FAULTS[fault.kind])
-            affected.add(gateway)
-            return lambda: affected.discard(gateway)
-        variant = {"kind": fault.kind, "lasts": fault.lasts_s, **_VARIANTS.get(fault.kind, {})}
+        variant = {"kind": fault.kind, "lasts": fault.lasts_s, **self._variants.get(fault.kind, {})}
+        if variant["kind"] in FAULTS:
+            course = FAULTS[variant["kind"]](Scene(world, self._internet, world.machines[gateway]))
+            next(course)
+            return lambda: next(course, None)
         kind = faults.KINDS[variant["kind"]]
         drawn = faults.Fault(self.now(), who=gateway, **kind.draw(random.Random(fault.amount)) | variant)
         kind.begin(world, drawn)
@@ -216,35 +241,27 @@ class SimulatedPair:
         elif service in self._offline_since:
             self._record.outages[service].append(Span(self._offline_since.pop(service), self.now()))
 
-    def _keep_ledger(self, replication: Replication) -> None:
-        """Step between the guests and the database. A sale counts as refused from its attempt until any succeeds."""
-        write, acknowledge = replication.write, replication.acknowledge
-        sellers: dict[int, str] = {}
+    def _note_attempt(self) -> bool:
+        """Return whether guests buy. A sale counts as refused from its attempt until any succeeds."""
+        if self._selling:
+            self._note("buy", False)
+        return self._selling
 
-        def try_to_buy(machine: Machine, guest: int) -> None:
-            if self._selling:
-                self._note("buy", False)
-                sellers[replication.writes + 1] = machine.name
-                write(machine, guest)
-
-        def note_sale(number: int, both: bool) -> None:
-            acknowledge(number, both)
-            self._note("buy", True)
-            if number in sellers:
-                self._record.writes.append(Write(str(number), sellers.pop(number), self.now()))
-
-        replication.write = try_to_buy  # type: ignore[method-assign, assignment]
-        replication.acknowledge = note_sale  # type: ignore[method-assign]
+    def _note_sale(self, number: int, gateway: str, invoice: int) -> None:
+        self._note("buy", True)
+        self._record.writes.append(Write(str(number), gateway, self.now(), numbers=(f"invoice-{invoice}",)))
 
 
 def _create_world(episode: Episode) -> World:
     name = episode.site.name
     seed = random.Random(f"{episode.seed} {episode.number}").getrandbits(32)
     data = name != "router"
-    shares = {"data": data, "replicates": data, "services": name == "services", "hurries": seed % 3 > 0}
+    shares = {"data": data, "services": name == "services"}
     if name.startswith("arbiter_"):
         world: World = ArbiterWorld(ArbiterUse[name.removeprefix("arbiter_").upper()], seed, **shares)
     else:
         world = World(seed, **shares)
+    world.hurries = seed % 3 > 0
+    world.replication = Shop(world) if data else None
     world.references = name == "references"
     return world
