@@ -130,6 +130,7 @@ def run(
     *,
     post_to_peer: Post | None = None,
     traces_uplink: bool = True,
+    waits_when_behind: bool = True,
     register: Callable[[Agent], None] | None = None,
 ) -> None:
     """Run the agent until SIGTERM, SIGINT, or a restart by request or by SIGHUP.
@@ -158,6 +159,7 @@ def run(
         synchronous=config.synchronous,
         services=services,
         arbiter=arbiter,
+        waits_when_behind=waits_when_behind,
     )
     files = FilesProcess(config.log_level)
     ended = Shutdown()
@@ -241,6 +243,8 @@ def run(
         os._exit(EXIT_FAILED)
     log.info("Agent is stopping")
     notify_stopping()
+    if not leaving.is_set():
+        loop.deliver_writes(agent.newest_data.has_peer_files)
     jobs.begin_shutdown()
     if leaving.is_set():
         loop.end()

@@ -507,10 +507,10 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
 
     def await_delivery(self) -> bool:
         """On the active gateway: wait a moment for the peer to have the latest changes, and return whether it has."""
-        names = self._list_tree_names()
-        return wait_until(
-            lambda: self._state.synchronised.issuperset(names), DELIVERY_TIMEOUT_S, DELIVERY_POLL_INTERVAL_S
-        )
+        return wait_until(self.has_peer_files, DELIVERY_TIMEOUT_S, DELIVERY_POLL_INTERVAL_S)
+
+    def has_peer_files(self) -> bool:
+        return self._state.synchronised.issuperset(self._list_tree_names())
 
     @handles(api.SyncFiles)
     def sync_files(self) -> api.SyncResult:

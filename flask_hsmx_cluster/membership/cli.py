@@ -62,7 +62,7 @@ from . import api, text
     type=ParsedOption("SECONDS|never", parsing.parse_stale_data_wait),
     default=str(settings.STALE_WAIT_S[1]),
     show_default=True,
-    help="How long writes wait after a start, if the other gateway may have newer data.",
+    help="How long writes wait for an absent gateway that may have newer data.",
 )
 @click.option(
     "--reference",

@@ -416,13 +416,15 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
         role = self._cluster.role()
         try:
             self._end_back_off_after_change(snapshot)
-            if (stale := snapshot["data"]["stale"]) and stale["waits"]:
-                self._worker.send(worker_api.PauseSubscriptions())
+            if role == "passive" or self._heartbeat.may_fetch_peer_data():
+                self._worker.send(worker_api.MaintainPassive())
+            elif (stale := snapshot["data"]["stale"]) and stale["waits"]:
+                self._worker.send(worker_api.PauseSubscriptions())  # the peer may come back with older data
             elif role == "active":
                 self._worker.send(worker_api.MaintainActive())
-            elif role == "passive":
-                self._worker.send(worker_api.MaintainPassive())
             self._report = self._worker.send(worker_api.GetReport())
+            if self._report.get("follows"):
+                self._heartbeat.report_complete_copy()
             self._alarms.observe_report(self._report, role, peer["role"] if peer else "")
             self._condition = DatabaseCondition(self._report.get("condition", DatabaseCondition.SOUND))
             self._report_error = None
@@ -463,10 +465,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
         return self._condition.is_healthy(peer_lost_rows)
 
     def follow(self) -> str:
-        """On the passive gateway: start replication unless it is running."""
+        """Start replication unless it is running: on the passive gateway, or on an active one that lacks rows."""
         if self._applied_setup is None or self._applied_setup["peer"] is None:
             return Sentence("no other gateway")
-        if self._cluster.role() != "passive":
+        fetches = self._heartbeat.may_fetch_peer_data()
+        if self._cluster.role() != "passive" and not fetches:
             return Sentence("this gateway is not passive")
         report = self._report
         if report.get("following", {}).get("under_way"):
@@ -474,12 +477,12 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
         if report.get("follows") and not report["following"]["error"]:
             self._starts.reset()
             return Sentence("replicating")
-        if not self._may_follow():
+        if not (fetches or self._may_follow()):
             return Sentence("this gateway may have the newer data")
         if not self._starts.begin_attempt_if_due(boot_time_s()):
             return Sentence("starting replication")
-        fork = self._rpc.send(peer_api.GetPeerForkPoint())
-        if fork["role"] != "active":
+        fork = self._rpc.send(peer_api.GetPeerForkPoint(fetches=True) if fetches else peer_api.GetPeerForkPoint())
+        if fork["role"] != "active" and not fork["term"]:
             return Sentence("the other gateway is not active")
         point = peer_api.DivergencePositions(
             term=fork["term"],
@@ -536,7 +539,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
         avoided = {path["remote"] for path in paths if path["kind"] in self._cluster.avoided}
         addresses = sorted(peer.addresses, key=lambda address: address in avoided)
         order = self._links.order(addresses, {address: states.get(address, "") for address in addresses}, boot_time_s())
-        if self._cluster.role() == "passive":
+        if self._cluster.role() == "passive" or self._heartbeat.may_fetch_peer_data():
             self._worker.send(worker_api.OrderPeerAddresses(addresses=order))
         return Sentence("via %(address)s", address=order[0])
 
@@ -748,8 +751,10 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
         self._alarms.set_peer_alarms(request.alarms)
 
     @handles(peer_api.GetPeerForkPoint)
-    def get_divergence_point_for_peer(self) -> PeerDivergencePoint:
+    def get_divergence_point_for_peer(self, request: peer_api.GetPeerForkPoint) -> PeerDivergencePoint:
         role = self._cluster.role()
+        if request.fetches and role == "passive" and not self._may_follow():
+            return {**self._worker.send(worker_api.GetForkPoint(is_passive=True)), "role": role}
         if role != "active":
             return {"role": role, "term": 0, "lsn": "0/0", "bulk_lsn": "0/0", "own_lsn": "0/0", "system": "0"}
         self._peer_info_at = float("-inf")  # the peer may return with another database

@@ -101,12 +101,14 @@ class DivergencePositions(ReceivedPositions):
 
 
 class PeerDivergencePoint(DivergencePositions):
-    role: str  #: the positions are zero unless this is ``active``
+    role: str  #: the positions are zero unless this is ``active``, or the asking gateway may fetch
     peer_id: NotRequired[object]
 
 
 class GetPeerForkPoint(PeerRequest[PeerDivergencePoint], name="data_fork"):
     """Ask the active gateway where its data diverged from ours."""
+
+    fetches: bool = False  #: The asking gateway is the active one, and its writes wait for this one's rows.
 
 
 class RowsReply(ReceivedPositions):
@@ -114,6 +116,9 @@ class RowsReply(ReceivedPositions):
 
     has_own_writes: bool
     lacks_copy: NotRequired[bool]  #: no initial copy has joined the two databases
+    has_earlier_writes: NotRequired[bool]  #: it has such rows, but those of a gateway that it awaits outrank them
+    awaits: NotRequired[bool]  #: its writes wait for the asking gateway, which has served later
+    is_whole: NotRequired[bool]  #: no copy, resync or migration is unfinished there
 
 
 class CompareRows(PeerRequest[RowsReply], name="data_compare"):

@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from ..core.i18n.sentence import Sentence
@@ -28,7 +29,7 @@ from .config import PeerDatabase, ReplicatorConfig, parse_config
 from .failover import commit_mode, own_writes, promotion, subscriptions, timelines, write_fence
 from .failover.commit_control import CommitControl
 from .failover.commit_mode import ApplyFlushController, FollowerMonitor
-from .failover.condition import FINDINGS
+from .failover.condition import FINDINGS, DatabaseCondition
 from .failover.continuity import DatabaseReplacementDetector
 from .failover.sequences import SharedSequences
 from .failover.slot_guard import SlotGuard
@@ -321,11 +322,21 @@ class Replicator:
 
     @handles(failover_api.Promote)
     def promote(self, request: failover_api.Promote) -> failover_api.Promotion:
+        synchronous = commits_wait = False
+
+        def await_commit_mode() -> None:
+            nonlocal commits_wait
+            commits_wait = synchronous and self.commits.await_waiting_commits()
+
         with self._promoter_lock:
             connection = self._get_promotion_connection()
             sequences = self._sequences or SharedSequences(connection, self.setup.scope)
+            if synchronous := request.synchronous and not self.migrator.running:
+                self.commits.request(connection, True)
             try:
-                fork = promotion.promote(connection, sequences, request.term, request.until_s, self._applied)
+                fork = promotion.promote(
+                    connection, sequences, request.term, request.until_s, self._applied, await_commit_mode
+                )
             except DatabaseFailure as error:
                 text = Sentence("Shared data is read-only on the active gateway. %(why)s", why=error.message)
                 self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
@@ -333,7 +344,7 @@ class Replicator:
             self._applied = {}
             self._writes_drained = False
             self._read_only = []
-        return {"term": request.term, "lsn": fork.lsn}
+        return {"term": request.term, "lsn": fork.lsn, "commits_wait": commits_wait}
 
     @handles(failover_api.GetCommitMode)
     def get_commit_mode(self, request: failover_api.GetCommitMode) -> failover_api.CommitMode:
@@ -462,8 +473,9 @@ class Replicator:
         setup = self.setup
         timelines.record_start_lsn(connection)
         self._read_only = []
-        if self.commits.synchronous is not False and not schema.is_writable(connection):
-            self.demote()  # the server missed its demotion; commits would wait indefinitely
+        with self._promoter_lock:
+            if self.commits.synchronous is not False and not schema.is_writable(connection):
+                self.demote()  # the server missed its demotion; commits would wait indefinitely
         if self._sequences is not None and not self.migrator.admits_sessions:
             self._sequences = self._sequences.refreshed(connection)
             self._prepare_promotion_connection(self._sequences)
@@ -499,10 +511,10 @@ class Replicator:
         )
 
     @handles(worker_api.GetForkPoint)
-    def get_divergence_point(self) -> worker_api.OwnDivergencePositions:
+    def get_divergence_point(self, request: worker_api.GetForkPoint) -> worker_api.OwnDivergencePositions:
         connection = self.connection()
         setup = self.setup
-        if not promotion.complete_promotion(connection, setup.scope, setup.peer_id):
+        if not (request.is_passive or promotion.complete_promotion(connection, setup.scope, setup.peer_id)):
             raise RequestRefused(
                 Sentence("The active gateway's database is not writable yet."),
                 Sentence("The gateway retries automatically."),
@@ -524,19 +536,28 @@ class Replicator:
     @handles(worker_api.GetReceivedPositions)
     def get_received_positions(self) -> worker_api.OwnReceivedPositions:
         connection = self.connection()
-        may_be_newest = own_writes.may_be_newest(connection, self._require_peer().system)
+        is_whole = not self.following.under_way() and own_writes.is_whole(connection, self._require_peer().system)
+        has_served = own_writes.has_served(connection)
         copy = own_writes.read_copy_state(connection)
-        return {**own_writes.read_received_positions(connection), "may_be_newest": may_be_newest, "copy": copy}
+        return {
+            **own_writes.read_received_positions(connection),
+            "may_be_newest": has_served and is_whole,
+            "has_served": has_served and copy != "none" and self.continuity.poll(connection) is DatabaseCondition.SOUND,
+            "is_whole": is_whole,
+            "copy": copy,
+        }
 
     @handles(worker_api.FindOwnWrites)
     def find_own_writes(self, request: worker_api.FindOwnWrites) -> worker_api.OwnWrites:
-        streams = subscriptions.list_subscription_names(self.setup.scope)
+        main, *bulk = subscriptions.list_subscription_names(self.setup.scope)
         with self._open() as connection:
-            return {
-                "has_gone_back": own_writes.has_gone_back(connection, request.received),
-                "has_own_writes": migration_state.is_pending(connection)
-                or own_writes.has_own_writes(connection, streams, self.setup.peer_id, request.received),
-            }
+            search = partial(
+                own_writes.has_own_writes, connection, peer_id=self.setup.peer_id, received=request.received
+            )
+            has_gone_back = own_writes.has_gone_back(connection, request.received)
+            in_main = migration_state.is_pending(connection) or search([main])
+            only_bulk = not in_main and search(bulk)
+        return {"has_gone_back": has_gone_back, "has_own_writes": in_main or only_bulk, "only_bulk": only_bulk}
 
     @handles(worker_api.Follow)
     def follow(self, request: worker_api.Follow) -> CopyOrResyncStatus:

@@ -27,19 +27,27 @@ class RowComparison(AgentPart):
         try:
             own = self._worker.send(GetReceivedPositions())
             is_original = own.get("copy") == "served alone" and self._was_here_first()
-            if not (own["may_be_newest"] or is_original):
+            if not (own["may_be_newest"] or is_original or own.get("has_served")):
                 return Rows.OUTDATED
-            peer = self._rpc.send(CompareRows(lsn=own["lsn"], bulk_lsn=own["bulk_lsn"]))
+            request = CompareRows(lsn=own["lsn"], bulk_lsn=own["bulk_lsn"])
+            peer = self._rpc.send(request)
         except UnknownRequest:  # a version up to 0.3.0 does not hand its role over for newer data
             return Rows.OUTDATED
-        if is_original:  # a gateway that took over between its join and its copy has none of the hotel's data
-            return Rows.NEWER if peer.get("lacks_copy") else Rows.OUTDATED
-        if peer["has_own_writes"]:
+        if is_original and peer.get("lacks_copy"):  # a gateway that has only joined has none of the hotel's data
+            return Rows.NEWER
+        if peer["has_own_writes"] or not (own["may_be_newest"] or peer.get("awaits")):
             return Rows.OUTDATED
         found = self._worker.send(FindOwnWrites(received={"lsn": peer["lsn"], "bulk_lsn": peer["bulk_lsn"]}))
         if found["has_gone_back"]:
             return Rows.OUTDATED
-        return Rows.NEWER if found["has_own_writes"] else Rows.SAME
+        if found["has_own_writes"] and not found.get("only_bulk"):
+            return Rows.NEWER
+        # A resync of the peer empties the slot before it has the rows, even during the search.
+        if peer.get("awaits") and not self._rpc.send(request).get("is_whole"):
+            return Rows.NEWER
+        if peer.get("has_earlier_writes"):
+            return Rows.OUTDATED
+        return Rows.NEWER_IN_BULK if found["has_own_writes"] else Rows.SAME
 
     def _was_here_first(self) -> bool:
         settings = self._cluster.settings()
@@ -49,9 +57,14 @@ class RowComparison(AgentPart):
     def answer(self, request: CompareRows) -> RowsReply:
         own = self._worker.send(GetReceivedPositions())
         found = self._worker.send(FindOwnWrites(received={"lsn": request.lsn, "bulk_lsn": request.bulk_lsn}))
+        # What is left of an earlier term, such as a commit that nobody confirmed, must not outweigh the peer's sales.
+        awaits = self._heartbeat.awaits_peer_data()
         return {
             "lsn": own["lsn"],
             "bulk_lsn": own["bulk_lsn"],
-            "has_own_writes": found["has_own_writes"],
+            "has_own_writes": found["has_own_writes"] and not awaits,
+            "has_earlier_writes": found["has_own_writes"] and not found.get("only_bulk"),
             "lacks_copy": own.get("copy", "joined") != "joined",
+            "awaits": awaits,
+            "is_whole": own.get("is_whole", True),
         }

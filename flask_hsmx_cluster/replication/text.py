@@ -125,14 +125,18 @@ def _describe_possibly_stale_gateway(
             ),
             facts=details,
         )
-    if stale["left_s"] is None:
+    remedy = _("Bring %(peer)s and its database back. If it is broken, choose Take over anyway.", peer=peer)
+    if stale["left_s"] is None and is_heard:
+        wait = _("Writes wait for the data of %(peer)s.", peer=peer)
+        remedy = _("To go on without that data, choose Take over anyway.")
+    elif stale["left_s"] is None:
         wait = _("Writes wait until %(peer)s is back.", peer=peer)
     else:
         wait = _("Writes wait for at most %(time)s.", time=format_duration(stale["left_s"]))
     return DataSummary(
         "bad",
         " ".join((_("This gateway is active with data that may be outdated."), age, wait)),
-        _("Bring %(peer)s and its database back. If it is broken, choose Take over anyway.", peer=peer),
+        remedy,
         facts=details,
         left_s=stale["left_s"],
     )

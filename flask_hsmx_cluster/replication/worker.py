@@ -15,7 +15,7 @@ from ..core.rpc.worker import AgentSocket, Answer, WorkerDispatcher, open_agent_
 from ..core.rpc.worker_api import CommitEvent, Demote, Promote, RenewWriteLease, StopWrites
 from ..errors import ClusterError, RequestRefused
 from .failover.commit_mode import NO_FOLLOWER
-from .postgres.connections import translate_errors
+from .postgres.connections import DatabaseFailure, translate_errors
 from .prepare.inspection import DatabaseInspector
 from .replicator import Replicator
 from .task import explain_error
@@ -112,14 +112,16 @@ class ReplicationWorker:
         """Report the peer's replication state to the agent while this gateway is active."""
         while self._dispatcher.active.wait():
             time.sleep(FOLLOWER_REPORT_INTERVAL_S)
+            is_down = False
             try:
                 follower = self._replicator.follower_monitor.poll()
                 follower["lag_bytes"] = max(follower["lag_bytes"], self._replicator.outgoing.lag_bytes)
             except Exception as error:
                 log.debug("The passive gateway's replication state cannot be read: %s", error)
                 follower = NO_FOLLOWER
+                is_down = isinstance(error, DatabaseFailure)  # no session can be opened
             if self._dispatcher.active.is_set():
-                self._fast.write({"event": "follower", **follower})
+                self._fast.write({"event": "follower", **follower, "is_down": is_down})
 
 
 def main() -> None:

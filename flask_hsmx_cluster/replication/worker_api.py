@@ -191,6 +191,8 @@ CopyState = Literal["none", "served alone", "joined"]
 class OwnReceivedPositions(ReceivedPositions):
     copy: NotRequired[CopyState]
     may_be_newest: bool  #: it was the active database since it last followed, and could be that again
+    has_served: NotRequired[bool]  #: the same, even if a migration or a resync is unfinished
+    is_whole: NotRequired[bool]  #: no copy, resync or migration is unfinished
 
 
 class GetReceivedPositions(WorkerRequest[OwnReceivedPositions], name="received"):
@@ -199,6 +201,7 @@ class GetReceivedPositions(WorkerRequest[OwnReceivedPositions], name="received")
 
 class OwnWrites(TypedDict):
     has_own_writes: bool
+    only_bulk: NotRequired[bool]  #: all of them are in bulk tables
     has_gone_back: bool  #: it has lost writes that the other gateway has received
 
 
@@ -214,6 +217,8 @@ class OwnDivergencePositions(DivergencePositions):
 
 class GetForkPoint(WorkerRequest[OwnDivergencePositions], name="fork"):
     """On the active gateway: read the fork point for the peer's resync. Refused until the database is promoted."""
+
+    is_passive: bool = False  #: The peer is active, and fetches the rows of this gateway's last term.
 
 
 class Follow(WorkerRequest[CopyOrResyncStatus], name="follow"):

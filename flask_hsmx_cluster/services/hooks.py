@@ -258,6 +258,7 @@ class Hooks(Participant):
         self._running: Program | None = None
         self._outcomes: dict[tuple[str, str], _HookResult] = {}
         self._is_passive = True
+        self._ran_read_only = False  # the ``after_active`` hooks ran while writes waited
         self._obstacle = ""  # why a hook's command could not be run
         self._inspected_at: float | None = None
 
@@ -275,12 +276,15 @@ class Hooks(Participant):
 
     def before_active(self) -> None:
         self._is_passive = False
+        self._ran_read_only = False
         self._call_hooks("before_active", "active")
 
     def after_active(self) -> None:
+        self._ran_read_only = self._transition.writes_wait
         self._call_hooks("after_active", "active")
 
     def before_passive(self) -> None:
+        self._ran_read_only = False
         self._call_hooks("before_passive", "passive")
 
     def after_passive(self) -> None:
@@ -296,6 +300,8 @@ class Hooks(Participant):
             self._obstacle = next(self._find_unrunnable_hooks(), "")
             self._inspected_at = now_s
         self._runner.ensure_running()
+        if self._ran_read_only and not self._transition.writes_wait and not self._is_passive:
+            self.after_active()
 
     def status(self) -> HooksReport:
         now = boot_time_s()

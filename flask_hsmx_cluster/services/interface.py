@@ -111,6 +111,7 @@ class Transition:
     :param silenced: whether it has silenced the shared addresses for that.
     :param at: when the agent first reported the role change, in seconds on the boot clock.
     :param needs_data: whether a service or hook that runs before the claim may use the database or the files.
+    :param writes_wait: whether this gateway is active, but its writes wait for the peer's data.
     """
 
     reason: str = ""
@@ -120,3 +121,4 @@ class Transition:
     silenced: bool = False
     at: float = 0.0
     needs_data: bool = True
+    writes_wait: bool = False

@@ -72,6 +72,8 @@ class ServicesWorker:
                 self._transition.released = request.released
                 self._transition.drains = request.drains
                 self._transition.needs_data = request.needs_data
+                if Stage(request.stage) is Stage.ACTIVE:
+                    self._transition.writes_wait = request.writes_wait
                 # A keep-alive repeats the number of the last request, so only a new number means a new request.
                 if request.turn != turn:
                     turn = request.turn

@@ -50,7 +50,7 @@ _BAR = Markup(
 
 def serve_pair(app: Flask) -> SimulatedPair:
     """Run an app on a formed pair in real time, whatever else the machine has; see :func:`.simulate`."""
-    pair = SimulatedPair(app, real_time=True, call_peer_hooks=True, backup_link=True)
+    pair = SimulatedPair(app, real_time=True, call_peer_hooks=True, backup_link=True, wait_when_behind=True)
     atexit.register(pair.close)
     app.extensions[DEVELOPMENT_KEY] = pair
     pair.call_on_close(partial(app.extensions.pop, DEVELOPMENT_KEY))

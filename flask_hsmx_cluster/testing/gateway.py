@@ -212,7 +212,8 @@ class Gateway:
     def _start_agent(self) -> None:
         machine = self.machine
         main = load("testing.programs.agent").main
-        agent = Process(machine, partial(main, self._config.to_json(), machine, self.inspector.attach))
+        config = self._config.to_json()
+        agent = Process(machine, partial(main, config, machine, self.inspector.attach, self.pair.wait_when_behind))
         self._agent = agent
         Process(machine, partial(self._supervise, agent))
         machine.scheduler.wait(lambda: machine.is_listening or agent.poll() is not None, STOP_TIMEOUT_S)

@@ -52,6 +52,7 @@ class SimulatedPair:
     :param real_time: True lets the pair run in the background. Otherwise time passes only during a call.
     :param call_peer_hooks: True calls the app's hooks and health checks for gateway B too.
     :param backup_link: True forms the cluster with the backup link too.
+    :param wait_when_behind: True lets a gateway that takes over without the latest rows refuse writes, as a real one.
     :raises ConfigError: the app's configuration is invalid.
     """
 
@@ -63,7 +64,9 @@ class SimulatedPair:
         real_time: bool = False,
         call_peer_hooks: bool = False,
         backup_link: bool = False,
+        wait_when_behind: bool = False,
     ) -> None:
+        self.wait_when_behind = wait_when_behind
         #: The simulated time that a request takes. In a test, it keeps requests below the agent's rate limit.
         self.request_s = 1 / RATE_PER_S
         self._scheduler = Scheduler(HEAD_START_S)

@@ -105,25 +105,48 @@ def test_gateway_that_failed_last_gets_the_role_although_it_boots_last(
     assert_in_service(lab, newer, sold, prices)
 
 
-@pytest.mark.thorough
-def test_role_comes_back_after_a_pulled_cable_moved_it_to_a_gateway_that_had_not_caught_up(lab: Lab) -> None:
+@pytest.mark.parametrize(
+    "history",
+    [
+        "was passive",
+        *(pytest.param(name, marks=pytest.mark.thorough) for name in ("was active", "lost its slot", "peer rebooted")),
+    ],
+)
+def test_gateway_that_is_behind_fetches_the_rows_from_one_that_cannot_serve(lab: Lab, history: str) -> None:
     newer = wait_until_ready(lab)
     older = lab.other(newer)
+    if history == "was active":
+        older, newer = newer, older
+        lab.faults.stop_agent(older)
     for cable in ("sync", "backup"):
         lab.faults.pull(older, cable)
+    if history == "was active":
+        older.start_agent()
+        wait_until(lambda: older.role() == "passive" and older.call("status")["node"]["phase"] == "following")
     wait_until(lambda: not synchronous(newer))
     with connect(newer) as connection:
         sold = {sell(connection) for _ in range(5)}
-    before = (newer.state / "files" / "digests.json").read_text()
-    put(newer.files / "portal" / "prices.html", b"quick")
-    wait_until(lambda: (newer.state / "files" / "digests.json").read_text() != before)
+    if history == "lost its slot":
+        with newer.postgres.connect() as connection:
+            connection.execute("SELECT pg_terminate_backend(active_pid, 10000) FROM pg_replication_slots")
+            connection.execute("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
     lab.faults.pull(newer, "lan")
-    wait_until(lambda: older.role() == "active")
-    for cable in ("sync", "backup"):
-        lab.faults.plug(older, cable)
-    wait_until(lambda: any("fit to serve" in alarm["remedy"] for alarm in older.call("status")["alarms"]))
+    wait_until(lambda: "stale_wait" in list_alarms(older))
+    if history == "peer rebooted":
+        lab.faults.reboot(newer)
+        lab.faults.pull(newer, "lan")
+    with connect(older) as connection:
+        assert is_answered(lab)
+        assert not writable(connection)
+        for cable in ("sync", "backup"):
+            lab.faults.plug(older, cable)
+        wait_until(lambda: writable(connection), lambda: older.log("agent")[-3000:] + newer.log("agent")[-3000:])
+        assert sold <= vouchers(older)
+        sell(connection)
     lab.faults.plug(newer, "lan")
-    assert_in_service(lab, newer, sold, b"quick")
+    assert wait_until_ready(lab) is older
+    same(older, newer)
+    assert [gateway.call("quarantine")["rows"] for gateway in lab.gateways] == [[], []]
 
 
 @pytest.mark.thorough

@@ -140,7 +140,7 @@ class Database:
         if not (self.broken or self.silent or (keep_lease and self.takes_writes())):
             self._demote()
 
-    def _promote(self, term: int, until_s: float) -> tuple[dict[str, Any], bool]:
+    def _promote(self, term: int, until_s: float, synchronous: bool = False) -> tuple[dict[str, Any], bool]:
         ok = not self.broken
         if ok and not self.silent:
             self.term = term
@@ -148,7 +148,9 @@ class Database:
             self.follows = self.rejoins_at = None
             if self.machine.world.replication is not None:
                 self.machine.world.replication.record_promotion(self)
-        return {}, ok
+            if synchronous:
+                self._set_synchronous(True)
+        return {"commits_wait": synchronous and not self.ignores_mode}, ok
 
     def _is_synchronous(self, term: int) -> tuple[dict[str, Any], bool]:
         return ({"synchronous": self.synchronous} if self.machine.world.replication else {}), not self.broken
@@ -193,7 +195,7 @@ class Database:
             return
         if self.ignores_mode:
             self.send_to_agent({"event": "commit", "waited": False})
-        elif replication is None or replication.follower_has_all(self):
+        elif replication is None or (self.machine.peer.database.follows and replication.follower_has_all(self)):
             self.send_to_agent({"event": "commit", "waited": True})
 
     def _release_waiting_commits(self) -> None:
@@ -260,6 +262,9 @@ class Replication:
     def is_newer(self, passive: Database, active: Database) -> bool | None:
         """Return whether only the passive database has rows that the other lacks; None if they cannot be compared."""
         if self._is_link_up() and self._is_database_up(passive) and self._is_database_up(active):
+            core = active.machine.core
+            if core is not None and core.newest.awaits_peer():
+                return core.newest.lacks_copy or not passive.rows <= active.rows
             return passive.rows > active.rows
         return None
 
@@ -317,6 +322,10 @@ class Replication:
                 machine.send_event(events.HealthReport(Cause(CauseKind.DATABASE), away))
             database = machine.database
             other = machine.peer.database
+            if other.follows and machine.peer.core is not None and machine.peer.core.newest.lacks_copy:
+                machine.peer.send_event(events.CopyCompleted())
+            if machine.peer.core is not None and machine.peer.core.newest.may_fetch():
+                self._rejoin(machine, other)
             if not database.takes_writes() or not self._is_database_up(database):
                 continue
             self._rejoin(machine, other)
@@ -338,11 +347,14 @@ class Replication:
             return
         able = (
             core is not None
-            and core.role is Role.PASSIVE
             and core.peer is not None
             and core.is_peer_fresh()
-            and core.peer.role is Role.ACTIVE
-            and other.may_follow(core)
+            and (
+                core.newest.may_fetch()
+                if core.is_active()
+                else core.peer.role is Role.ACTIVE and other.may_follow(core)
+            )
+            and self._is_database_up(database)
             and not other.takes_writes()
             and self._is_database_up(other)
             and self._is_link_up()

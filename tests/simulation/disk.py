@@ -105,6 +105,12 @@ class SimulatedWriter:
         """Write an event-log entry. No decision depends on it."""
         self.machine.record_note(kind, severity, text, evidence)
 
+    def close(self) -> None:
+        """Finish the pending writes, as an agent does that stops cleanly."""
+        while self._jobs:
+            with self.machine.clocks, contextlib.suppress(ClusterError):
+                self._jobs.popleft()()
+
     def drop_pending_writes(self) -> None:
         """Drop the pending writes, because the agent has ended."""
         self._jobs = deque()

@@ -294,7 +294,10 @@ class Machine:
             now = clocks.reading_s
             ready = self._ready
             self._ready = {}
+            served = runtime.core.newest.served
             run_loop_iteration(runtime, self._due, now, ready)
+            if self.runtime is runtime and runtime.core.newest.served is not served:
+                self.keeper.tick(runtime.core, degraded_since(runtime.core), now)
             for reader in ready:
                 self._schedule_wakeup(reader)
             if self.runtime is runtime and now >= self._slow_at - (SLOW_TICK_TOLERANCE_S if ready else 0):

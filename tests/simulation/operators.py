@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import HandoverReason, MessageType, Phase, Role
+from flask_hsmx_cluster.core.decision.newest_data import DELIVERY_TIMEOUT_S
+from flask_hsmx_cluster.core.health.data_freshness import JUST_JOINED
 
 from .disk import NodeStore
 from .world import ADDRESS, World
@@ -111,15 +113,22 @@ def _apply_settings(world: World, name: str, revision: int, address: str) -> Non
 
 
 def stop_agent(world: World, fault: Fault) -> None:
-    """Hand over if the gateway is active, send the shutdown notice, and end the agent."""
+    """Deliver the writes and hand over if the gateway is active, send the shutdown notice, and end the agent."""
     machine = world.machines[fault.who]
     if machine.runtime is None or machine.frozen or machine.paused:
         return
-    runtime = machine.runtime
     machine.stopping = True
-    if runtime.core.role is Role.ACTIVE:
+    _deliver_and_hand_over(world, fault.who, machine.runtime, world.now + DELIVERY_TIMEOUT_S)
+
+
+def _deliver_and_hand_over(world: World, who: str, runtime: object, until: float) -> None:
+    machine = world.machines[who]
+    if machine.runtime is runtime and machine.runtime.core.role is Role.ACTIVE:
+        if world.now < until and machine.runtime.core.newest.delays_stop(has_peer_files=True):
+            world.at(0.05, _deliver_and_hand_over, world, who, runtime, until)
+            return
         machine.send_event(events.FailoverRequested(HandoverReason.STOP))
-    _send_shutdown_notice(world, fault.who, runtime, world.now + STOP_WAITS_S)
+    _send_shutdown_notice(world, who, runtime, world.now + STOP_WAITS_S)
 
 
 def _send_shutdown_notice(world: World, who: str, runtime: object, until: float) -> None:
@@ -132,6 +141,7 @@ def _send_shutdown_notice(world: World, who: str, runtime: object, until: float)
         return
     if not machine.standing_still and not machine.paused and not machine.frozen:
         machine.perform([events.Send(MessageType.BYE)])
+        machine.writer.close()
     machine.stopping = False
     world.kill(who)
 
@@ -146,7 +156,7 @@ def leave_cluster(world: World, fault: Fault) -> None:
         return
     machine.perform([events.Release()])
     world.kill(fault.who)
-    machine.database.term = None
+    machine.database.term = machine.database.follows = None
     machine.member = False
     world.replan(other.name)
 
@@ -161,7 +171,7 @@ def join_cluster(world: World, fault: Fault) -> None:
         world.at(0.5, join_cluster, world, fault)
         return
     reserved = machine.writer.store.reserved
-    machine.writer.store = NodeStore(reserved=reserved)
+    machine.writer.store = NodeStore(reserved=reserved, known=JUST_JOINED)
     world.key = world.draw() * 4
     machine.member = True
     world.replan(machine.peer.name, new_key=True)

@@ -318,6 +318,8 @@ def test_takeover_from_a_degraded_gateway_reports_stale_data(world: World) -> No
     world.power_off("a")
     world.run(0.5)
     assert active(world) == ["b"]
+    assert "b" not in list_writable_gateways(world)
+    world.run(world.timing.stale_wait_s + 1)
     assert "data_stale" in list_event_kinds(world, "b")
 
 

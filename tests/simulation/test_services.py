@@ -9,7 +9,7 @@ from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverRea
 from flask_hsmx_cluster.core.decision.takeover import SERVICES_TIMEOUT_S
 from flask_hsmx_cluster.core.heartbeat.worker_clients import DRAIN_S
 
-from .scenarios import MAX_BOTH_S, inject_random_fault, repair_all_faults
+from .scenarios import MAX_BOTH_S, inject_random_fault, repair_all_faults, run_with_follower
 from .services import SILENT_LEASES
 from .world import World, active
 
@@ -17,6 +17,8 @@ from .world import World, active
 def form_cluster(data: bool = False, hurries: bool = False) -> World:
     world = World(seed=5, data=data, services=True, hurries=hurries)
     world.form()
+    if data:
+        run_with_follower(world, 1)
     world.reset_measurements()
     for machine in world.machines.values():
         machine.notes.clear()

@@ -193,23 +193,19 @@ def test_writes_do_not_wait_after_a_takeover_in_a_running_cluster() -> None:
     assert list_writing_gateways(world) == ["b"]
 
 
-def test_role_comes_back_after_a_quick_move_to_a_gateway_that_had_not_caught_up(
+def test_gateway_that_had_not_caught_up_fetches_the_rows_from_one_that_cannot_serve(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     world = form_cluster()
     world.power_off("b")
     world.run(3)
     world.power_on("b")
-    monkeypatch.setattr(world.replication, "write", lambda *_: None)
     with monkeypatch.context() as slow:
         slow.setattr(world.replication, "_rejoin", lambda *_: None)
         world.run(HOLD_S + 2)
         world.set_carrier("a", "lan0", False)
         world.run(0.5)
-    assert list_writing_gateways(world) == world.holders() == ["b"], world.log
-    world.run(30)
-    assert active(world) == ["b"], "A cannot serve"
-    world.set_carrier("a", "lan0", True)
+    assert (world.holders(), list_writing_gateways(world)) == (["b"], []), world.log
     world.run(5)
-    assert active(world) == ["a"], world.log
+    assert active(world) == ["b"], world.log
     assert_nothing_is_out_of_service(world)

@@ -208,7 +208,15 @@ class FakeHeartbeat:
 
     def report_guests(self, observation: object) -> None: ...
 
-    def report_data_comparison(self, newer: bool | None) -> None: ...
+    def report_data_comparison(self, newer: bool | None, delivered: bool = False) -> None: ...
+
+    def report_complete_copy(self) -> None: ...
+
+    def awaits_peer_data(self) -> bool:
+        return False
+
+    def may_fetch_peer_data(self) -> bool:
+        return False
 
     def block_failback(self, why: str) -> None: ...
 

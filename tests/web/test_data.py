@@ -219,7 +219,7 @@ WAITS = {"in_step_at": "2030-05-06T07:08:09+00:00", "waits": True, "left_s": 47.
     ("role", "stale", "text"),
     [
         ("active", WAITS, "07:08 UTC, and the data on gateway-b may be newer. Writes wait for at most 47 s."),
-        ("active", {**WAITS, "left_s": None}, "may be newer. Writes wait until gateway-b is back."),
+        ("active", {**WAITS, "left_s": None}, "may be newer. Writes wait for the data of gateway-b."),
         ("active", {**WAITS, "in_step_at": ""}, "The age of its data is unknown"),
         ("active", {**WAITS, "waits": False}, "may be outdated. Its data is from 6 May 2030"),
     ],

@@ -139,6 +139,18 @@ def test_a_program_applies_or_discards_a_sale_one_change_after_the_other(host: H
     assert len(host.list_rows()) == 7
 
 
+@pytest.mark.parametrize("waits", [False, True])
+def test_gateway_that_is_behind_refuses_writes_only_if_the_test_asks_for_it(host: Host, waits: bool) -> None:
+    with SimulatedPair(host.app, **({"wait_when_behind": True} if waits else {})) as pair:
+        pair.cut("sync")
+        host.run("INSERT INTO voucher VALUES (1, 'sold alone')")
+        pair.a.stop_agent()
+        with pair.b.serve(), host.app.app_context():
+            assert may_write(host.db.session) is not waits
+        page = host.app.test_client().get(f"{PREFIX}/", environ_base={GATEWAY_KEY: pair.b}).text
+        assert ("Logins and purchases wait." in page) is waits
+
+
 def test_older_gateway_waits_with_its_writes_and_yields_to_newer_data(host: Host, pair: SimulatedPair) -> None:
     older, newer = pair.gateways
     older.power_off()

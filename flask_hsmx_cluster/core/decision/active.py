@@ -191,10 +191,12 @@ class Active:
         elif not core.restart.agreed:
             core.emit(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
 
-    def grant_role_or_abort_handover(self, ok: bool, text: str) -> None:
+    def grant_role_or_abort_handover(self, ok: bool, text: str, delivered: bool = False) -> None:
         """Grant the active role if the peer has all writes (``ok``), and otherwise abort the handover.
 
         A forced handover, or one from a stopping or still faulty gateway, is granted even if the peer lacks writes.
+
+        :param delivered: the peer has at least those writes that were confirmed to a client.
         """
         handover = self.handover
         if handover is None or handover.granted:
@@ -202,6 +204,7 @@ class Active:
         is_repaired = handover.move is Move.FACT and not self.core.health.causes
         is_urgent = handover.motive in (HandoverReason.STOP, HandoverReason.HEALTH) and not is_repaired
         if ok or handover.forced or is_urgent:
+            self.core.newest.on_role_granted(delivered)
             self._release_and_grant_role(handover)
         else:
             self.end_handover(

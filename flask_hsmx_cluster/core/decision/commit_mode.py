@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from .events import FollowerStateReported, SetSynchronous
-from .model import NEVER, MessageType, Position
+from .model import DATABASE_DOWN, NEVER, HandoverReason, Heartbeat, MessageType, Position
 
 if TYPE_CHECKING:
     from .core import Core
@@ -20,6 +20,9 @@ SILENCE_MARGIN_S = 0.2
 ACKNOWLEDGE_TIMEOUT_S = 0.2
 #: A request that is unanswered after this many seconds counts as lost, because the worker has ended.
 REPLY_TIMEOUT_S = 2.0
+#: After a planned handover, commits wait this many seconds for the peer to follow. With their release, that makes 2 s.
+FOLLOW_TIMEOUT_S = 1.7
+_PLANNED = (HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED)
 
 
 class DatabaseState:
@@ -37,13 +40,15 @@ class DatabaseState:
         self._requested_at = NEVER
         self._refused = self._released = False
         self._consent_until = NEVER
+        self._follow_by = NEVER  #: until when the first commits of a term wait for the peer to follow
+        self.has_always_waited = False  #: in this term, although no test commit has ended yet
 
     def deadline(self) -> float:
         """Return the boot-clock time at which commits stop waiting for the peer."""
         waits = self._may_wait and self._requested_mode is not False and self.core.arbiter.is_role_secure()
         if waits and self.core.peer_at is not None:
             silent_at = NEVER if self._is_peer_restarting() else self.core.peer_at + self._silence_timeout_s()
-            return min(silent_at, self._consent_until)
+            return min(silent_at, self._consent_until, self._follow_by)
         return NEVER
 
     def _silence_timeout_s(self) -> float:
@@ -58,7 +63,24 @@ class DatabaseState:
         silent = self._may_wait and core.peer_at is not None and core.now - core.peer_at >= self._silence_timeout_s()
         if silent and not self._is_peer_restarting():
             self._enter_degraded_mode(core.describe_silence())
+        elif core.now >= self._follow_by:
+            self._follow_by = NEVER
+            if self._may_wait:
+                self._enter_degraded_mode(Sentence("its database is not replicating"))
         self.switch_to_async_if_due()
+
+    def on_claim(self, grant: Heartbeat | None) -> None:
+        """Expect the peer to follow at once after a planned handover."""
+        core = self.core
+        is_planned = grant is not None and grant.motive in _PLANNED and DATABASE_DOWN not in grant.causes
+        if is_planned and core.newest.is_strict() and not core.behind and not core.newest.writes_wait():
+            self._follow_by = core.now + FOLLOW_TIMEOUT_S
+
+    def begin_awaiting_follower(self) -> bool:
+        """Return whether the first commits of this term must wait from now on. The caller tells the database."""
+        begins = self._follow_by < NEVER and not self._may_wait
+        self._may_wait |= begins
+        return begins
 
     def on_follower_report(self, event: FollowerStateReported) -> None:
         """Choose the commit mode from the peer's replication state."""
@@ -81,7 +103,7 @@ class DatabaseState:
             self._consent_until = NEVER
             if not self.commits_wait_for_peer() and core.is_peer_fresh():
                 self._request_commit_mode(True)
-        else:
+        elif self._follow_by == NEVER:
             if self._lost_since is None:
                 self._lost_since = core.now
             if self._may_wait and core.now - self._lost_since >= DEGRADE_AFTER_S:
@@ -95,6 +117,16 @@ class DatabaseState:
         """Return whether commits wait for the peer and will continue to."""
         return self.synchronous and self.degraded_since is None
 
+    def on_first_commits_waiting(self) -> None:
+        """Tell the peer that this term has confirmed no write without it."""
+        if self._follow_by < NEVER:
+            self.has_always_waited = True
+            self.core.send(MessageType.BEAT)
+
+    def is_peer_in_step(self) -> bool:
+        """Return whether the peer has every write that this gateway has confirmed."""
+        return self.has_always_waited or self.commits_wait_for_peer()
+
     def on_commit_mode_set(self, on: bool | None) -> None:
         """Record the commit mode that the database now keeps; None if it refused the change."""
         if on is None:
@@ -105,6 +137,7 @@ class DatabaseState:
         self._released = not on
         self._may_wait = on or self._requested_mode is True
         self.synchronous &= on
+        self.has_always_waited &= on
 
     def on_test_commit(self, waited: bool) -> None:
         """Count commits as synchronous only while test commits wait for the peer."""
@@ -112,13 +145,15 @@ class DatabaseState:
         if not self._may_wait or self._requested_mode is False:
             return
         if not waited:
-            if self.synchronous:
+            if self.synchronous or self.has_always_waited:
                 self.synchronous = False
                 self._tell_peer_about_degraded_mode(Sentence("PostgreSQL does not make commits wait"))
             return
         if self.commits_wait_for_peer() or self._consent_until != NEVER:
             return
         self.synchronous = True
+        self.has_always_waited = False
+        self._follow_by = NEVER
         since = self.degraded_since
         self.degraded_since = None
         details: tuple[str, ...] = ()
@@ -126,6 +161,7 @@ class DatabaseState:
             seconds = f"{core.now - since:.0f}"
             details = (Sentence("writes were confirmed by this gateway only for %(seconds)s s", seconds=seconds),)
         core.log_event("synchronous", "info", Sentence("Every write is confirmed by both gateways"), details)
+        core.send(MessageType.BEAT)  # until the peer knows, it would let writes wait after a takeover
 
     def _enter_degraded_mode(self, why: str) -> None:
         if self._requested_mode is False:
@@ -137,6 +173,8 @@ class DatabaseState:
 
     def _tell_peer_about_degraded_mode(self, why: str) -> None:
         core = self.core
+        self.has_always_waited = False
+        self._follow_by = NEVER
         if self.degraded_since is None:
             self.degraded_since = core.now
             core.log_event(
@@ -174,7 +212,7 @@ class DatabaseState:
 
     def reset(self) -> None:
         """Forget the state of the term that has ended."""
-        self.writable = self.synchronous = self._may_wait = self.caught_up = False
+        self.writable = self.synchronous = self._may_wait = self.caught_up = self.has_always_waited = False
         self.degraded_since = self._lost_since = self._requested_mode = None
-        self._consent_until = NEVER
+        self._consent_until = self._follow_by = NEVER
         self._refused = self._released = False

@@ -213,7 +213,9 @@ class Core:
             case events.FollowerStateReported():
                 self.data.on_follower_report(event)
             case events.DataCompared():
-                self.newest.on_data_compared(event.newer)
+                self.newest.on_data_compared(event)
+            case events.CopyCompleted():
+                self.newest.lacks_copy = False
             case events.CommitModeChanged():
                 self.data.on_commit_mode_set(event.on)
             case events.CommitProbeFinished():
@@ -312,6 +314,7 @@ class Core:
         else:
             self.phase = Phase.LISTENING
             self.passive.listen_until = max(self.passive.listen_until, now + 3 * timing.pace_s)
+        self.newest.on_stall()
         self.passive.peer_passive_since = None
         self._next_beat = self.passive.next_probe = now
         return self._drain()
@@ -338,7 +341,7 @@ class Core:
             listening=self.phase is Phase.LISTENING,
             maintenance=self.maintenance,
             served=self.role is Role.ACTIVE and self.has_served_guests(),
-            synchronous=self.data.commits_wait_for_peer(),
+            synchronous=self.data.is_peer_in_step() or self.newest.has_delivered,
             spread=kind is MessageType.BEAT and bool(self._select_heartbeat_paths()),
             forwards=forwards,
             lease_left_ms=int(left_s * 1000),
@@ -412,11 +415,11 @@ class Core:
         if self.restart.on_heartbeat(beat):
             return  # a shutdown notice is not a sign of life
         self.passive.stop_suspecting_peer_failure(event.path)
+        self.newest.on_heartbeat(beat, before)
         if beat.role is Role.ACTIVE:
             self.peer_was_active = True
             self.peer_synchronous = beat.synchronous
             if self.role is Role.PASSIVE:
-                self.newest.on_active_peer(beat)
                 self.data.degraded_since = None
             self.passive.peer_passive_since = None
             self.passive.peer_lease_until = self.now + reported_lease_s(beat)
@@ -538,7 +541,8 @@ class Core:
         self.health.forget((CauseKind.UNSEEN, CauseKind.UNREACHABLE))
         self.doubts = Doubts(self)
         self.faults.on_term_started(grant, resumed=term == self.start.adopt)
-        self.newest.on_claim()
+        self.newest.on_claim(grant)
+        self.data.on_claim(grant)
         self.active.stop_renewing()  # renewals start only when the addresses are claimed
         # After a wait for the peer's lease, the peer's services have stopped: none outlives its agent that long.
         released = released or out_of_hold or not self.plan.peer

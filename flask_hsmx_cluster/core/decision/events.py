@@ -182,11 +182,15 @@ class TermsReserved:
 
 @dataclass(slots=True)
 class DatabasePromoted:
-    """The database's reply to a request to become writable (:class:`PromoteData`)."""
+    """The database's reply to a request to become writable (:class:`PromoteData`).
+
+    :param commits_wait: a test commit was seen waiting for the peer before the first write was accepted.
+    """
 
     term: Term
     ok: bool
     text: str = ""
+    commits_wait: bool = False
 
 
 @dataclass(slots=True)
@@ -221,9 +225,16 @@ class DataCompared:
     """The passive gateway has compared its rows and files with the active gateway's.
 
     :param newer: only this gateway has writes that the other lacks; None if that is no longer known.
+    :param delivered: the active gateway lacks at most files and rows of bulk tables.
     """
 
     newer: bool | None
+    delivered: bool = False
+
+
+@dataclass(slots=True)
+class CopyCompleted:
+    """This gateway has finished its first copy of the peer's rows."""
 
 
 @dataclass(slots=True)
@@ -286,6 +297,7 @@ Event = (
     | DatabaseWritesStopped
     | FollowerStateReported
     | DataCompared
+    | CopyCompleted
     | CommitModeChanged
     | CommitProbeFinished
     | ServicesReady
@@ -365,9 +377,13 @@ class RecordFailedTakeover:
 
 @dataclass(slots=True)
 class PromoteData:
-    """Make the database writable; answered by :class:`DatabasePromoted`."""
+    """Make the database writable; answered by :class:`DatabasePromoted`.
+
+    :param synchronous: make commits wait for the peer first.
+    """
 
     term: Term
+    synchronous: bool = False
 
 
 @dataclass(slots=True)

@@ -18,6 +18,7 @@ from .events import RecordFailedTakeover
 from .evidence import QUIET_S
 from .health import FailoverDamping
 from .model import (
+    DATABASE_DOWN,
     DOUBTS,
     FACTS,
     NOT_FORWARDING,
@@ -79,7 +80,10 @@ class FaultRules:
         lost = (self.guest_ports() if stops_forwarding else self._ports_cut_off_by(peer.causes)) - cut_off
         is_new = core.now - core.since < QUIET_S  # it has not seen yet which networks are served
         in_use = self.guest_ports() if is_new else core.doubts.served_ports(IN_USE_S)
-        peer_does_better = self._weigh_facts(peer.causes, unreached) < self._weigh_facts(mine, set())
+        # A peer that lacks writes would sell as little as one without a database.
+        sells_alone = core.plan.waits_when_behind and DATABASE_DOWN not in mine and not self._has_peer_writes()
+        theirs = peer.causes | {DATABASE_DOWN} if sells_alone else peer.causes
+        peer_does_better = self._weigh_facts(theirs, unreached) < self._weigh_facts(mine, set())
         if peer_does_better and not (lost | unreached) & in_use:
             return Move.FACT
         doubted = {core.plan.port_name(cause.port) for cause in core.doubts.current if cause != REFUSED}
@@ -90,9 +94,22 @@ class FaultRules:
             return move
         if is_new or peer.failed_takeover or core.doubts.served_ports():  # the reference addresses are a guess too
             mine -= {Cause(CauseKind.NO_REFERENCE)}
-        is_fit = not unreached and _facts(peer.causes) <= core.health.causes
+        is_fit = not unreached and not sells_alone and _facts(peer.causes) <= core.health.causes
         is_healthier = tables.is_healthier(frozenset(cause for cause in mine if cause.kind not in DOUBTS), peer.causes)
         return Move.CHECK if is_fit and is_healthier and self.check_damping.allows(core.now) else None
+
+    def _has_peer_writes(self) -> bool:
+        core = self.core
+        return not core.plan.data or core.data.caught_up or core.newest.writes_wait()
+
+    def would_peer_sell(self, peer: Heartbeat) -> bool:
+        """Return whether guests are better off with the peer than with this gateway, whose writes wait."""
+        core = self.core
+        mine = frozenset(core.health.causes)
+        if (peer.causes - mine) & {REFUSED, Cause(CauseKind.NO_REFERENCE)} or DATABASE_DOWN in peer.causes:
+            return False
+        theirs = self._weigh_facts(peer.causes, core.lan.ports_without_peer())
+        return theirs < self._weigh_facts(mine | {DATABASE_DOWN}, set())
 
     def guest_ports(self) -> set[str]:
         return {*self.core.plan.ports, *self.core.plan.further_ports} - self.core.lan.uplinks
@@ -118,7 +135,7 @@ class FaultRules:
             bool(dead) and dead >= self.guest_ports(),
             NOT_FORWARDING in causes,
             len(dead & with_hosts),
-            Cause(CauseKind.DATABASE) in causes,
+            DATABASE_DOWN in causes,
             len(dead),
             tables.total_weight(_facts(causes)),
         )
@@ -126,8 +143,8 @@ class FaultRules:
     def _choose_move_in_doubt(self, peer: Heartbeat) -> Move | None:
         core = self.core
         doubts = {doubt for cause, doubt in core.doubts.current.items() if cause not in self._accepted}
-        # A guess must not cost writes. After a migration, the peer lacks them until it is migrated too.
-        has_writes = not core.plan.data or core.data.caught_up
+        # A guess must not stop sales. After a migration, the peer lacks them until it is migrated too.
+        has_writes = self._has_peer_writes()
         if has_writes and self.is_on_probation():
             by_failover = doubts & {Doubt.ADDRESS_SILENT, Doubt.GUESTS_DROPPED, Doubt.GUESTS_UNHEARD}
             if by_failover or (doubts - {Doubt.GUESTS_VANISHED} and self.began_by is Move.TRIAL):

@@ -86,7 +86,7 @@ class HandoverReason(IntEnum):
     MAINTENANCE = 4  #: the active gateway enters maintenance
     RESTART = 5  #: only the active gateway's agent restarts; the role and the addresses stay
     PREFERRED = 6  #: the passive gateway is preferred, and has been healthy for long enough
-    DATA = 7  #: only the passive gateway has writes that the other lacks; sent only to a peer that has said so
+    DATA = 7  #: the passive gateway has the newer data
 
 
 class Position(IntEnum):
@@ -160,6 +160,7 @@ class Cause(NamedTuple):
 
 
 REFUSED = Cause(CauseKind.REFUSED)
+DATABASE_DOWN = Cause(CauseKind.DATABASE)
 # These two are told apart by their index, because earlier versions ignore a new kind and would see a healthy peer.
 UPLINK_DOWN = Cause(CauseKind.NO_UPLINK, 1)  #: no uplink has a carrier
 NOT_FORWARDING = Cause(CauseKind.NO_UPLINK, 2)  #: IP forwarding is switched off
@@ -240,7 +241,8 @@ class Heartbeat:
     :param listening: the sender is still in its start-up delay.
     :param forwards: its kernel forwards IPv4 on all ports with shared networks.
     :param served: the sender is known to have served guests since it lost contact with its peer.
-    :param synchronous: the sender's writes are confirmed by both gateways.
+    :param synchronous: the receiver has every write that the sender has confirmed. Up to version 0.4, only an active
+        gateway says so.
     :param spread: this heartbeat goes over half of the paths, the next one over the others.
     :param lease_left_ms: the remaining lease of the addresses, in milliseconds. In the messages that announce a
         restart, it is the time until the agent expects to be back.
@@ -278,7 +280,7 @@ class Timing:
     probe_spacing_s: float = 0.006
     lease_s: float = 2.0
     boot_hold_s: float = 3.0
-    #: Seconds after the start-up delay for which writes wait for a peer that may have newer data; NEVER means forever.
+    #: Seconds for which writes wait for an absent peer that may have newer data; NEVER means forever.
     stale_wait_s: float = 60.0
     refresh_s: float = 100.0
 
@@ -346,6 +348,7 @@ class Plan:
     :param peer_macs: the peer's MAC on each port as it was last known, or b"".
     :param data: whether the database is shared.
     :param synchronous: whether commits wait for the peer.
+    :param waits_when_behind: False lets writes wait only after a start.
     :param services: whether services or hooks are started and stopped with the active role.
     :param checks: the names of the host application's health checks that may cause a failover.
     :param arbiter: how an arbiter is used.
@@ -370,6 +373,7 @@ class Plan:
     preferred: str = ""
     preferred_delay_s: float = 600.0
     further_ports: tuple[str, ...] = ()
+    waits_when_behind: bool = True
 
     def port_name(self, index: int) -> str:
         """Return the port that a health fault names by its index; "" if the peer has a port that this plan lacks."""
@@ -393,6 +397,7 @@ class Start:
     :param served: how this gateway last served; None if it has followed the peer since.
     :param writes_waited: the term to resume had not accepted writes yet.
     :param behind: this gateway's data may be older than the peer's.
+    :param lacks_copy: this gateway has joined, and its first copy is unfinished.
     :param degraded_since: since when the peer has not confirmed this gateway's writes, in seconds on the boot clock, or
         None.
     """
@@ -409,4 +414,5 @@ class Start:
     served: Position | None = Position.ALONE
     writes_waited: bool = False
     behind: bool = False
+    lacks_copy: bool = False
     degraded_since: float | None = None

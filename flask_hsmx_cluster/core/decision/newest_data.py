@@ -1,7 +1,8 @@
-"""The newest data wins: writes wait for a peer that may know more, and the role goes to a peer that does.
+"""Addresses move at once, but only an up-to-date copy gets the right to write.
 
-Each gateway remembers how it last served, and sends that as its :class:`.Position`. The position only says who claims
-first and whose writes wait. A passive gateway then compares the data itself, and reports :class:`.DataCompared`.
+Each gateway remembers how it last served, and sends that as its :class:`.Position`. An active gateway's writes wait for
+a peer whose position shows that it may know more. That peer then compares the data itself (:class:`.DataCompared`). The
+wait ends when this gateway has fetched what it lacks, has given the role back, or overrules the peer.
 """
 
 from __future__ import annotations
@@ -9,13 +10,23 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
-from .model import NEVER, HandoverReason, Heartbeat, MessageType, Phase, Position, Role
+from .evidence import QUIET_S
+from .model import DATABASE_DOWN, NEVER, HandoverReason, Heartbeat, MessageType, Phase, Position, Role
 
 if TYPE_CHECKING:
     from .core import Core
+    from .events import DataCompared
 
 #: A handover to the gateway with the newer data is tried at most once in this many seconds.
 RETRY_INTERVAL_S = 10.0
+#: The positions alone decide if the peer has not compared the data after this many seconds.
+COMPARISON_TIMEOUT_S = 35.0
+#: A stopping agent waits this many seconds for the peer to catch up. Its unit allows 10 s for the whole stop.
+DELIVERY_TIMEOUT_S = 5.0
+#: After the peer's clean stop, writes wait so many times as long, to outlast its reboot.
+REBOOT_FACTOR = 10
+#: With any other reason, an operator or the peer's own comparison has chosen this gateway's data.
+_URGENT = (HandoverReason.STOP, HandoverReason.HEALTH)
 
 
 class NewestData:
@@ -25,11 +36,17 @@ class NewestData:
         self.core = core
         #: how this gateway last served; None if it has followed the peer since
         self.served = core.start.served
+        #: this gateway has joined, and its first copy is unfinished
+        self.lacks_copy = core.plan.data and core.start.lacks_copy
+        #: on the passive gateway: the peer need not wait for any of its rows
+        self.has_delivered = False
         self._is_newer = False
-        #: since its start, this gateway has neither accepted writes nor had all of the peer's
-        self._is_starting = not core.start.claim and (core.start.adopt is None or core.start.writes_waited)
-        self._has_followed = False
-        self._offered_at = -NEVER
+        #: the peer may have confirmed writes that this gateway lacks
+        self._may_lack = not core.start.claim and (core.start.adopt is None or core.start.writes_waited)
+        self._has_followed = self._is_peer_faulty = False
+        #: the position that the peer had before its restart, if its disk has not kept it
+        self._forgotten: int = Position.BEHIND
+        self._offered_at = self._awaited_at = self._peer_stopped_at = -NEVER
 
     @property
     def position(self) -> Position:
@@ -37,84 +54,80 @@ class NewestData:
             return Position.NEWER
         return self.served or (Position.BEHIND if self.core.behind else Position.IN_STEP)
 
-    def wait_ends_at(self) -> float:
-        """Return until when a gateway that has just started waits for its peer, in seconds on the boot clock."""
-        return self.core.passive.boot_until + self.core.plan.timing.stale_wait_s
+    def _rank(self, peer: Heartbeat) -> int:
+        return max(peer.position, Position.ALONE if self.lacks_copy else self._forgotten)
+
+    def is_strict(self) -> bool:
+        """Return whether writes wait whenever this gateway is behind, and not only after its start."""
+        plan = self.core.plan
+        return plan.data and plan.synchronous and plan.waits_when_behind
+
+    # The wait -------------------------------------------------------------------------------------------
 
     def writes_wait(self) -> bool:
         """Return whether this gateway is active, but keeps its database read-only for a peer that may know more."""
-        return self._is_starting and self.core.role is Role.ACTIVE
+        return (self._may_lack or self.lacks_copy) and self.core.role is Role.ACTIVE
+
+    def wait_ends_at(self) -> float:
+        """Return when this gateway overrules the peer, in seconds on the boot clock."""
+        wait_s = self.core.plan.timing.stale_wait_s
+        if self.lacks_copy or (wait_s and self._can_peer_deliver()):
+            return NEVER
+        ends_at = max(self.core.passive.boot_until, self._awaited_at) + wait_s
+        return max(ends_at, self._peer_stopped_at + REBOOT_FACTOR * wait_s) if wait_s < NEVER else NEVER
 
     def is_standby_starting_alone(self) -> bool:
         """Return whether this former standby needs proof that its ports pass frames before it claims."""
         core = self.core
-        return self._is_starting and self.served is None and core.peer is None and core.now < self.wait_ends_at()
+        is_early = core.now < core.passive.boot_until + core.plan.timing.stale_wait_s
+        return self._may_lack and self.served is None and core.peer is None and is_early
 
     def is_peer_newer(self) -> bool:
         """Return whether the peer has writes that this gateway lacks, and this gateway has accepted none."""
         core = self.core
         return core.peer is not None and core.peer.position == Position.NEWER and core.is_peer_shown_as_reachable()
 
+    def awaits_peer(self) -> bool:
+        """Return whether writes wait for a peer that has served later. Its rows then outrank this gateway's."""
+        peer = self.core.peer
+        return self.writes_wait() and peer is not None and self._rank(peer) > self.position
+
+    def may_fetch(self) -> bool:
+        """Return whether this active gateway replicates from the passive one, which cannot take the role back."""
+        peer = self.core.peer
+        if peer is None or peer.listening or not self.writes_wait():
+            return False
+        return self.is_peer_newer() and self._can_peer_deliver() and not self._can_peer_serve()
+
+    def delays_stop(self, has_peer_files: bool) -> bool:
+        """Return whether the peer lacks writes of this active gateway, and could get them before its clean stop."""
+        core = self.core
+        has_all = has_peer_files and (core.data.is_peer_in_step() or not self.is_strict())
+        return core.is_active() and not has_all and not self.writes_wait() and self._has_data_link()
+
+    def _can_peer_deliver(self) -> bool:
+        """Return whether the peer is heard, and its working database may have rows that this gateway needs."""
+        core = self.core
+        peer = core.peer
+        if peer is None or DATABASE_DOWN in peer.causes or not core.is_peer_shown_as_reachable():
+            return False
+        return self.lacks_copy or (self.is_strict() and not peer.synchronous and self._rank(peer) >= self.position)
+
     def _may_peer_know_more(self) -> bool:
         core = self.core
+        peer = core.peer
         if not core.plan.data or not core.plan.peer:
             return False
-        if core.peer is None or (core.peer.role is Role.ACTIVE and core.behind):
+        if peer is None:
             return self.position < Position.ALONE
-        return core.peer.position >= min(max(self.position, Position.SERVED), Position.ALONE)
-
-    def on_claim(self) -> None:
-        """Start a term. No write waits after a failover, except after one for a guess, such as a late switch port."""
-        self._is_newer = False
-        if self._has_followed and not self.core.faults.began_in_doubt():
-            self._is_starting = False
-        self._update_own_position()
-
-    def on_active_peer(self, beat: Heartbeat) -> None:
-        """Record a message of the active gateway on the passive one."""
-        core = self.core
-        if beat.synchronous:
-            self.on_data_compared(False)
-            self._is_starting = False
-        self._has_followed |= core.phase is not Phase.LISTENING
-        was_behind = core.behind
-        core.behind = core.plan.data and not beat.synchronous and not self._is_newer
-        if core.behind and not was_behind:
-            core.send(MessageType.BEAT)  # the peer's commits wait for this acknowledgement
-
-    def on_data_compared(self, newer: bool | None) -> None:
-        if self.core.role is Role.PASSIVE:
-            self._is_newer = newer is True
-            if newer is False:
-                self.served = None
-
-    def step(self) -> None:
-        """On the active gateway, with each heartbeat: end the wait, and hand the role to a peer with newer data."""
-        core = self.core
-        if core.active.handover is not None or core.renewed_at is None:
-            return
-        self._update_own_position()
-        if self.is_peer_newer() and core.now - self._offered_at >= RETRY_INTERVAL_S and self._can_peer_serve():
-            self._offered_at = core.now
-            core.active.begin_handover(HandoverReason.DATA, forced=True)  # the peer has nothing to confirm
-
-    def _update_own_position(self) -> None:
-        core = self.core
-        if self._is_starting:
-            in_doubt = self._may_peer_know_more()
-            if in_doubt and core.now < self.wait_ends_at():
-                return
-            self._end_wait(in_doubt)
-        commits_wait = core.plan.data and core.plan.synchronous
-        if core.data.commits_wait_for_peer() if commits_wait else core.is_peer_shown_as_reachable():
-            self.served = Position.SERVED
-        else:
-            self.served = Position.OVERRULING if core.behind else Position.ALONE
+        if self._is_peer_faulty and peer.synchronous and not self.lacks_copy:
+            return False  # only files or bulk rows are left, and the role cannot go back for them
+        return self._rank(peer) >= min(max(self.position, Position.SERVED), Position.ALONE)
 
     def _end_wait(self, in_doubt: bool) -> None:
         core = self.core
-        self._is_starting = False
-        if in_doubt or core.peer is not None:
+        self._may_lack = self.lacks_copy = False
+        if in_doubt or (core.peer is not None and core.peer.role is Role.PASSIVE):
             core.behind = in_doubt
         if core.renewed_at is not None:
             core.active.next_renew = core.now  # a renewal makes the database writable
@@ -129,23 +142,133 @@ class NewestData:
             Sentence("%(by)s ended the wait for the data of %(peer)s", by=by, peer=core.plan.peer_name),
         )
 
+    # Events ---------------------------------------------------------------------------------------------
+
+    def on_heartbeat(self, beat: Heartbeat, before: Heartbeat | None) -> None:
+        """Record what a message says about the peer's writes."""
+        core = self.core
+        if core.role is Role.PASSIVE and beat.role is Role.ACTIVE:
+            self._on_active_peer(beat)
+        if not self.is_strict():
+            return
+        if core.role is Role.PASSIVE and (beat.synchronous or beat.role is Role.ACTIVE):
+            self._may_lack = core.behind = not (beat.synchronous or self._is_newer)
+        if beat.synchronous or beat.role is Role.ACTIVE:
+            self._forgotten = Position.BEHIND
+            self._peer_stopped_at = -NEVER
+        elif before and core.contact_since == core.now and _has_forgotten_term(before, beat):
+            self._forgotten = Position.ALONE
+        is_farewell = beat.kind is MessageType.BYE and beat.motive is not HandoverReason.RESTART
+        if not beat.synchronous and (is_farewell or beat.motive is HandoverReason.STOP):
+            self._peer_stopped_at = core.now
+
+    def _on_active_peer(self, beat: Heartbeat) -> None:
+        core = self.core
+        if beat.synchronous:
+            self.served = None
+            self._is_newer = self._may_lack = self.lacks_copy = False
+        self._has_followed |= core.phase is not Phase.LISTENING
+        was_behind = core.behind
+        core.behind = core.plan.data and not beat.synchronous and not self._is_newer
+        if core.behind and not was_behind:
+            core.send(MessageType.BEAT)  # the peer's commits wait for this acknowledgement
+
+    def on_data_compared(self, event: DataCompared) -> None:
+        if self.core.role is Role.PASSIVE:
+            self._is_newer = event.newer is True
+            self.has_delivered |= self.is_strict() and (event.newer is False or event.delivered)
+            if event.newer is False:
+                self.served = None
+
+    def on_stall(self) -> None:
+        """Note that the peer may have written alone while this gateway stood still."""
+        self._may_lack |= self.is_strict() and self.served is None
+
+    def on_role_granted(self, delivered: bool) -> None:
+        """End a term by a handover. The peer may write at once if it has every confirmed write."""
+        if self.is_strict() and not self.writes_wait():
+            self.has_delivered = delivered
+            self.served = Position.SERVED if delivered else max(self.position, Position.ALONE)
+
+    def on_claim(self, grant: Heartbeat | None) -> None:
+        """Start a term, and decide whether its writes wait."""
+        core = self.core
+        self._is_newer = self.has_delivered = False
+        self._is_peer_faulty = grant is not None and grant.motive is HandoverReason.HEALTH
+        if not self.is_strict():
+            self._may_lack &= not self._has_followed or core.faults.began_in_doubt()
+        elif grant and grant.motive not in _URGENT:
+            self._may_lack = False
+            core.behind &= grant.motive is not HandoverReason.DATA
+        elif core.peer is not None:
+            self._awaited_at = core.now
+        self._update_own_position()
+
+    def forget_peer(self) -> None:
+        self._is_newer = self._may_lack = self.lacks_copy = self.has_delivered = False
+
+    # With each heartbeat of the active gateway -----------------------------------------------------------
+
+    def step(self) -> None:
+        """End the wait, or hand the role to a peer with newer data."""
+        core = self.core
+        if core.active.handover is not None or core.renewed_at is None:
+            return
+        self._update_own_position()
+        is_due = self.is_peer_newer() or (self.awaits_peer() and self._can_peer_deliver() and not self._can_compare())
+        if is_due and core.now - self._offered_at >= RETRY_INTERVAL_S and self._can_peer_serve():
+            self._offered_at = core.now
+            core.active.begin_handover(HandoverReason.DATA, forced=True)  # the peer has nothing to confirm
+
+    def _update_own_position(self) -> None:
+        core = self.core
+        if self.writes_wait():
+            if self._can_peer_deliver():
+                self._awaited_at = core.now
+            in_doubt = self._may_peer_know_more()
+            if in_doubt and core.now < self.wait_ends_at():
+                return
+            self._end_wait(in_doubt)
+        commits_wait = core.plan.data and core.plan.synchronous
+        if core.data.is_peer_in_step() if commits_wait else core.is_peer_shown_as_reachable():
+            self.served = Position.SERVED
+        else:
+            self.served = Position.OVERRULING if core.behind else Position.ALONE
+
+    def _can_compare(self) -> bool:
+        core = self.core
+        is_overdue = core.now >= max(core.since, core.contact_since) + COMPARISON_TIMEOUT_S
+        return self._has_data_link() and not is_overdue and not self.lacks_copy
+
+    def _has_data_link(self) -> bool:
+        """Return whether the peer is heard on the sync link or the backup link."""
+        core = self.core
+        since = core.now - core.plan.timing.path_down_s
+        return any(path.path.direct and (path.heard_at or -NEVER) > since for path in core.paths.values())
+
     def _can_peer_serve(self) -> bool:
         """Return whether guests lose nothing if the peer gets the role."""
         core = self.core
         peer = core.peer
         if peer is None or peer.role is Role.ACTIVE or peer.listening or peer.maintenance or peer.failed_takeover:
             return False
-        if core.faults.began_in_doubt() and not self.writes_wait():
-            return False
         is_blocked = any(  # a switch port passes nothing for a while after its carrier has come up
             port.hears_other_hosts(core.now) and not (report.strangers or report.answered or report.peer_seen)
             for port, report in zip(core.ports.values(), core.peer_ports(), strict=False)
         )
+        if is_blocked:
+            return False
+        # By then the networks in use are known, and a quick fetch is over.
+        if self.writes_wait() and core.now - core.since >= QUIET_S:
+            return core.faults.would_peer_sell(peer)
         return (
             peer.causes <= core.health.causes
-            and not (is_blocked or core.lan.ports_without_peer())
+            and not (core.faults.began_in_doubt() or core.lan.ports_without_peer())
             and core.faults.check_damping.allows(core.now)
         )
 
-    def forget_peer(self) -> None:
-        self._is_newer = self._is_starting = False
+
+def _has_forgotten_term(before: Heartbeat, after: Heartbeat) -> bool:
+    """Return whether the peer served without this gateway, and no longer says so after its absence."""
+    has_served = before.position >= Position.SERVED and not before.synchronous
+    return has_served and after.position < min(before.position, Position.ALONE)

@@ -194,7 +194,7 @@ def find_handover_obstacle(
         return Sentence("it is still in its start-up delay")
     # The active gateway compares the health for its own failovers, and a guess bars no forced failover.
     mine -= {Cause(CauseKind.NO_REFERENCE)}
-    if motive is not HandoverReason.HEALTH and is_healthier(mine, theirs):
+    if motive not in (HandoverReason.HEALTH, HandoverReason.DATA) and is_healthier(mine, theirs):
         return Sentence("it is less healthy: %(causes)s", causes=describe_health_faults(mine - theirs))
     return ""
 

@@ -68,7 +68,9 @@ class Takeover:
         self._promoted_by = -NEVER
         if self._may_write():
             self._promoted_by = self.core.now + PROMOTE_TIMEOUT_S
-            self.core.emit(events.PromoteData(self.core.term))
+            # A waiting commit of a step before the claim would keep guests offline.
+            may_wait = not (self.core.plan.services and self.needs_database)
+            self.core.emit(events.PromoteData(self.core.term, may_wait and self.core.data.begin_awaiting_follower()))
             if self.needs_database or not after_fault:
                 self._enter_state(State.PROMOTING_DATABASE, PROMOTE_TIMEOUT_S)
                 return
@@ -88,6 +90,8 @@ class Takeover:
 
     def _claim_addresses(self) -> None:
         core = self.core
+        if core.data.begin_awaiting_follower():
+            core.emit(events.SetSynchronous(True))
         core.active.start_renewing()
         core.emit(events.Claim(core.term, self._peer_released))
         if core.now < self._promoted_by:
@@ -133,9 +137,9 @@ class Takeover:
         urgent = (HandoverReason.STOP, HandoverReason.HEALTH)
         return handover is not None and not handover.forced and handover.motive not in urgent
 
-    def _finish_handover(self, confirmed: bool, problem: str) -> None:
+    def _finish_handover(self, confirmed: bool, problem: str, delivered: bool = False) -> None:
         self._enter_state(State.IDLE)
-        self.core.active.grant_role_or_abort_handover(confirmed, problem)  # leads to release() or roll_back()
+        self.core.active.grant_role_or_abort_handover(confirmed, problem, delivered)  # releases or rolls back
 
     def release(self) -> None:
         """Release the addresses and demote the database, from any state."""
@@ -165,6 +169,8 @@ class Takeover:
         core = self.core
         if event.ok:
             core.data.writable = core.term == event.term and core.is_active()
+            if core.data.writable and event.commits_wait:
+                core.data.on_first_commits_waiting()
             if core.data.writable and core.behind:
                 core.log_event(
                     "data_stale",
@@ -194,8 +200,10 @@ class Takeover:
 
     def on_database_writes_stopped(self, event: events.DatabaseWritesStopped) -> None:
         if self.yielding:
-            self.core.data.synchronous = False
-            self._finish_handover(event.ok, event.text)
+            data = self.core.data
+            delivered = event.ok or data.is_peer_in_step()
+            data.synchronous = data.has_always_waited = False
+            self._finish_handover(event.ok, event.text, delivered)
 
     def on_timeout(self) -> None:
         """Continue without the worker's answer."""

@@ -14,9 +14,14 @@ class DataFreshness:
     :param in_step_at: when this gateway last had all of the peer's data, in ISO 8601. Empty if unknown.
     :param degraded_at: since when this active gateway serves without a standby that has its writes, in ISO 8601. Empty
         while it has one.
+    :param lacks_copy: True from a join until the end of the first copy.
     """
 
     followed: bool = False
     behind: bool = False
     in_step_at: str = ""
     degraded_at: str = ""
+    lacks_copy: bool = False
+
+
+JUST_JOINED = DataFreshness(followed=True, behind=True, lacks_copy=True)

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
 
 from ..decision.model import NO_TERM, Position, Role
-from ..health.data_freshness import DataFreshness
+from ..health.data_freshness import JUST_JOINED, DataFreshness
 
 if TYPE_CHECKING:
     from ..decision.core import Core
@@ -54,6 +54,9 @@ def compute_freshness(
     """Return the current freshness, given the previous one."""
     if not core.plan.peer:
         return UNSHARED
+    if core.newest.lacks_copy:
+        return JUST_JOINED
+    known = replace(known, lacks_copy=False)
     if core.newest.writes_wait():  # a restarted agent goes on waiting if it finds ``behind`` without ``degraded_at``
         return replace(known, behind=known.behind or not known.degraded_at)
     if core.role is Role.ACTIVE:
@@ -61,6 +64,8 @@ def compute_freshness(
         is_alone = core.newest.position >= Position.ALONE
         degraded_at = (known.degraded_at or since.isoformat(timespec="seconds")) if is_alone else ""
         return DataFreshness(False, core.behind, known.in_step_at if core.behind else "", degraded_at)
+    if core.newest.served is Position.SERVED:  # a handover has delivered what it wrote alone
+        return replace(known, degraded_at="")
     if not core.peer_was_active or core.newest.served is not None:
         return known
     # A gateway that has just stepped down had all writes until this moment.

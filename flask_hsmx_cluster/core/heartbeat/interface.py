@@ -79,8 +79,17 @@ class HeartbeatService(Protocol):
     def report_guests(self, observation: TrafficObserved | GuestsChecked) -> None:
         """Report what guests get from this gateway while it is active."""
 
-    def report_data_comparison(self, newer: bool | None) -> None:
-        """Report whether only this passive gateway has writes that the other lacks; None if that is not known."""
+    def report_data_comparison(self, newer: bool | None, delivered: bool = False) -> None:
+        """Report how this passive gateway's data compares with the active one's: see :class:`.DataCompared`."""
+
+    def report_complete_copy(self) -> None:
+        """Report that this gateway has a copy of the peer's rows."""
+
+    def awaits_peer_data(self) -> bool:
+        """Return whether this active gateway's writes wait for a peer that has served later."""
+
+    def may_fetch_peer_data(self) -> bool:
+        """Return whether this active gateway replicates from the passive one, because it lacks rows."""
 
     def block_failback(self, why: str) -> None:
         """Block the failback to the preferred gateway for a reason; "" unblocks it."""

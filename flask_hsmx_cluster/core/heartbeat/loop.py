@@ -22,6 +22,7 @@ from ...errors import ClusterError, NetworkError, RequestRefused, cause_of
 from ..decision import events
 from ..decision.core import Core
 from ..decision.model import NEVER, Cause, HandoverReason, MessageType, Role, Start
+from ..decision.newest_data import DELIVERY_TIMEOUT_S
 from ..health.alarm_journal import AlarmJournal
 from ..health.alarms import AlarmRegistry
 from ..health.ports import PortJson
@@ -29,7 +30,7 @@ from ..health.snapshot import Snapshot
 from ..health.status import AlarmStatus, FailoverResult
 from ..i18n.sentence import Sentence
 from ..linux.address_lease import AddressLease
-from ..linux.clock import boot_time_s
+from ..linux.clock import boot_time_s, wait_until
 from ..linux.netlink import MonitorSocket, RequestSocket
 from ..linux.packet_socket import FrameSender, PortSocket
 from ..linux.packets import pack_mac
@@ -75,6 +76,7 @@ REFERENCE_CHECK_INTERVAL_S = 10.0
 CLOCK_STEP_S = 0.5
 #: An agent that stops after a drain waits this many seconds for its last hooks.
 LAST_STAGE_TIMEOUT_S = 0.5
+DELIVERY_POLL_INTERVAL_S = 0.05
 _ROLE_NAMES: dict[Role | None, str] = {None: "standalone", **{role: role.name.lower() for role in Role}}
 
 
@@ -86,6 +88,7 @@ class HeartbeatLoop:
     :param clock_stepped: called on the loop's thread after a step of the wall clock; must not block.
     :param link: the connection to the replicator process; None if the database is not shared.
     :param synchronous: commits wait for the peer.
+    :param waits_when_behind: False lets writes wait only after a start.
     """
 
     def __init__(
@@ -98,6 +101,7 @@ class HeartbeatLoop:
         synchronous: bool = True,
         services: WorkerLink | None = None,
         arbiter: ArbiterClient | None = None,
+        waits_when_behind: bool = True,
     ) -> None:
         self.writer = writer
         self._term_memory = term_memory
@@ -109,6 +113,7 @@ class HeartbeatLoop:
         self._freshness = FreshnessTracker(writer)
         self._absence = AbsenceTracker(term_memory.path.with_name("absence"))
         self._udp_port = udp_port
+        self._waits_when_behind = waits_when_behind
         self._clock_stepped = clock_stepped
         self._runtime: NodeRuntime | None = None
         self._selector = Selector()
@@ -237,8 +242,19 @@ class HeartbeatLoop:
     def report_guests(self, observation: events.TrafficObserved | events.GuestsChecked) -> None:
         self.call(lambda: self._runtime.dispatch(observation) if self._runtime else None)
 
-    def report_data_comparison(self, newer: bool | None) -> None:
-        self.call(lambda: self._runtime.dispatch(events.DataCompared(newer)) if self._runtime else None)
+    def report_data_comparison(self, newer: bool | None, delivered: bool = False) -> None:
+        self.call(lambda: self._runtime.dispatch(events.DataCompared(newer, delivered)) if self._runtime else None)
+
+    def report_complete_copy(self) -> None:
+        if (runtime := self._runtime) and runtime.core.newest.lacks_copy:
+            self.call(lambda: runtime.dispatch(events.CopyCompleted()))
+
+    def awaits_peer_data(self) -> bool:
+        return self.call(lambda: self._runtime is not None and self._runtime.core.newest.awaits_peer())
+
+    def may_fetch_peer_data(self) -> bool:
+        runtime = self._runtime  # read on the caller's thread: waking the loop costs more
+        return runtime is not None and runtime.core.newest.may_fetch()
 
     def block_failback(self, why: str) -> None:
         self.call(lambda: self._runtime.dispatch(events.FailbackBlocked(why)) if self._runtime else None)
@@ -257,6 +273,15 @@ class HeartbeatLoop:
 
     def listen_to_workers(self) -> None:
         self.call(self._listen_to_workers)
+
+    def deliver_writes(self, has_peer_files: Callable[[], bool]) -> None:
+        """Before a stop, give a peer that can catch up some seconds for it. This gateway goes on serving meanwhile."""
+
+        def is_over() -> bool:
+            return self._runtime is None or not self._runtime.core.newest.delays_stop(has_peer_files())
+
+        with contextlib.suppress(ClusterError, TimeoutError):
+            wait_until(lambda: self.call(is_over), DELIVERY_TIMEOUT_S, DELIVERY_POLL_INTERVAL_S)
 
     def stop(self) -> None:
         """Hand over if this gateway is active, send a shutdown notice, and end the loop."""
@@ -392,6 +417,7 @@ class HeartbeatLoop:
             services=self.services.follow,
             checks=self.services.checks,
             arbiter=self._arbiter.use,
+            waits_when_behind=self._waits_when_behind,
         )
         by_port = topology.group_held_addresses_by_port(membership)
         watched = {

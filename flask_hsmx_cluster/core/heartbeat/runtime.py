@@ -405,7 +405,7 @@ class NodeRuntime:
                     self.writer.submit_with_retry("failed_takeover", write)
                 case events.PromoteData():
                     self.writer.quiet_period.begin()
-                    if not self.database.promote(effect.term, self.core.plan.timing.lease_s):
+                    if not self.database.promote(effect.term, self.core.plan.timing.lease_s, effect.synchronous):
                         self.dispatch(
                             events.DatabasePromoted(effect.term, False, Sentence("the replicator is not running"))
                         )
@@ -429,6 +429,7 @@ class NodeRuntime:
                     if not self.services.send_role_change_stage(BEFORE_PASSIVE, effect.why, term, drains=effect.drains):
                         self.dispatch(events.ServicesReady(term, True))
                 case events.StartServices() if self.holds_addresses():  # the kernel may have refused them
+                    self.services.writes_wait = self.core.newest.writes_wait()
                     self.services.send_role_change_stage(ACTIVE, self.core.why, self.core.term, effect.released)
                     self.writer.quiet_period.end()
                 case events.AskArbiter():
@@ -560,6 +561,7 @@ class NodeRuntime:
         after = boot_time_s()
         if self.core.takeover.renews_write_lease():
             self.database.renew(self.core.term, self.core.plan.timing.lease_s)
+        self.services.writes_wait &= not self.core.data.writable
         self.services.feed_watchdog(before)
         self.renewal_slowest_s = max(self.renewal_slowest_s, after - before)
         self.dispatch(events.AddressLeaseRenewed(after))

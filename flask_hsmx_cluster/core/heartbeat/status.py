@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from ..decision import tables
 from ..decision.core import Core
 from ..decision.evidence import PathEvidence, PortEvidence
-from ..decision.model import NEVER, REFUSED, ArbiterReply, ArbiterUse, Cause, CauseKind, Phase, Role
+from ..decision.model import DATABASE_DOWN, NEVER, REFUSED, ArbiterReply, ArbiterUse, Cause, CauseKind, Phase, Role
 from ..health.alarms import Alarm, AlarmRegistry
 from ..health.snapshot import CommitStatus, Snapshot, StaleDataStatus
 from ..health.status import HealthStatus, PathStatus, PeerStatus, PreferenceStatus, RoleName, VirtualIPStatus
@@ -345,8 +345,9 @@ def _list_stale_data_alarms(core: Core, freshness: DataFreshness) -> Iterator[Al
         text = Sentence(
             "This gateway serves guests, but accepts no writes yet: %(peer)s may have newer data.", peer=peer
         )
-        remedy = Sentence("Bring %(peer)s and its database back. If it is broken, choose Take over anyway.", peer=peer)
-        yield Alarm("stale_wait", "critical", join_sentences([text, age]), remedy)
+        why, remedy = _explain_wait(core)
+        logins = Sentence("Logins and purchases wait.")
+        yield Alarm("stale_wait", "critical", join_sentences([text, logins, why, age]), remedy)
     elif _may_serve_older_data(core):
         if core.newest.is_peer_newer():
             remedy = Sentence(
@@ -362,6 +363,21 @@ def _list_stale_data_alarms(core: Core, freshness: DataFreshness) -> Iterator[Al
             )
         text = Sentence("This gateway serves, but %(peer)s may have newer data.", peer=peer)
         yield Alarm("stale", "critical", join_sentences([text, age]), remedy)
+
+
+def _explain_wait(core: Core) -> tuple[str, str]:
+    """Return why writes still wait, and how an operator ends that."""
+    peer = core.plan.peer_name
+    why = Sentence("This gateway's first copy of the data is unfinished.") if core.newest.lacks_copy else ""
+    if core.peer is None or DATABASE_DOWN in core.peer.causes or not core.is_peer_shown_as_reachable():
+        return why, Sentence(
+            "Bring %(peer)s and its database back. If it is broken, choose Take over anyway.", peer=peer
+        )
+    return why, Sentence(
+        "Check the sync cable and the alarms of %(peer)s. The wait ends when its data has arrived, or when it can "
+        "serve again. To go on without that data, choose Take over anyway.",
+        peer=peer,
+    )
 
 
 def _may_serve_older_data(core: Core) -> bool:

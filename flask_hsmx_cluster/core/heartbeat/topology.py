@@ -215,6 +215,7 @@ def build_core_plan(
     services: bool = False,
     checks: tuple[str, ...] = (),
     arbiter: ArbiterUse = ArbiterUse.NONE,
+    waits_when_behind: bool = True,
 ) -> Plan:
     """Return the settings that the core needs. :class:`Plan` describes the parameters."""
     settings = membership.settings
@@ -242,6 +243,7 @@ def build_core_plan(
         services=services,
         checks=checks,
         arbiter=arbiter,
+        waits_when_behind=waits_when_behind,
         preferred=settings.advanced.preferred,
         preferred_delay_s=60.0 * settings.advanced.preferred_delay_min,
         peer_macs=tuple(pack_mac(peer_macs.get(port, "")) for port in ports),

@@ -123,11 +123,12 @@ class DatabaseClient(WorkerClient):
     def shared(self) -> bool:
         return self.link is not None and self.link.shared
 
-    def promote(self, term: Term, lease_s: float) -> bool:
+    def promote(self, term: Term, lease_s: float, synchronous: bool = False) -> bool:
         """Ask for the write lease, then for the commit mode; False if the worker is not running."""
         self._term = term
         self._mode_known = False
-        sent = self._post(Promote(term=term.counter, until_s=_write_lease_end(lease_s)))
+        more = {"synchronous": True} if synchronous else {}  # after a downgrade, the worker refuses this argument
+        sent = self._post(Promote(term=term.counter, until_s=_write_lease_end(lease_s), **more))
         self._post(GetCommitMode(term=term.counter))
         return sent
 
@@ -173,6 +174,8 @@ class DatabaseClient(WorkerClient):
     def _parse_message(self, message: Json) -> list[events.Event]:
         if message.get("event") == "follower":
             self._store_follower_report(message)
+            if message.get("is_down"):  # a database that is down confirms no write, so the peer stays in step
+                return []
             return [events.FollowerStateReported(bool(message["streaming"]), bool(message["caught_up"]))]
         if message.get("event") == "commit":
             waited = message["waited"] is True
@@ -190,7 +193,7 @@ class DatabaseClient(WorkerClient):
                 return []  # the reply belongs to an earlier term
             case "promote":
                 self._granted = self._term if ok else self._granted
-                return [events.DatabasePromoted(self._term, ok, text)]
+                return [events.DatabasePromoted(self._term, ok, text, result.get("commits_wait") is True)]
             case "is_synchronous" if ok and self._granted == self._term:
                 self._mode_known = True
                 return _commit_mode_events(result)
@@ -273,6 +276,8 @@ class ServicesClient(WorkerClient):
         self.can_drain = False
         #: whether a takeover needs a writable database before it claims the addresses
         self.needs_database = True
+        #: whether the services were started while writes waited, and the database is still read-only
+        self.writes_wait = False
         #: the end of the drain, in seconds on the boot clock, once the worker has silenced the addresses
         self.drained_at = NEVER
 
@@ -287,6 +292,7 @@ class ServicesClient(WorkerClient):
         """
         self._stage = stage
         self._turn += 1
+        self.writes_wait &= stage == ACTIVE
         self._reason = reason
         self._term = term
         self._released = released
@@ -310,6 +316,7 @@ class ServicesClient(WorkerClient):
             released=self._released,
             drains=self._drains,
             needs_data=self.needs_database,
+            **({"writes_wait": True} if self.writes_wait else {}),  # after a downgrade, the worker does not know it
         )
         return self.link is not None and self.link.post(request, at)
 

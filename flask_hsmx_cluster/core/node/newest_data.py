@@ -25,6 +25,7 @@ class Rows(Enum):
 
     SAME = auto()
     NEWER = auto()
+    NEWER_IN_BULK = auto()  #: only in bulk tables, for which no write waits
     OUTDATED = auto()  #: the active gateway has accepted writes, or the passive one has no complete copy of its own
 
 
@@ -39,6 +40,8 @@ class NewestDataManager(AgentPart, Manager):
         self.compare_rows: Callable[[], Rows] = lambda: Rows.SAME
         #: Is told whether the rows are newer, and returns whether the files are; None if that is not known yet.
         self.compare_files: Callable[[bool], bool | None] = lambda _has_newer_rows: False
+        #: Returns at once whether the peer has this gateway's latest files.
+        self.has_peer_files: Callable[[], bool] = lambda: True
         #: the jobs that wait for :meth:`may_follow`
         self.waiting_jobs: list[str] = []
         self._follows_after: int | None = None  # this gateway's last term, once its writes need no protection
@@ -66,25 +69,25 @@ class NewestDataManager(AgentPart, Manager):
             self._files_known_at = boot_time_s()
             return "nothing to compare"
         try:
-            newer = self._is_newer()
+            rows = self.compare_rows()
+            newer = self._is_newer(rows)
         except ClusterError as error:
             self._files_known_at = boot_time_s()
             self._heartbeat.report_data_comparison(None)
             return f"not now: {error.message}"
-        self._heartbeat.report_data_comparison(newer)
+        self._heartbeat.report_data_comparison(newer, delivered=rows is not Rows.NEWER)
         if newer is False:
             self._follows_after = node["term"]
             for job in self.waiting_jobs:
                 self._wake(job)
         return {None: "waiting for the files", True: "this gateway's data is newer", False: "following"}[newer]
 
-    def _is_newer(self) -> bool | None:
-        rows = self.compare_rows()
+    def _is_newer(self, rows: Rows) -> bool | None:
         if rows is Rows.OUTDATED:
             return False
-        files = self.compare_files(rows is Rows.NEWER)
+        files = self.compare_files(rows is not Rows.SAME)
         if files is not None:
             self._files_known_at = boot_time_s()
         elif boot_time_s() - self._files_known_at < FILES_TIMEOUT_S:
             return None
-        return rows is Rows.NEWER or bool(files)
+        return rows is not Rows.SAME or bool(files)

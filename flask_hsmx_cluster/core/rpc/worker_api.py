@@ -15,6 +15,7 @@ from .request import WorkerRequest, get_arguments
 class Promotion(TypedDict):
     term: int
     lsn: str
+    commits_wait: NotRequired[bool]  #: A test commit was seen waiting before the database became writable.
 
 
 class Promote(WorkerRequest[Promotion], name="promote"):
@@ -22,6 +23,7 @@ class Promote(WorkerRequest[Promotion], name="promote"):
 
     term: int
     until_s: float  #: When the permission to write ends, in seconds on the boot clock.
+    synchronous: bool = False  #: Make commits wait for the peer first, unless a migration keeps it from following.
 
 
 class CommitMode(TypedDict):
@@ -132,6 +134,7 @@ class SetStage(WorkerRequest[None], name="stage"):
     released: bool  #: the peer's active-only services have certainly stopped
     drains: bool = False  #: the shared addresses are to be silenced before the handover
     needs_data: bool = True  #: a service or hook that runs before the claim may use the database or the files
+    writes_wait: bool = False  #: the gateway is active, but its writes wait for the peer's data
 
 
 class StageReachedEvent(TypedDict):

@@ -92,7 +92,7 @@ class Advanced:
     :param lease_s: how many seconds the kernel keeps a shared address that the agent does not renew.
     :param boot_hold_s: how many seconds a starting gateway listens for its peer before it claims the active role.
     :param announce_refresh_s: how often the shared addresses are announced to the network again, in seconds.
-    :param stale_wait_s: how many seconds a starting gateway's writes wait for a peer that may have newer data. With
+    :param stale_wait_s: how many seconds writes wait for an absent peer that may have newer data. With
         None, they wait until that peer is back or an operator ends the wait.
     :param references: addresses that a healthy gateway can reach.
     :param preferred: node id of the gateway that takes the active role back once it is healthy; empty for none.

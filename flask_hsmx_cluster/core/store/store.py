@@ -22,7 +22,7 @@ from sqlalchemy.orm import Session
 from ... import models as m
 from ..agent_config import AgentConfig
 from ..health import log as event_log
-from ..health.data_freshness import DataFreshness
+from ..health.data_freshness import JUST_JOINED, DataFreshness
 from ..health.events import EventJson
 from ..i18n.sentence import Sentence
 from ..linux.clock import Moment, machine_boot_id, wall_time
@@ -70,6 +70,8 @@ _CLUSTER_TABLES: tuple[type[m.Base], ...] = (
     m.DataStanding,
     m.Guide,
 )
+#: Stands for the time at which a gateway without its first copy was last in step. Earlier versions can read it too.
+_NEVER_IN_STEP = "never"
 
 
 @dataclass(frozen=True)
@@ -364,6 +366,7 @@ class NodeStore:
             session.flush()
             session.add(m.RevisionHead(id=1, applied=None, prepared=revision.digest, conflict=None))
             session.add(m.Joining(id=1, address=address, http_port=http_port))
+            self._write_data_freshness(session, JUST_JOINED)
             self._write_keys(session, keys)
             self._write_retired_keys(session, retired)
             session.add(m.Peer(id=1, **vars(peer)))
@@ -473,12 +476,21 @@ class NodeStore:
         """Return the stored record of how up to date this gateway's data is, compared with the peer's."""
         with self.file.session() as session:
             row = session.get(m.DataStanding, 1)
+            if row and row.in_step_at == _NEVER_IN_STEP and row.followed:
+                return JUST_JOINED
             return DataFreshness(row.followed, row.behind, row.in_step_at, row.degraded_at) if row else DataFreshness()
 
     def save_data_freshness(self, data_freshness: DataFreshness) -> None:
         """Store how fresh this gateway's data is, compared with the peer's."""
         with self.file.session() as session:
-            session.merge(m.DataStanding(id=1, **vars(data_freshness)))
+            self._write_data_freshness(session, data_freshness)
+
+    @staticmethod
+    def _write_data_freshness(session: Session, known: DataFreshness) -> None:
+        at = _NEVER_IN_STEP if known.lacks_copy else known.in_step_at
+        row = m.DataStanding(followed=known.followed, behind=known.behind, in_step_at=at, degraded_at=known.degraded_at)
+        row.id = 1
+        session.merge(row)
 
     # -- maintenance and events -------------------------------------------------------------------------------
 

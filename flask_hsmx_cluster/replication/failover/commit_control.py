@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from ...core.backoff import Backoff
@@ -35,6 +35,8 @@ RELOAD_TIMEOUT_S: Final = 0.05
 #: Retry interval for setting a standby name that PostgreSQL does not apply, in seconds. The server logs each attempt.
 RESTORE_INTERVAL_S: Final = 5.0
 POLL_INTERVAL_S: Final = 0.01
+#: The interval of polls for which a planned failover may be waiting, in seconds.
+QUICK_POLL_INTERVAL_S: Final = 0.002
 #: Interval of the test commits that check whether waiting commits must still be cancelled, in seconds.
 CANCEL_INTERVAL_S: Final = 1.0
 #: Delay of the alarm that commits do not behave as requested, in seconds.
@@ -54,6 +56,7 @@ class _CommitModeRequest:
     :param waited: whether the last test commit waited for the peer.
     :param unmet_since: the time since which commits have not behaved as requested.
     :param set_at: the time at which the synchronous standby name was last set, if it has not taken effect yet.
+    :param in_force: set once a test commit was seen waiting, even if the peer has not confirmed it.
     """
 
     synchronous: bool
@@ -61,6 +64,7 @@ class _CommitModeRequest:
     waited: bool | None = None
     observed_at: float | None = None
     unmet_since: float | None = None
+    in_force: threading.Event = field(default_factory=threading.Event)
 
     @property
     def name(self) -> str:
@@ -107,6 +111,11 @@ class CommitControl:
                 self._request = _CommitModeRequest(synchronous)
                 self._set_standby_name(connection, self._request)
         self._wake.set()
+
+    def await_waiting_commits(self) -> bool:
+        """Give PostgreSQL a moment to apply the synchronous mode, and return whether commits wait now."""
+        request = self._request
+        return request is not None and request.in_force.wait(RELOAD_TIMEOUT_S)
 
     def adopt(self, connection: Connection) -> bool:
         """Return whether synchronous commits are requested.
@@ -226,7 +235,7 @@ class CommitControl:
                 self._set_standby_name(connection, request)
         deadline = boot_time_s() + RELOAD_TIMEOUT_S
         while in_force != request.name and boot_time_s() < deadline:
-            time.sleep(POLL_INTERVAL_S)
+            time.sleep(QUICK_POLL_INTERVAL_S)
             configured, in_force = commit_mode.read_standby_names(connection)
         if configured == in_force == request.name:
             request.set_at = None
@@ -247,7 +256,9 @@ class CommitControl:
         for _ in range(MAX_PROBES):
             deadline = boot_time_s() + PROBE_TIMEOUT_S
             probe.start()
-            while not probe.poll(POLL_INTERVAL_S):
+            while not probe.poll(POLL_INTERVAL_S if probe.seen_waiting else QUICK_POLL_INTERVAL_S):
+                if probe.seen_waiting:
+                    request.in_force.set()
                 if request is not self._request or (probe.seen_waiting and boot_time_s() > deadline):
                     return False
             if (waited := probe.waited()) is not None:

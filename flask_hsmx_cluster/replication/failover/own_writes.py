@@ -53,13 +53,14 @@ def read_received_positions(connection: Connection) -> ReceivedPositions:
     }
 
 
-def may_be_newest(connection: Connection, peer_system: str) -> bool:
-    """Return whether this database was the active one since it last followed, and is a whole copy of the peer's."""
-    return (
-        bool(fetch_first_value(connection, _IS_WHOLE, peer_system))
-        and not subscriptions.was_only_passive(connection)
-        and not migration_state.is_pending(connection)
-    )
+def is_whole(connection: Connection, peer_system: str) -> bool:
+    """Return whether this database is a copy of the peer's, with no copy, resync or migration unfinished."""
+    return bool(fetch_first_value(connection, _IS_WHOLE, peer_system)) and not migration_state.is_pending(connection)
+
+
+def has_served(connection: Connection) -> bool:
+    """Return whether this database was the active one since it last followed."""
+    return not (subscriptions.was_only_passive(connection) or migration_state.differs_only_by_migration(connection))
 
 
 def read_copy_state(connection: Connection) -> CopyState:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from weakref import WeakSet
@@ -98,6 +98,7 @@ def promote(
     term: int,
     until_s: float,
     known: Mapping[str, str] | None = None,
+    before_lease: Callable[[], None] = lambda: None,
 ) -> DivergencePoint:
     """Make the database writable, whatever the peer's state.
 
@@ -107,6 +108,7 @@ def promote(
     :param until_s: the time at which the write lease ends, in seconds on the boot clock.
     :param known: the applied WAL positions that were seen earlier, by subscription. They are needed because a worker
         that has exited reports no position.
+    :param before_lease: called just before the first write is accepted.
     """
     with translate_errors(Sentence("The database cannot be made writable")):
         [(copying, joined, following)] = connection.execute(_OBSTACLES, prepare=True).fetchall()
@@ -145,6 +147,7 @@ def promote(
                 sequences.move(connection)
             if row is None:
                 row = connection.execute(_REMEMBER_TERM, (term,), prepare=True).fetchone()
+        before_lease()
         write_fence.grant_lease(connection, term, until_s)
         return DivergencePoint(term, main, bulk, row[0] if row else ZERO_LSN)
 

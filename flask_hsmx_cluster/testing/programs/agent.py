@@ -57,7 +57,7 @@ def prepare_database(state_dir: Path) -> None:
     (state_dir / CREDENTIALS).write_text(json.dumps({"dsn": "", "certificate": ""}))
 
 
-def main(config: str, machine: Machine, expose: Callable[[Agent], None]) -> None:
+def main(config: str, machine: Machine, expose: Callable[[Agent], None], waits_when_behind: bool) -> None:
     """Run the agent.
 
     :param expose: gets the agent as soon as it is assembled.
@@ -72,6 +72,7 @@ def main(config: str, machine: Machine, expose: Callable[[Agent], None]) -> None
         AgentConfig.from_json(config),
         post_to_peer=partial(_post, machine),
         traces_uplink=False,
+        waits_when_behind=waits_when_behind,
         register=register,
     )
 

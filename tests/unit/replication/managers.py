@@ -76,7 +76,9 @@ def build_manager(directory: Path, replicator: Any) -> ReplicationManager:
     )
     store: Any = SimpleNamespace(record=lambda *event: None, revision_state=lambda: None)
     snapshot = {"node": {"role": "passive"}, "peer": None, "paths": [], "data": {"stale": None}}
-    heartbeat: Any = SimpleNamespace(snapshot=lambda: snapshot)
+    heartbeat: Any = SimpleNamespace(
+        snapshot=lambda: snapshot, may_fetch_peer_data=lambda: False, report_complete_copy=lambda: None
+    )
     rpc: Any = SimpleNamespace()
     core: Any = SimpleNamespace(
         cluster=cluster, config=config, store=store, heartbeat=heartbeat, rpc=rpc, wake=None, managers=[]

@@ -105,7 +105,9 @@ class Gateway:
             signing_key=lambda: SimpleNamespace(secret=b"s" * 32),
         )
         self.snapshot = {"node": {"role": "passive"}, "peer": {"role": "active"}, "paths": [], "data": {"stale": None}}
-        heartbeat: Any = SimpleNamespace(snapshot=lambda: self.snapshot)
+        heartbeat: Any = SimpleNamespace(
+            may_fetch_peer_data=lambda: False, report_complete_copy=lambda: None, snapshot=lambda: self.snapshot
+        )
         self.config: Any = SimpleNamespace(
             state_dir=str(directory),
             scope=SCOPE.to_json(),

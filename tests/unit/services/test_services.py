@@ -326,6 +326,23 @@ def test_hooks_run_in_order_with_their_context_and_without_privileges(tmp_path: 
     assert alarm["remedy"]
 
 
+@pytest.mark.parametrize(("stays_active", "calls"), [(True, 2), (False, 1)])
+def test_after_active_hooks_run_once_more_when_writes_no_longer_wait(tmp_path, stays_active, calls) -> None:
+    transition = Transition(writes_wait=True)
+    hooks = Hooks(transition, Runner())
+    hook = {"name": "note", "step": "after_active", "command": ["/bin/sh", "-c", f"echo >> {tmp_path}/notes"]}
+    hooks.configure({"owner": str(tmp_path), "hooks": [hook], "runner": []})
+    hooks.before_active()
+    hooks.after_active()
+    hooks.tick(0.0)
+    if not stays_active:
+        hooks.after_passive()
+    transition.writes_wait = False
+    hooks.tick(1.0)
+    hooks.tick(2.0)
+    assert (tmp_path / "notes").read_text() == "\n" * calls
+
+
 # The process ------------------------------------------------------------------------------------------------
 
 
