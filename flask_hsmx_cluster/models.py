@@ -463,3 +463,5 @@ TAKEOVERS = Table(
 )
 #: Has a row while this gateway has returned the role, and no failover to it has worked since.
 FAILED_TAKEOVER = Table("failed_takeover", MetaData(), Column("failed", Boolean, nullable=False))
+#: Has a row while the peer is away after a clean stop, with writes that this gateway may lack.
+AWAITED_REBOOT = Table("awaited_reboot", MetaData(), Column("awaited", Boolean, nullable=False))

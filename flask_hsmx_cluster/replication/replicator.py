@@ -463,6 +463,8 @@ class Replicator:
 
     @handles(worker_api.PauseSubscriptions)
     def pause_subscriptions(self) -> None:
+        if self.following.under_way():  # a resync checks the peer's history itself
+            return
         with self._promoter_lock:
             if any(stream.enabled for stream in subscriptions.read_subscription_states(self.connection())):
                 subscriptions.pause(self.connection())
@@ -479,6 +481,8 @@ class Replicator:
         if self._sequences is not None and not self.migrator.admits_sessions:
             self._sequences = self._sequences.refreshed(connection)
             self._prepare_promotion_connection(self._sequences)
+        # Read before the subscriptions, so that the slots skip no write of a promotion that comes in between.
+        passive_until = fetch_first_value(connection, "SELECT pg_current_wal_flush_lsn()::text")
         streams = subscriptions.read_subscription_states(connection)
         if not (self._stalls.stall and self.following.under_way()):  # a resync stops the stream, but not its stall
             # A conflicting local row is never overwritten: an operator decides.
@@ -491,7 +495,7 @@ class Replicator:
         # Until this gateway replicates from its peer, its slots may hold writes that must be quarantined.
         if self._are_all_subscriptions_enabled(connection, streams) and not self.following.under_way():
             subscriptions.replace_lost_slots(connection, setup.scope, setup.peer_id)
-            subscriptions.advance_slots(connection, setup.scope, setup.peer_id)
+            subscriptions.advance_slots(connection, setup.scope, setup.peer_id, passive_until)
             if self._peer_here:
                 self._flush_control.logins.reset_if_changed(self._stalls.stall)
                 self._flush_control.ensure_running()

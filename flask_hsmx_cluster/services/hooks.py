@@ -388,12 +388,15 @@ class Hooks(Participant):
             raise CommandFailed(join_sentences(failed), Sentence("The role change continued anyway."))
 
     def _call_hook(self, hook: Hook, context: HookContext) -> None:
+        limit_s = hook.limit_s
+        if hook.step == Stage.ACTIVE:  # the wait of its commit is not the hook's fault
+            limit_s += round(max(0.0, self._transition.commits_wait_until - boot_time_s()), 1)
         if hook.command:
             variables = {f"HSMX_CLUSTER_{key.upper()}": str(value) for key, value in context.items()}
             self._running = Program(hook.command, self._mark, privileged=False, environment=variables)
             try:
-                self._running.wait_for_success(hook.limit_s)
+                self._running.wait_for_success(limit_s)
             finally:
                 self._running = None
         else:
-            self._runner.call(hook.number, hook.limit_s, context)
+            self._runner.call(hook.number, limit_s, context)

@@ -112,6 +112,7 @@ class Transition:
     :param at: when the agent first reported the role change, in seconds on the boot clock.
     :param needs_data: whether a service or hook that runs before the claim may use the database or the files.
     :param writes_wait: whether this gateway is active, but its writes wait for the peer's data.
+    :param commits_wait_until: until when commits may wait for the peer to follow, in seconds on the boot clock.
     """
 
     reason: str = ""
@@ -122,3 +123,4 @@ class Transition:
     at: float = 0.0
     needs_data: bool = True
     writes_wait: bool = False
+    commits_wait_until: float = 0.0

@@ -74,6 +74,7 @@ class ServicesWorker:
                 self._transition.needs_data = request.needs_data
                 if Stage(request.stage) is Stage.ACTIVE:
                     self._transition.writes_wait = request.writes_wait
+                    self._transition.commits_wait_until = request.commits_wait_until
                 # A keep-alive repeats the number of the last request, so only a new number means a new request.
                 if request.turn != turn:
                     turn = request.turn

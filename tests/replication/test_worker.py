@@ -18,7 +18,7 @@ from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, ReplicationSource
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
-from flask_hsmx_cluster.replication.worker_api import Follow, LeaveCluster, StandBy
+from flask_hsmx_cluster.replication.worker_api import Follow, GetForkPoint, LeaveCluster, StandBy
 from tests.support.waiting import wait_until
 
 from .conftest import FOLLOWER, PASSWORD, Pair
@@ -190,10 +190,10 @@ def test_replicator_remembers_applied_wal_positions_until_a_promotion_stores_the
     replicator = build_replicator(b)
     replicator.maintain_active()
     with pytest.raises(RequestRefused):
-        replicator.get_divergence_point(worker_api.GetForkPoint())
+        replicator.get_divergence_point(GetForkPoint())
     assert [stream.name for stream in subscriptions.read_subscription_states(b.connection)] == [SUBSCRIPTION]
     replicator.renew_write_lease(RenewWriteLease(term=2, until_s=boot_time_s() + 60))
-    assert replicator.get_divergence_point(worker_api.GetForkPoint())["lsn"] != "0/0"
+    assert replicator.get_divergence_point(GetForkPoint())["lsn"] != "0/0"
     assert subscriptions.read_subscription_states(b.connection) == []
     for closable in (a, b, replicator):
         closable.close()
@@ -208,9 +208,7 @@ def test_applied_wal_positions_are_forgotten_when_replicating_from_a_different_s
     b.follow(a)
     replicator = build_replicator(a)
     replicator.follower_monitor.poll()
-    assert [
-        lsn_to_int(replicator.get_divergence_point(worker_api.GetForkPoint())[name]) for name in ("lsn", "bulk_lsn")
-    ] == [0, 0]
+    assert [lsn_to_int(replicator.get_divergence_point(GetForkPoint())[name]) for name in ("lsn", "bulk_lsn")] == [0, 0]
     for closable in (a, b, replicator):
         closable.close()
 
@@ -252,7 +250,7 @@ def test_applied_wal_position_is_forgotten_when_replication_from_the_peer_restar
     monkeypatch.setattr(replicator.following, "begin", lambda other: {})
     replicator.follow(Follow(fork={}))
     replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
-    assert replicator.get_divergence_point(worker_api.GetForkPoint())["lsn"] != "FF/0"
+    assert replicator.get_divergence_point(GetForkPoint())["lsn"] != "FF/0"
     for closable in (a, b, replicator):
         closable.close()
 

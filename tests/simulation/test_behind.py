@@ -124,6 +124,27 @@ def test_clean_stop_delivers_the_writes_and_its_gateway_then_waits_after_a_start
     assert (world.holders(), list_writers(world)) == (["a"], [])
 
 
+@pytest.mark.parametrize("machine_boot", [False, True])
+def test_longer_wait_after_a_clean_stop_outlasts_a_restart(machine_boot):
+    world = form_with_b_behind()
+    act(operators.stop_agent, world, "a")
+    world.run(2)
+    world.start("b", machine_boot=machine_boot)
+    world.run(9 * WAIT_S)
+    assert (world.holders(), list_writers(world)) == (["b"], [])
+
+
+def test_writes_do_not_wait_for_a_gateway_whose_database_never_opened():
+    world = form(NEVER)
+    world.machines["b"].database.broken = True
+    world.set_carrier("a", "lan0", False)
+    world.run(3)
+    assert active(world) == ["b"]
+    world.set_carrier("a", "lan0", True)
+    world.run(12)
+    assert_all_in_service(world, "a")
+
+
 def test_standby_that_was_in_step_does_not_wait_for_a_dead_database():
     world = form(NEVER)
     world.machines["a"].database.broken = True

@@ -20,7 +20,8 @@ SILENCE_MARGIN_S = 0.2
 ACKNOWLEDGE_TIMEOUT_S = 0.2
 #: A request that is unanswered after this many seconds counts as lost, because the worker has ended.
 REPLY_TIMEOUT_S = 2.0
-#: After a planned handover, commits wait this many seconds for the peer to follow. With their release, that makes 2 s.
+#: After a planned handover, commits wait up to this many seconds for the peer. The release starts sooner.
+MAX_FIRST_WAIT_S = 2.0
 FOLLOW_TIMEOUT_S = 1.7
 _PLANNED = (HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED)
 
@@ -75,6 +76,10 @@ class DatabaseState:
         is_planned = grant is not None and grant.motive in _PLANNED and DATABASE_DOWN not in grant.causes
         if is_planned and core.newest.is_strict() and not core.behind and not core.newest.writes_wait():
             self._follow_by = core.now + FOLLOW_TIMEOUT_S
+
+    def first_commits_wait_until(self) -> float:
+        """Return until when a commit may wait for the former active gateway, on the boot clock; 0 if none does."""
+        return self.core.since + MAX_FIRST_WAIT_S if self._follow_by < NEVER else 0.0
 
     def begin_awaiting_follower(self) -> bool:
         """Return whether the first commits of this term must wait from now on. The caller tells the database."""

@@ -94,7 +94,11 @@ class FaultRules:
             return move
         if is_new or peer.failed_takeover or core.doubts.served_ports():  # the reference addresses are a guess too
             mine -= {Cause(CauseKind.NO_REFERENCE)}
-        is_fit = not unreached and not sells_alone and _facts(peer.causes) <= core.health.causes
+        # A peer that has just caught up may fall behind again. A full disk may keep commits from waiting for it.
+        is_unconfirmed = core.newest.is_strict() and core.data.writable and not core.data.is_peer_in_step()
+        if sells_alone or (is_unconfirmed and mine.isdisjoint({Cause(CauseKind.DISK), DATABASE_DOWN})):
+            return None
+        is_fit = not unreached and _facts(peer.causes) <= core.health.causes
         is_healthier = tables.is_healthier(frozenset(cause for cause in mine if cause.kind not in DOUBTS), peer.causes)
         return Move.CHECK if is_fit and is_healthier and self.check_damping.allows(core.now) else None
 

@@ -398,6 +398,7 @@ class Start:
     :param writes_waited: the term to resume had not accepted writes yet.
     :param behind: this gateway's data may be older than the peer's.
     :param lacks_copy: this gateway has joined, and its first copy is unfinished.
+    :param awaits_reboot: the peer was stopped cleanly with writes that this gateway may lack.
     :param degraded_since: since when the peer has not confirmed this gateway's writes, in seconds on the boot clock, or
         None.
     """
@@ -415,4 +416,5 @@ class Start:
     writes_waited: bool = False
     behind: bool = False
     lacks_copy: bool = False
+    awaits_reboot: bool = False
     degraded_since: float | None = None

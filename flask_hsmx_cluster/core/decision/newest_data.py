@@ -43,10 +43,13 @@ class NewestData:
         self._is_newer = False
         #: the peer may have confirmed writes that this gateway lacks
         self._may_lack = not core.start.claim and (core.start.adopt is None or core.start.writes_waited)
-        self._has_followed = self._is_peer_faulty = False
+        self._has_followed = False
+        #: this gateway has followed the peer, and its database has not been writable since
+        self.is_unwritten = False
         #: the position that the peer had before its restart, if its disk has not kept it
         self._forgotten: int = Position.BEHIND
-        self._offered_at = self._awaited_at = self._peer_stopped_at = -NEVER
+        self._offered_at = self._awaited_at = -NEVER
+        self._peer_stopped_at = core.began if core.start.awaits_reboot else -NEVER
 
     @property
     def position(self) -> Position:
@@ -76,6 +79,10 @@ class NewestData:
         ends_at = max(self.core.passive.boot_until, self._awaited_at) + wait_s
         return max(ends_at, self._peer_stopped_at + REBOOT_FACTOR * wait_s) if wait_s < NEVER else NEVER
 
+    def awaits_reboot(self) -> bool:
+        """Return whether the peer was stopped cleanly with writes that this gateway may lack."""
+        return self._may_lack and self._peer_stopped_at > -NEVER
+
     def is_standby_starting_alone(self) -> bool:
         """Return whether this former standby needs proof that its ports pass frames before it claims."""
         core = self.core
@@ -102,8 +109,10 @@ class NewestData:
     def delays_stop(self, has_peer_files: bool) -> bool:
         """Return whether the peer lacks writes of this active gateway, and could get them before its clean stop."""
         core = self.core
-        has_all = has_peer_files and (core.data.is_peer_in_step() or not self.is_strict())
-        return core.is_active() and not has_all and not self.writes_wait() and self._has_data_link()
+        if core.peer is None or not core.is_active() or self.writes_wait() or not self._has_data_link():
+            return False
+        lacks_rows = self.is_strict() and not core.data.is_peer_in_step()
+        return not has_peer_files or (lacks_rows and DATABASE_DOWN not in core.health.present())
 
     def _can_peer_deliver(self) -> bool:
         """Return whether the peer is heard, and its working database may have rows that this gateway needs."""
@@ -120,14 +129,16 @@ class NewestData:
             return False
         if peer is None:
             return self.position < Position.ALONE
-        if self._is_peer_faulty and peer.synchronous and not self.lacks_copy:
+        is_unfit = peer.maintenance or peer.causes - core.health.causes - {DATABASE_DOWN}
+        if peer.synchronous and is_unfit and self._has_followed and not (peer.listening or self.lacks_copy):
             return False  # only files or bulk rows are left, and the role cannot go back for them
         return self._rank(peer) >= min(max(self.position, Position.SERVED), Position.ALONE)
 
     def _end_wait(self, in_doubt: bool) -> None:
         core = self.core
         self._may_lack = self.lacks_copy = False
-        if in_doubt or (core.peer is not None and core.peer.role is Role.PASSIVE):
+        self._peer_stopped_at = -NEVER
+        if in_doubt or (core.peer is not None and (core.peer.role is Role.PASSIVE or self.served is Position.ALONE)):
             core.behind = in_doubt
         if core.renewed_at is not None:
             core.active.next_renew = core.now  # a renewal makes the database writable
@@ -155,12 +166,13 @@ class NewestData:
             self._may_lack = core.behind = not (beat.synchronous or self._is_newer)
         if beat.synchronous or beat.role is Role.ACTIVE:
             self._forgotten = Position.BEHIND
-            self._peer_stopped_at = -NEVER
         elif before and core.contact_since == core.now and _has_forgotten_term(before, beat):
             self._forgotten = Position.ALONE
         is_farewell = beat.kind is MessageType.BYE and beat.motive is not HandoverReason.RESTART
         if not beat.synchronous and (is_farewell or beat.motive is HandoverReason.STOP):
             self._peer_stopped_at = core.now
+        elif beat.synchronous or (core.contact_since > self._peer_stopped_at and _has_started(beat)):
+            self._peer_stopped_at = -NEVER
 
     def _on_active_peer(self, beat: Heartbeat) -> None:
         core = self.core
@@ -194,7 +206,7 @@ class NewestData:
         """Start a term, and decide whether its writes wait."""
         core = self.core
         self._is_newer = self.has_delivered = False
-        self._is_peer_faulty = grant is not None and grant.motive is HandoverReason.HEALTH
+        self.is_unwritten = self.served is None and core.term != core.start.adopt
         if not self.is_strict():
             self._may_lack &= not self._has_followed or core.faults.began_in_doubt()
         elif grant and grant.motive not in _URGENT:
@@ -266,6 +278,10 @@ class NewestData:
             and not (core.faults.began_in_doubt() or core.lan.ports_without_peer())
             and core.faults.check_damping.allows(core.now)
         )
+
+
+def _has_started(peer: Heartbeat) -> bool:
+    return not peer.listening and DATABASE_DOWN not in peer.causes
 
 
 def _has_forgotten_term(before: Heartbeat, after: Heartbeat) -> bool:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from . import events
-from .model import MAX_TERM, NEVER, HandoverReason, Term
+from .model import DATABASE_DOWN, MAX_TERM, NEVER, HandoverReason, Term
 
 if TYPE_CHECKING:
     from .core import Core
@@ -129,7 +129,11 @@ class Takeover:
             self._enter_state(State.YIELDING_DATABASE, YIELD_TIMEOUT_S)
             self.core.emit(events.YieldData(bulk=self._is_planned_handover()))
         else:
-            self._finish_handover(True, "")
+            core = self.core
+            is_down = DATABASE_DOWN in core.health.causes
+            delivered = core.data.is_peer_in_step() or (is_down and core.newest.is_unwritten)
+            strands_writes = is_down and not delivered and core.newest.is_strict() and not core.newest.writes_wait()
+            self._finish_handover(not strands_writes, Sentence("database unavailable"), delivered)
 
     def _is_planned_handover(self) -> bool:
         """Return whether this is a planned handover, which is aborted if the peer lacks a write."""
@@ -137,7 +141,7 @@ class Takeover:
         urgent = (HandoverReason.STOP, HandoverReason.HEALTH)
         return handover is not None and not handover.forced and handover.motive not in urgent
 
-    def _finish_handover(self, confirmed: bool, problem: str, delivered: bool = False) -> None:
+    def _finish_handover(self, confirmed: bool, problem: str, delivered: bool) -> None:
         self._enter_state(State.IDLE)
         self.core.active.grant_role_or_abort_handover(confirmed, problem, delivered)  # releases or rolls back
 
@@ -168,6 +172,7 @@ class Takeover:
         """Record the result of promoting the database, even if it is late. The takeover continues after a failure."""
         core = self.core
         if event.ok:
+            core.newest.is_unwritten = False
             core.data.writable = core.term == event.term and core.is_active()
             if core.data.writable and event.commits_wait:
                 core.data.on_first_commits_waiting()
@@ -202,7 +207,8 @@ class Takeover:
         if self.yielding:
             data = self.core.data
             delivered = event.ok or data.is_peer_in_step()
-            data.synchronous = data.has_always_waited = False
+            if DATABASE_DOWN not in self.core.health.present():  # a database that is down keeps its commit mode
+                data.synchronous = data.has_always_waited = False
             self._finish_handover(event.ok, event.text, delivered)
 
     def on_timeout(self) -> None:

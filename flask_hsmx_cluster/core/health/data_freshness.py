@@ -15,6 +15,7 @@ class DataFreshness:
     :param degraded_at: since when this active gateway serves without a standby that has its writes, in ISO 8601. Empty
         while it has one.
     :param lacks_copy: True from a join until the end of the first copy.
+    :param awaits_reboot: True if the peer was stopped cleanly with writes that this gateway may lack.
     """
 
     followed: bool = False
@@ -22,6 +23,7 @@ class DataFreshness:
     in_step_at: str = ""
     degraded_at: str = ""
     lacks_copy: bool = False
+    awaits_reboot: bool = False
 
 
 JUST_JOINED = DataFreshness(followed=True, behind=True, lacks_copy=True)

@@ -56,7 +56,7 @@ def compute_freshness(
         return UNSHARED
     if core.newest.lacks_copy:
         return JUST_JOINED
-    known = replace(known, lacks_copy=False)
+    known = replace(known, lacks_copy=False, awaits_reboot=core.newest.awaits_reboot())
     if core.newest.writes_wait():  # a restarted agent goes on waiting if it finds ``behind`` without ``degraded_at``
         return replace(known, behind=known.behind or not known.degraded_at)
     if core.role is Role.ACTIVE:
@@ -71,7 +71,7 @@ def compute_freshness(
     # A gateway that has just stepped down had all writes until this moment.
     in_step = not core.behind or (not known.followed and core.term != NO_TERM)
     in_step_at = wall.isoformat(timespec="seconds") if in_step and core.plan.data else known.in_step_at
-    return DataFreshness(followed=True, behind=core.behind, in_step_at=in_step_at)
+    return replace(known, followed=True, behind=core.behind, in_step_at=in_step_at, degraded_at="")
 
 
 def recall_position(known: DataFreshness) -> Position | None:

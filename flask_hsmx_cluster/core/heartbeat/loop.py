@@ -552,6 +552,7 @@ class HeartbeatLoop:
     def _send_shutdown_notice(self) -> None:
         if self._runtime:
             self._runtime.perform([events.Send(MessageType.BYE)])
+            self._freshness.tick(self._runtime.core, degraded_since(self._runtime.core), boot_time_s())
             self._runtime.withdraw_router_if_alone()
             self._stopping = True
             if self._runtime.drained_at() != NEVER:

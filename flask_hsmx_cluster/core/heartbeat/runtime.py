@@ -430,6 +430,7 @@ class NodeRuntime:
                         self.dispatch(events.ServicesReady(term, True))
                 case events.StartServices() if self.holds_addresses():  # the kernel may have refused them
                     self.services.writes_wait = self.core.newest.writes_wait()
+                    self.services.commits_wait_until = self.core.data.first_commits_wait_until()
                     self.services.send_role_change_stage(ACTIVE, self.core.why, self.core.term, effect.released)
                     self.writer.quiet_period.end()
                 case events.AskArbiter():

@@ -170,5 +170,6 @@ def build_start_conditions(
         writes_waited=data_freshness.followed or (data_freshness.behind and not data_freshness.degraded_at),
         behind=data_freshness.followed or data_freshness.behind,
         lacks_copy=data_freshness.lacks_copy,
+        awaits_reboot=data_freshness.awaits_reboot,
         degraded_since=convert_wall_time_to_boot_clock(data_freshness.degraded_at, now),
     )

@@ -278,6 +278,8 @@ class ServicesClient(WorkerClient):
         self.needs_database = True
         #: whether the services were started while writes waited, and the database is still read-only
         self.writes_wait = False
+        #: until when the first commits of this term may wait, in seconds on the boot clock
+        self.commits_wait_until = 0.0
         #: the end of the drain, in seconds on the boot clock, once the worker has silenced the addresses
         self.drained_at = NEVER
 
@@ -316,7 +318,8 @@ class ServicesClient(WorkerClient):
             released=self._released,
             drains=self._drains,
             needs_data=self.needs_database,
-            **({"writes_wait": True} if self.writes_wait else {}),  # after a downgrade, the worker does not know it
+            writes_wait=self.writes_wait,
+            commits_wait_until=self.commits_wait_until,
         )
         return self.link is not None and self.link.post(request, at)
 

@@ -476,9 +476,12 @@ class NodeStore:
         """Return the stored record of how up to date this gateway's data is, compared with the peer's."""
         with self.file.session() as session:
             row = session.get(m.DataStanding, 1)
-            if row and row.in_step_at == _NEVER_IN_STEP and row.followed:
+            if row is None:
+                return DataFreshness()
+            if row.in_step_at == _NEVER_IN_STEP and row.followed:
                 return JUST_JOINED
-            return DataFreshness(row.followed, row.behind, row.in_step_at, row.degraded_at) if row else DataFreshness()
+            awaits_reboot = bool(read_rows_of_optional_table(session, m.AWAITED_REBOOT))
+            return DataFreshness(row.followed, row.behind, row.in_step_at, row.degraded_at, awaits_reboot=awaits_reboot)
 
     def save_data_freshness(self, data_freshness: DataFreshness) -> None:
         """Store how fresh this gateway's data is, compared with the peer's."""
@@ -491,6 +494,9 @@ class NodeStore:
         row = m.DataStanding(followed=known.followed, behind=known.behind, in_step_at=at, degraded_at=known.degraded_at)
         row.id = 1
         session.merge(row)
+        clear_optional_table(session, m.AWAITED_REBOOT)
+        if known.awaits_reboot:
+            insert_into_optional_table(session, m.AWAITED_REBOOT, awaited=True)
 
     # -- maintenance and events -------------------------------------------------------------------------------
 

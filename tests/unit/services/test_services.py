@@ -343,6 +343,14 @@ def test_after_active_hooks_run_once_more_when_writes_no_longer_wait(tmp_path, s
     assert (tmp_path / "notes").read_text() == "\n" * calls
 
 
+def test_wait_of_the_first_commits_does_not_count_against_a_hooks_limit(tmp_path) -> None:
+    hooks = Hooks(Transition(commits_wait_until=boot_time_s() + 60), Runner())
+    hook = {"name": "slow", "step": "after_active", "command": ["/bin/sleep", "0.2"], "limit_s": 0.1}
+    hooks.configure({"owner": str(tmp_path), "hooks": [hook], "runner": []})
+    hooks.after_active()
+    assert hooks.status()["hooks"][0]["state"] == "done"
+
+
 # The process ------------------------------------------------------------------------------------------------
 
 
