@@ -195,12 +195,18 @@ def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **p
             options=SESSION_OPTIONS + (QUIET_OPTIONS if quiet else ""),
             **parameters,
         )
+        use_plain_cursors(connection)
         try:
             _require_superuser_owns_cluster_schema(connection)
         except BaseException:
             connection.close()
             raise
         return connection
+
+
+def use_plain_cursors(connection: Connection) -> None:
+    """Undo the host's instrumentation of psycopg. OpenTelemetry's SQL commenter garbles a statement given as bytes."""
+    connection.cursor_factory = psycopg.Cursor
 
 
 def _require_superuser_owns_cluster_schema(connection: Connection) -> None:
