@@ -38,7 +38,7 @@ def prepare(dsn: str | None, url: str | None, listen: Sequence[str], credentials
     :raises ClusterError: the server is unsuitable, or has refused a change.
     """
     stored = Credentials.load(credentials)
-    with closing(_connect_as_superuser(dsn, url)) as connection:
+    with closing(connect_as_superuser(dsn, url)) as connection:
         done = prepare_server(connection, listen, stored)
     if done.credentials != stored:
         done.credentials.save(credentials)
@@ -74,11 +74,12 @@ def check(dsn: str | None, url: str | None, listen: Sequence[str], scope: str = 
     :param scope: the declaration of shared tables as JSON, or an empty string.
     """
     declared = Scope.from_json(scope) if scope else Scope()
-    with closing(_connect_as_superuser(dsn, url)) as connection:
+    with closing(connect_as_superuser(dsn, url)) as connection:
         return requirements.check(connection, declared.shared_table_names(), parse_addresses(listen), declared)
 
 
-def _connect_as_superuser(dsn: str | None, url: str | None) -> Connection:
+def connect_as_superuser(dsn: str | None, url: str | None) -> Connection:
+    """Log in with a superuser's connection string, or else as ``postgres`` to the database of the host's URL."""
     if dsn is not None:
         return connect(dsn, "flask cluster database")
     with _switch_to_superuser_account():

@@ -32,7 +32,7 @@ _DAMAGE = {"few": "UPDATE voucher SET state = 'expired' WHERE mod(id, 100) = 0",
 _BACKED_UP = "SELECT count(*) FROM voucher WHERE note = repeat('n', 30) AND state = 'unused'"
 _SERVER_KB = r"""
 SELECT max(substring(pg_read_file('/proc/' || pid || '/status', 0, 9999, true), 'RssAnon:\s*(\d+)')::int)
-FROM pg_stat_activity WHERE application_name = 'flask cluster database'"""
+FROM pg_stat_activity WHERE application_name ^@ 'flask cluster database'"""
 #: Runs a command, and writes its peak memory to a file. A direct child of this large process would inherit its peak.
 _MEASURE = """import resource, subprocess, sys
 status = subprocess.call(sys.argv[2:])

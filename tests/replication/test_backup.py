@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import os
 import resource
@@ -11,8 +12,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import psycopg
 import pytest
@@ -26,8 +31,10 @@ from flask_hsmx_cluster.replication.backup import archive
 from flask_hsmx_cluster.replication.backup import restore as restoring
 from flask_hsmx_cluster.replication.backup.archive import write_backup
 from flask_hsmx_cluster.replication.backup.login import Login
+from flask_hsmx_cluster.replication.backup.report import Report
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import archived_copies, publication_checks
@@ -161,9 +168,18 @@ def back_up(gateway: Gateway, file: Path) -> None:
         write_backup(login, file)
 
 
-def restore(gateway: Gateway, file: Path, local: bool = False, database: str = DATABASE) -> dict[str, int]:
+def restore(
+    gateway: Gateway,
+    file: Path,
+    local: bool = False,
+    database: str = DATABASE,
+    scope: Scope = SCOPE,
+    as_root: bool = False,
+) -> Report:
     with closing(Login(get_url(gateway.server, database))) as login:
-        return restoring.restore_backup(login, file, SCOPE, local)
+        return restoring.restore_backup(
+            login, file, scope, local, (lambda: gateway.server.connect(dbname=database)) if as_root else None
+        )
 
 
 def read(gateway: Gateway, sources: tuple[str, ...] = SHARED, database: str = DATABASE) -> list[list[tuple[str]]]:
@@ -182,7 +198,7 @@ def run_program(gateway: Gateway, name: str, *arguments: object) -> str:
 
 
 def read_definitions(gateway: Gateway) -> list[str]:
-    lines = run_program(gateway, "pg_dump", "--schema-only").splitlines()
+    lines = run_program(gateway, "pg_dump", "--schema-only", "--create", "--username=postgres").splitlines()
     return [line for line in lines if not line.startswith("\\")]  # a random key
 
 
@@ -211,7 +227,7 @@ def test_restore_brings_shared_rows_back_on_both_gateways_and_leaves_local_data_
     definitions = read_definitions(a)
 
     a.execute(f"ALTER ROLE {OWNER} SET extra_float_digits = 0")
-    written = restore(a, file)
+    written = restore(a, file).written
     gateways.settle(a, b)
 
     assert (read(a), read(b)) == shared
@@ -224,7 +240,7 @@ def test_restore_brings_shared_rows_back_on_both_gateways_and_leaves_local_data_
     assert not publication_checks.find_altered_publications(a.connection)
     assert a.execute("INSERT INTO voucher (code) VALUES ('next') RETURNING id") == [(4,)]
     a.execute("DELETE FROM voucher WHERE id = 4")
-    assert restore(a, file) == {}
+    assert restore(a, file).written == {}
 
 
 def test_rows_that_have_exchanged_unique_values_keep_their_local_columns_and_children(
@@ -234,12 +250,12 @@ def test_rows_that_have_exchanged_unique_values_keep_their_local_columns_and_chi
     back_up(a, file)
     before = read(a, ("room", "voucher", "licence")), read(gateways.b)
     a.execute("UPDATE room SET position = -position; UPDATE room SET position = 4 + position")
-    assert restore(a, file) == {"room": 2}
+    assert restore(a, file).written == {"room": 2}
     gateways.settle(a, gateways.b)
     assert (read(a, ("room", "voucher", "licence")), read(gateways.b)) == before
 
 
-def test_local_row_that_would_lose_its_parent_stops_the_restore_unless_local_data_is_restored_too(
+def test_local_row_that_loses_its_parent_is_kept_and_named_unless_local_data_is_restored_too(
     gateways: TwoGateways, file: Path
 ) -> None:
     a, b = gateways.a, gateways.b
@@ -249,11 +265,13 @@ def test_local_row_that_would_lose_its_parent_stops_the_restore_unless_local_dat
     a.execute("""
         INSERT INTO room (position) VALUES (4); UPDATE licence SET room = 4; UPDATE room SET seen = 'later';
         UPDATE setting SET value = 'later'; INSERT INTO undeclared VALUES ('later')""")
-    changed = read(a, everything)
-    refused = make_command(get_url(a.server))("restore", file, "--yes")
-    assert refused.exit_code == 1
-    assert "rows of licence would refer to nothing. Key (room)=(4)" in refused.stderr
-    assert read(a, everything) == changed
+    local = read(a, LOCAL)
+    said = make_command(get_url(a.server))("restore", file, "--yes").stdout
+    assert "licence: 1 kept that refer to no row of room, by (room)=(4)" in said
+    assert "ALTER TABLE licence VALIDATE CONSTRAINT licence_room_fkey" in said
+    assert read(a, LOCAL) == local
+    with pytest.raises(psycopg.errors.ForeignKeyViolation):
+        a.execute("INSERT INTO licence (room) VALUES (4)")
 
     restore(a, file, local=True)
     gateways.settle(a, b)
@@ -290,20 +308,200 @@ def test_fresh_gateway_gets_the_rows_and_continues_their_numbers(gateways: TwoGa
             assert fresh.execute(f"INSERT INTO {table} DEFAULT VALUES RETURNING id").fetchall() == [(number,)]
 
 
-def test_plain_dump_of_a_gateway_can_be_taken_and_restored(gateways: TwoGateways, file: Path) -> None:
+def dump(gateway: Gateway, file: Path, *options: str) -> Path:
+    run_program(gateway, "pg_dump", f"--file={file}", *options)
+    return file
+
+
+def test_dump_of_any_format_restores_and_none_of_its_sql_runs(gateways: TwoGateways, file: Path) -> None:
+    a, b = gateways.a, gateways.b
+    lookalike = "\nINSERT INTO note VALUES (7);\nCOPY public.note (id, text) FROM stdin;\n8\tit's $$\n\\.\n"
+    b.execute(f"COMMENT ON TABLE note IS $x${lookalike}$x$")
+    b.execute(f"CREATE FUNCTION quoting() RETURNS void LANGUAGE sql AS $x$ /*;{lookalike}*/ $x$")
+    before = read(a, (*SHARED, "licence"))
+    for form in ("custom", "tar", "directory", "plain"):
+        path = dump(b, file.with_name(form), f"--format={form}", "--clean", "--encoding=LATIN1")
+        if form == "plain":
+            path.write_bytes(path.read_bytes() + b"DELETE FROM public.licence;\n")
+        a.execute(CHANGES)
+        assert not restore(a, path).notes
+        assert read(a, (*SHARED, "licence")) == before
+        if path.is_file():
+            file.write_bytes(gzip.compress(path.read_bytes()))
+            assert not restore(a, file).written
+
+
+def test_dump_that_is_incomplete_or_has_inserts_changes_nothing(gateways: TwoGateways, file: Path) -> None:
     a = gateways.a
-    run_program(gateways.b, "pg_dump", "--format=custom", f"--file={file}")
-    run_program(a, "pg_dump", "--format=custom", f"--file={file}")
-    before = read(a)
+    plain, custom, tar = (dump(a, file, f"--format={form}").read_bytes() for form in "pct")
+    refused = [
+        *((whole[:-300], "cut off|pg_restore has failed") for whole in (plain, custom)),
+        (tar[:-3000], "cut off"),
+        (plain[: plain.index(b"\tsecond")], "cut off"),
+        (plain[: plain.index(b"SELECT pg_catalog.setval('public")], "cut off"),
+        (gzip.compress(plain)[:-4], "cut off"),
+        (plain * 2, "several dumps"),
+    ]
+    for options, reason in (
+        ("--inserts", "--inserts"),
+        ("--column-inserts --format=custom", "--inserts"),
+        ("--schema-only", "lacks the table"),
+        ("--exclude-table-data=link", "lacks the table link"),
+        ("--exclude-table-data=log_2", "lacks the table public.log_2"),
+    ):
+        refused.append((dump(a, file, *options.split()).read_bytes(), reason))
+    directory = dump(a, file.with_name("directory"), "--format=directory")
+    os.truncate(max(directory.glob("*.gz")), 15)
     a.execute(CHANGES)
     changed = read(a)
-    cut = file.with_name("cut")
-    cut.write_bytes(file.read_bytes()[:-300])
-    with pytest.raises(RequestRefused, match="pg_restore has failed"):
-        restore(a, cut)
+    for content, reason in refused:
+        file.write_bytes(content)
+        with pytest.raises(RequestRefused, match=reason):
+            restore(a, file)
+    with pytest.raises(RequestRefused, match="cut off"):
+        restore(a, directory)
     assert read(a) == changed
-    restore(a, file)
+
+
+def test_dump_of_unknown_origin_leaves_the_mirrored_columns_of_existing_rows(gateways: TwoGateways, file: Path) -> None:
+    a = gateways.a
+    a.execute("INSERT INTO link VALUES ('pms', '10.1.0.1', '10.1.0.2')")
+    dump(a, file, "--data-only", "--exclude-schema=hsmx_cluster*", "--exclude-table=alembic_version")
+    a.execute("DELETE FROM link WHERE name = 'pms'; UPDATE link SET own_ip = '10.0.0.9'")
+    own = "SELECT host(own_ip) FROM link ORDER BY name"
+    revision, mirrored = restore(a, file).notes
+    assert "revision was not compared" in revision
+    assert "link: existing rows keep the mirrored columns own_ip, peer_ip" in mirrored
+    assert a.execute(own) == [("10.1.0.1",), ("10.0.0.9",)]
+    assert mirrored not in restore(a, file, local=True).notes
+    assert a.execute(own) == [("10.1.0.1",), ("10.0.0.1",)]
+    assert a.execute("TABLE alembic_version") == [("r1",)]
+
+
+def test_orphaned_bulk_rows_are_skipped_and_other_orphans_are_kept(gateways: TwoGateways, file: Path) -> None:
+    a = gateways.a
+    a.execute(f"""SET ROLE {OWNER};
+        CREATE TABLE detail (id int PRIMARY KEY, log bigint, day int, former int REFERENCES detail, scope text,
+            name text COLLATE "C", FOREIGN KEY (log, day) REFERENCES log, FOREIGN KEY (scope, name) REFERENCES setting);
+        CREATE TABLE bill (detail int REFERENCES detail) PARTITION BY LIST (detail);
+        CREATE TABLE bills PARTITION OF bill DEFAULT;
+        RESET ROLE; SET session_replication_role = replica;
+        INSERT INTO log VALUES (4, 1, 'ahead of its voucher', 9), (5, 1, 'without one', NULL);
+        INSERT INTO detail VALUES (1, 4, 1, NULL), (2, 5, 1, 1), (3, 5, 1, 2);
+        INSERT INTO detail VALUES (4, 4, NULL, NULL, 'local', 'colour');
+        INSERT INTO bill VALUES (3), (4); RESET session_replication_role""")
+    more = TableScope("public", "detail", "bulk"), TableScope("public", "bill", "shared")
+    back_up(a, file)
+    a.execute("DELETE FROM bill; DELETE FROM detail; DELETE FROM log")
+
+    report = restore(a, file, scope=replace(SCOPE, tables=SCOPE.tables + more))
+
+    assert report.skipped == {"log": 1, "detail": 3}
+    assert a.execute("SELECT id FROM log ORDER BY 1") == [(1,), (2,), (3,), (5,)]
+    assert a.execute("TABLE bill ORDER BY 1") == [(3,), (4,)]
+    [kept] = report.dangling
+    assert (kept.table, kept.rows, kept.keys) == ("bill", 1, ["(detail)=(3)"])
+    with pytest.raises(psycopg.errors.ForeignKeyViolation):
+        a.execute("INSERT INTO bill VALUES (3)")
+    a.execute(f"DELETE FROM bill WHERE detail = 3; {kept.repair}")
+
+
+def test_spare_copies_and_dropped_empty_partitions_do_not_stop_a_restore(gateways: TwoGateways, file: Path) -> None:
+    a = gateways.a
+    a.execute(f"""SET ROLE {OWNER}; CREATE TABLE former_copy AS TABLE log;
+        CREATE TABLE log_3 PARTITION OF log FOR VALUES FROM (3) TO (4); RESET ROLE""")
+    back_up(a, file)
+    only_rows = dump(a, file.with_name("rows"), "--data-only", "--exclude-table=former_copy")
+    before = read(a)
+    a.execute(f"{CHANGES}; DROP TABLE former_copy, log_3; CREATE TABLE later_copy AS TABLE voucher")
+    assert restore(a, file).notes == ["public.former_copy: not restored, because this database lacks it"]
+    assert "later_copy: left as it is, because the backup lacks it" in restore(a, only_rows, local=True).notes
     assert read(a) == before
+    a.execute("DROP TABLE log_2")
+    for backup in (file, only_rows):
+        with pytest.raises(RequestRefused, match="log_2, which this database lacks"):
+            restore(a, backup)
+
+
+@pytest.mark.parametrize(
+    ("owner", "writer"), [("migrator", "migrator"), pytest.param("postgres", OWNER, marks=pytest.mark.thorough)]
+)
+def test_root_restores_as_the_owner_and_runs_none_of_the_hosts_code_as_superuser(
+    gateways: TwoGateways, file: Path, owner: str, writer: str
+) -> None:
+    a, b = gateways.a, gateways.b
+    a.execute(f"""CREATE ROLE migrator; REASSIGN OWNED BY {OWNER} TO {owner}; DROP OWNED BY {OWNER};
+        CREATE ROLE licenser; ALTER TABLE licence OWNER TO licenser; REVOKE TEMP ON DATABASE {DATABASE} FROM PUBLIC;
+        GRANT USAGE ON SCHEMA "Shop" TO {OWNER}; GRANT SELECT ON ALL SEQUENCES IN SCHEMA public TO {OWNER};
+        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public, "Shop" TO {OWNER}""")
+    back_up(a, file)
+    before = read(a), read(b)
+    a.execute(f"{CHANGES}; ALTER SEQUENCE voucher_id_seq RESTART")
+    a.execute("INSERT INTO room (position) VALUES (4); ALTER TABLE room ALTER seen SET DEFAULT current_user")
+    definitions = read_definitions(a)
+    with pytest.raises(RequestRefused, match="lacks a right") as refusal:
+        restore(a, file)
+    assert "as root" in refusal.value.remedy
+
+    restore(a, file, as_root=True)
+    gateways.settle(a, b)
+
+    assert (read(a), read(b)) == before
+    assert a.execute("SELECT seen FROM room WHERE id = 3") == [(writer,)]
+    assert a.execute("SELECT nextval('voucher_id_seq')") == [(3,)]
+    assert read_definitions(a) == definitions
+    wait_until(lambda: not a.execute("SELECT 1 FROM pg_proc WHERE proname ^@ 'hsmx_restore'"))
+
+
+@pytest.mark.parametrize("awaited", ["undeclared", "alembic_version"], ids=["after its lock", "before its lock"])
+def test_backup_gives_way_to_a_replicated_truncate_and_begins_again(
+    gateways: TwoGateways, file: Path, awaited: str
+) -> None:
+    a, b = gateways.a, gateways.b
+    with ThreadPoolExecutor(1) as pool, b.server.connect(autocommit=False) as delay:
+        delay.execute(f"LOCK {awaited}")  # pg_dump waits here, and has locked the older tables
+        backup = pool.submit(back_up, b, file)
+        wait_until(lambda: bool(b.execute("SELECT 1 FROM pg_locks WHERE NOT granted")))
+        a.execute("TRUNCATE ONLY note; INSERT INTO note VALUES (2, 'refilled')")
+        gateways.settle(a, b)
+    backup.result()
+    assert not restore(a, file).written
+
+
+def test_backup_travels_through_pipes_although_the_app_prints(gateways: TwoGateways, tmp_path: Path) -> None:
+    a = gateways.a
+    (tmp_path / "talking.py").write_text(f"""if True:
+        import atexit, flask, sqlalchemy
+        from flask_hsmx_cluster import HSMXCluster
+        print("Starting", flush=True); print("Started"); atexit.register(print, "Ended")
+        app = flask.Flask("host")
+        engine = sqlalchemy.create_engine({get_url(a.server)!r})
+        HSMXCluster(app, engine, permission=bool, firmware_version="1", scope={{"note": "shared"}})""")
+    command = [sys.executable, "-m", "flask", "--app", tmp_path / "talking.py", "cluster", "database"]
+    taken = subprocess.run([*command, "backup", "-"], capture_output=True, check=True)
+    assert b"The backup is in the standard output" in taken.stderr
+    before = read(a)
+    a.execute("DELETE FROM note")
+    assert "Add --yes" in make_command(get_url(a.server))("restore", "-", input=taken.stdout).stderr
+    subprocess.run([*command, "restore", "-", "--yes"], input=gzip.compress(taken.stdout), check=True)
+    assert read(a) == before
+
+
+def test_commands_work_under_an_sql_commenter_and_with_a_date_as_name(
+    gateways: TwoGateways, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Commenting(psycopg.Cursor):
+        """Like OpenTelemetry's cursor, it takes every statement for a text."""
+
+        def execute(self, query: Any, *arguments: Any, **options: Any) -> Any:
+            return super().execute(f"{query} /*db_driver='psycopg'*/", *arguments, **options)
+
+    monkeypatch.setattr(psycopg, "connect", partial(psycopg.connect, cursor_factory=Commenting))
+    monkeypatch.chdir(tmp_path)
+    command = make_command(get_url(gateways.a.server))
+    assert command("backup", "20261230").exit_code == 0
+    assert "those of the backup already" in command("restore", "20261230", "--yes").stdout
+    connect(gateways.a.server.dsn).close()  # as `database prepare` does
 
 
 def test_backup_that_is_damaged_or_does_not_fit_changes_nothing(gateways: TwoGateways, file: Path) -> None:
@@ -316,22 +514,22 @@ def test_backup_that_is_damaged_or_does_not_fit_changes_nothing(gateways: TwoGat
         (whole[:-1], "checksum"),
         (whole.replace(b"a cycle", b"a cyclo"), "checksum"),
         (whole[:60], "pg_restore has failed"),
-        (b"", "pg_restore has failed"),
-        (b"DELETE FROM voucher;\n" * 50, "pg_restore has failed"),
+        (b"", "is empty"),
+        (b"DELETE FROM voucher;\n" * 50, "not a dump"),
     ):
         file.write_bytes(damaged)
         with pytest.raises(RequestRefused, match=reason):
             restore(a, file)
     file.write_bytes(whole)
     for change, undo, reason in (
-        ("CREATE TABLE more (id int)", "DROP TABLE more", "lacks the table more"),
+        ("CREATE TABLE more () INHERITS (note)", "DROP TABLE more", "lacks the table more"),
         ("ALTER TABLE licence RENAME TO key", "ALTER TABLE key RENAME TO licence", "has the table public.licence"),
         ("ALTER TABLE licence ADD more int", "ALTER TABLE licence DROP more", "other columns in the table licence"),
         ("UPDATE alembic_version SET version_num = 'r2'", "SELECT", "revision r1, but this database has r2"),
     ):
         a.execute(change)
         with pytest.raises(RequestRefused, match=reason):
-            restore(a, file)
+            restore(a, file, local=True)
         a.execute(undo)
     with pytest.raises(RequestRefused, match="does not accept writes"):
         restore(gateways.b, file, local=True)

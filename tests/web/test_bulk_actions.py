@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from html import unescape
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -89,6 +90,16 @@ def test_discarded_changes_can_be_restored(client: Any, with_quarantine: RealAge
     assert "Restore …" in get_page(client, f"{PAGE}/row?node={PEER_ID}&id=1")
     client.post(MANY, data={"action": "restore", "node": PEER_ID, "id": "2"})
     assert with_quarantine.list_states(PEER_ID) == ["discarded", "kept", "discarded"]
+
+
+def test_id_of_a_change_wins_over_a_file_of_that_name(
+    run: Any, with_quarantine: RealAgent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("2").touch()
+    with_quarantine.keep(OWN_ID, make_conflict(2))
+    with_quarantine.call("discard", ids=[2])
+    assert "1 change was restored." in run("database", "restore", "2", "--yes").output
 
 
 def test_discarded_changes_are_deleted_after_confirmation(client: Any, run: Any, with_quarantine: RealAgent) -> None:

@@ -11,13 +11,17 @@ from __future__ import annotations
 
 import hashlib
 import re
+import shutil
+import tempfile
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final
 
 from ...core.linux import file_io
 from ...errors import RequestRefused
 from ..postgres.connections import Connection, fetch_first_value
+from .giving_way import GaveWay, give_way_to_replication
 from .login import Login, Member
 
 _OPTIONS: Final = ("--format=custom", "--exclude-schema=hsmx_cluster|hsmx_cluster_aside*", "--no-subscriptions")
@@ -43,6 +47,8 @@ SELECT ARRAY(SELECT CASE WHEN cardinality(pg_blocking_pids(pid)) = 0 THEN pid EL
 #: A failing worker ends within a moment. So the workers must be the same at two looks, this many seconds apart.
 LOOK_INTERVAL_S: Final = 1.0
 LOOKS: Final = 10
+#: How often a dump begins, if it has to give way to replication.
+ATTEMPTS: Final = 10
 _NO_CHECKSUM: Final = b"0" * 64
 #: The header, and with it the note, ends within this many bytes.
 _HEADER_BYTES: Final = 1024
@@ -59,6 +65,33 @@ def write_backup(login: Login, path: Path, force: bool = False) -> None:
     path = path.resolve()
     if path.exists() and not path.is_file():
         raise RequestRefused(f"{path} is not a regular file.", "Name the file that the backup is to be written to.")
+    with file_io.open_replacement(path) as file:
+        _write_undisturbed(login, file, force)
+
+
+def send_backup(login: Login, pipe: IO[bytes], force: bool = False) -> int:
+    """Write a backup to a pipe, and return its size. It is completed first, so a slow reader keeps no table locked."""
+    with tempfile.TemporaryFile() as file:
+        _write_undisturbed(login, file, force)
+        file.seek(0)
+        shutil.copyfileobj(file, pipe)
+        return file.tell()
+
+
+def _write_undisturbed(login: Login, file: IO[bytes], force: bool) -> None:
+    for _ in range(ATTEMPTS):
+        with suppress(GaveWay):
+            _write_archive(login, file, force)
+            return
+        file.seek(0)
+        file.truncate()
+    raise RequestRefused(
+        f"The backup has given way to replication {ATTEMPTS} times, which needs a table for itself at each TRUNCATE.",
+        "Take the backup on the active gateway.",
+    )
+
+
+def _write_archive(login: Login, file: IO[bytes], force: bool) -> None:
     member = login.read_member()
     if member.node_id and fetch_first_value(login.connection, _IS_COPYING):
         raise RequestRefused("This gateway is still copying the shared rows.", "Take the backup on the active gateway.")
@@ -68,7 +101,7 @@ def write_backup(login: Login, path: Path, force: bool = False) -> None:
             "Take the backup on the other gateway, or add --force. `flask cluster status` says what has stopped.",
         )
     note = b"; sha256 %s; gateway %s; peer %s;" % (_NO_CHECKSUM, member.node_id.encode(), member.peer_id.encode())
-    with file_io.open_replacement(path) as file, login.dump(*_OPTIONS) as dump:
+    with give_way_to_replication(login), login.dump(*_OPTIONS) as dump:
         before, _, after = _Rewriter(dump).rewrite_head(note).partition(_NO_CHECKSUM)
         file.write(before + _NO_CHECKSUM + after)
         checksum = hashlib.sha256(after)
@@ -90,19 +123,23 @@ def _has_present_rows(connection: Connection) -> bool:
     return False
 
 
-def verify_backup(path: Path) -> Member:
+def verify_backup(file: IO[bytes]) -> Member | None:
     """Check a backup's checksum, and return where it was taken. An archive from plain ``pg_dump`` has neither.
 
     :raises RequestRefused: the file is damaged.
     :raises OSError: the file cannot be read.
     """
-    with path.open("rb") as file:
-        note = _NOTE.search(file.read(_HEADER_BYTES))
-        if note is None:
-            return Member()
-        file.seek(note.end("checksum"))
-        if hashlib.file_digest(file, "sha256").hexdigest().encode() != note["checksum"]:
-            raise RequestRefused(f"{path} is damaged: its checksum is wrong.", "Use another backup.")
+    note = _NOTE.search(file.read(_HEADER_BYTES))
+    if note is None:
+        return None
+    file.seek(note.end("checksum"))
+    checksum = hashlib.sha256()
+    while chunk := file.read(_CHUNK_BYTES):
+        checksum.update(chunk)
+    if checksum.hexdigest().encode() != note["checksum"]:
+        raise RequestRefused(
+            "The backup is cut off or damaged: its checksum is wrong.", "Nothing was changed. Use another backup."
+        )
     return Member(note["node"].decode(), note["peer"].decode())
 
 

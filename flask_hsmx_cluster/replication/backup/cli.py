@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import signal
+import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, redirect_stdout
+from dataclasses import asdict
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any
 
 import click
 from flask.cli import ScriptInfo
@@ -18,55 +22,80 @@ from ..scope.host_app import host_database
 
 if TYPE_CHECKING:
     from .login import Login
+    from .report import Report
 
 
 class IdOrFile(click.IntRange):
-    """A number within a range, or else the name of a file."""
+    """A number within a range, or else the name of a file. A number that names a file stays a text."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         try:
             int(value)
         except ValueError:
-            return Path(value)
-        return super().convert(value, param, ctx)
+            return value
+        return value if os.path.exists(str(value)) else super().convert(value, param, ctx)
 
 
 @subcommand(database)
-@click.argument("file", type=click.Path(path_type=Path))
+@click.argument("file", type=click.Path(allow_dash=True, readable=False))
 @click.option("--force", is_flag=True, help="Take it although this gateway may lack the newest rows.")
-def backup(file: Path, force: bool) -> Output:
+def backup(file: str, force: bool) -> Output:
     """Back up the app's database to a file.
 
     Run this as root or as the app's user, on either gateway. FILE is an archive for pg_restore, without the cluster's
-    objects.
+    objects. With - it goes to the standard output.
     """
-    from .archive import write_backup  # imported late, because it loads the database driver
+    from .archive import send_backup, write_backup  # imported late, because it loads the database driver
 
     former = signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the unfinished file is removed
     click.get_current_context().call_on_close(lambda: signal.signal(signal.SIGTERM, former))
-    with _log_in(f"{file} cannot be written") as login:
-        write_backup(login, file, force)
-        size = file.stat().st_size
-    return Output({"file": str(file), "bytes": size}, f"The backup is in {file} ({size:,} bytes).")
+    path = Path(file)
+    output = _take_standard_output() if file in ("-", "/dev/stdout") else None
+    place = "the standard output" if output else path
+    with _log_in(f"{'The standard output' if output else path} cannot be written") as login:
+        if output or path.is_fifo():
+            with output or path.open("wb") as pipe:
+                size = send_backup(login, pipe, force)
+        else:
+            write_backup(login, path, force)
+            size = path.stat().st_size
+    return Output({"file": str(path), "bytes": size}, f"The backup is in {place} ({size:,} bytes).")
 
 
-def restore_file(file: Path, local: bool, confirmed: bool) -> Output:
+def _take_standard_output() -> AbstractContextManager[IO[bytes]]:
+    """Return the standard output. Whatever the command or the app prints from now on goes to the standard error."""
+    stdout = sys.stdout
+    if stdout.isatty():
+        raise RequestRefused("A backup cannot be written to a terminal.", "Name a file, or add a pipe.")
+    click.get_current_context().with_resource(redirect_stdout(sys.stderr))
+    if stdout is not sys.__stdout__:  # as under Click's test runner
+        return nullcontext(stdout.buffer)
+    descriptor = os.dup(1)
+    os.dup2(2, 1)
+    return open(descriptor, "wb")
+
+
+def restore_file(file: str, local: bool, confirmed: bool) -> Output:
     """Restore a backup, after a confirmation."""
+    from ..commands import connect_as_superuser
     from .restore import restore_backup
 
+    path = None if file in ("-", "/dev/stdin") else Path(file)
+    if path is None and not confirmed:
+        raise click.UsageError("Add --yes. The command cannot ask while the backup is its standard input.")
+    as_superuser = partial(connect_as_superuser, None, host_database().url()) if os.geteuid() == 0 else None
     scope = host_database().declared().scope
-    with _log_in(f"{file} cannot be restored") as login:
+    with _log_in(f"{path or 'The backup'} cannot be restored") as login:
         if not confirmed:
             rows = "all shared rows, and this gateway's local data," if local else "all shared rows"
             click.confirm(f"Replace {rows} by those of {file}? Later changes are lost.", abort=True, err=True)
-        written = restore_backup(login, file, scope, local)
-    return Output({"file": str(file), "local": local, "written": written}, lambda _reply: _print_written(written))
+        report = restore_backup(login, path, scope, local, as_superuser)
+    return Output({"file": str(path or file), "local": local, **asdict(report)}, lambda _reply: _print_report(report))
 
 
-def _print_written(written: dict[str, int]) -> None:
-    for table, rows in written.items():
-        echo(f"{table}: {rows:,} inserted, updated or deleted")
-    echo("The backup is restored." if written else "The rows are those of the backup already.")
+def _print_report(report: Report) -> None:
+    for line in report.describe():
+        echo(line)
 
 
 @contextmanager
@@ -82,11 +111,6 @@ def _log_in(failure: str) -> Iterator[Login]:
             yield login
         except OSError as error:
             raise RequestRefused(f"{failure}: {cause_of(error)}.", "Nothing was changed.") from None
-        except psycopg.errors.ForeignKeyViolation as error:
-            raise RequestRefused(
-                f"{failure}: rows of {error.diag.table_name} would refer to nothing. {error.diag.message_detail}",
-                "Nothing was changed. If they are local rows, delete them, or restore the local data too with --local.",
-            ) from None
         except psycopg.Error as error:
             # The connection may have ended during the commit.
             remedy = "Run the command again." if login.connection.broken else "Nothing was changed."

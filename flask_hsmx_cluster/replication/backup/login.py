@@ -17,7 +17,7 @@ from sqlalchemy.engine import make_url
 
 from ...core.database_address import parse_database_url
 from ...errors import ConfigError, RequestRefused
-from ..postgres.connections import Connection, DatabaseFailure
+from ..postgres.connections import Connection, DatabaseFailure, use_plain_cursors
 from ..storage import schema
 
 #: These settings replace the host's. Unlike the agent's sessions, this one keeps the host's search path, which the
@@ -50,6 +50,10 @@ class Member:
 
     node_id: str = ""
     peer_id: str = ""
+
+    def is_same_side(self, other: Member) -> bool:
+        """Return whether the two are one gateway, or one has replaced the other."""
+        return self.node_id == other.node_id or (bool(self.peer_id) and self.peer_id == other.peer_id)
 
     def is_opposite(self, other: Member) -> bool:
         """Return whether the two are on different sides of one pair, even if a gateway was replaced since."""
@@ -87,6 +91,9 @@ class Login:
                 f"The app's login to PostgreSQL has failed: {str(error).splitlines()[0]}",
                 "Check that PostgreSQL is running, and run the command as the app's system user.",
             ) from None
+        use_plain_cursors(self.connection)
+        #: The name of ``pg_dump``'s session. It differs from that of any other backup.
+        self.dump_session = f"flask cluster database backup {self.connection.info.backend_pid}"
         self.connection.execute(_APPLY_SETTINGS, (list(_SETTINGS), list(_SETTINGS.values())))
 
     def close(self) -> None:
@@ -97,12 +104,16 @@ class Login:
 
     def dump(self, *arguments: str) -> AbstractContextManager[IO[bytes]]:
         """Run ``pg_dump`` with this login, and give its output."""
-        return self.run("pg_dump", "--no-password", f"--dbname={self._dsn}", *arguments, logs_in=True)
+        dsn = make_conninfo(self._dsn, application_name=self.dump_session)
+        return self.run("pg_dump", "--no-password", f"--dbname={dsn}", *arguments, logs_in=True)
 
     @contextmanager
-    def run(self, name: str, *arguments: str, logs_in: bool = False) -> Iterator[IO[bytes]]:
+    def run(
+        self, name: str, *arguments: str, logs_in: bool = False, given: IO[bytes] | None = None
+    ) -> Iterator[IO[bytes]]:
         """Run one of PostgreSQL's client programs, and give its output. The block must read all of it.
 
+        :param given: the file that is its standard input.
         :raises RequestRefused: the program is missing or has failed.
         """
         # Debian may have several versions. An older one refuses the server, and a newer one writes a newer format.
@@ -114,7 +125,9 @@ class Login:
         def start(errors: IO[bytes]) -> subprocess.Popen[bytes]:
             with self._as_app() if logs_in else nullcontext():
                 environment = {**os.environ, **self._variables}
-                return subprocess.Popen([program, *arguments], stdout=subprocess.PIPE, stderr=errors, env=environment)
+                return subprocess.Popen(
+                    [program, *arguments], stdin=given, stdout=subprocess.PIPE, stderr=errors, env=environment
+                )
 
         with tempfile.TemporaryFile() as errors, start(errors) as process:
             assert process.stdout is not None

@@ -8,8 +8,8 @@ their results already, and they could change local rows. The foreign keys are ch
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -18,14 +18,17 @@ from psycopg import errors, sql
 
 from ...errors import RequestRefused
 from ..postgres import old_rows, stored_tables
-from ..postgres.catalog import SharedTable, TableSpec, describe_tables
+from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables
 from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.search_path import HOST_ONLY
 from ..prepare import table_checks
 from ..scope.scope import Scope
 from ..storage import schema
-from .archive import verify_backup
+from .foreign_keys import read_foreign_keys, skip_orphaned_bulk_rows
+from .formats import open_script
 from .login import Login, Member
+from .owners import Owners, act_as_owners
+from .report import DanglingRows, Report
 from .rows import Difference
 from .staging import Staging, get_staging_table
 
@@ -33,18 +36,12 @@ from .staging import Staging, get_staging_table
 #: Long ones make autovacuum give way. With the pauses, in which the app goes on, they take about 20 s.
 LOCK_TIMEOUTS: Final = ("300ms", "300ms", "1500ms") * 4
 LOCK_PAUSE_S: Final = 1.0
-#: Selects what reacts to a write to these tables: the statements that suspend and resume it, and the tables that
-#: nobody can read in between. PostgreSQL lets only a superuser disable a foreign key, so it is dropped.
+#: Selects the triggers and rules of these tables: the table, the statements that suspend and resume it, and the
+#: table's name if nobody can read it in between.
 _REACTIONS: Final = b"""
-SELECT format('ALTER TABLE %%s DROP CONSTRAINT %%I', conrelid::regclass, conname),
-    format('ALTER TABLE %%1$s ADD CONSTRAINT %%2$I %%3$s; COMMENT ON CONSTRAINT %%2$I ON %%1$s IS %%4$L',
-        conrelid::regclass, conname, pg_get_constraintdef(oid), obj_description(oid, 'pg_constraint')),
-    ARRAY[conrelid, confrelid]::regclass[]::text[]
-FROM pg_constraint WHERE contype = 'f' AND conparentid = 0 AND ARRAY[conrelid, confrelid] && %(tables)s::oid[]
-UNION ALL
-SELECT format('ALTER TABLE ONLY %%s DISABLE %%s %%I', relation, kind, name),
+SELECT relation::oid, format('ALTER TABLE ONLY %%s DISABLE %%s %%I', relation, kind, name),
     format('ALTER TABLE ONLY %%s ENABLE %%s %%s %%I', relation, CASE enabled WHEN 'A' THEN 'ALWAYS' END, kind, name),
-    ARRAY(SELECT relation::text WHERE kind = 'RULE')
+    CASE kind WHEN 'RULE' THEN 'ONLY ' || relation END
 FROM (
     SELECT tgrelid::regclass, 'TRIGGER', tgname, tgenabled FROM pg_trigger
     WHERE NOT tgisinternal AND tgname !~ '^(zz_)?hsmx_cluster_'
@@ -53,7 +50,7 @@ FROM (
 """
 #: Selects each sequence, with the column that owns it, and whether that column holds plain numbers.
 _SEQUENCES: Final = f"""
-SELECT seqrelid, seqrelid::regclass::text, seqincrement, seqmin, seqmax, attrelid, attname::text,
+SELECT seqrelid, ARRAY[nspname, relname]::text[], seqincrement, seqmin, seqmax, attrelid, attname::text,
     atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
 FROM pg_sequence
 LEFT JOIN pg_depend ON (classid, objid, refclassid) = ('pg_class'::regclass, seqrelid, 'pg_class'::regclass)
@@ -63,10 +60,18 @@ JOIN pg_class c ON c.oid = seqrelid JOIN pg_namespace n ON n.oid = relnamespace 
 """
 
 
-def restore_backup(login: Login, path: Path, declared: Scope, local: bool = False) -> dict[str, int]:
-    """Replace the shared rows by those of a backup. Return the number of written rows for each table that differed.
+def restore_backup(
+    login: Login,
+    path: Path | None,
+    declared: Scope,
+    local: bool = False,
+    connect_as_superuser: Callable[[], Connection] | None = None,
+) -> Report:
+    """Replace the shared rows by those of a backup.
 
+    :param path: the backup, or None for the standard input.
     :param local: replace the local tables, rows and columns too.
+    :param connect_as_superuser: lets the restore act as the owners of tables that are not the app's.
     :raises RequestRefused: the gateway is passive, or the backup is damaged or does not fit.
     :raises OSError: the file cannot be read.
     """
@@ -74,19 +79,40 @@ def restore_backup(login: Login, path: Path, declared: Scope, local: bool = Fals
     if schema.installed(connection) and not schema.is_writable(connection):
         raise RequestRefused("This gateway does not accept writes.", "Restore the backup on the active gateway.")
     member = login.read_member()
-    swapped = verify_backup(path).is_opposite(member)
     tables = _describe_host_tables(connection, declared, member, local)
-    restored = [table for table in tables if local or table.wanted.declared]
-    with connection.transaction():
-        staging = Staging(connection, tables, restored)
-        with login.run("pg_restore", "--data-only", "--file=-", str(path.absolute())) as script:
-            staging.load(script)
-        staging.require_same_schema()
-        _lock(connection, restored)
-        differences = [each for table in restored if (each := Difference(connection, table, swapped)).size]
-        _advance_sequences(connection, restored, staging.last_numbers)
-        _write(connection, differences)
-    return {str(difference.table): difference.size for difference in differences}
+    with act_as_owners(connection, connect_as_superuser) as owners, ExitStack() as transaction:
+        with open_script(login, path) as (lines, origin):
+            transaction.enter_context(connection.transaction())  # only now, because a pipe may have been slow
+            staging = Staging(owners, lines, tables, declared, local)
+            staging.load()
+        restored = staging.list_restorable_tables()
+        skipped = skip_orphaned_bulk_rows(owners, restored)
+        _lock(owners, restored)
+        differences, notes = _compare(owners, restored, origin or staging.origin, member, local)
+        _advance_sequences(owners, restored, staging.script.last_numbers)
+        dangling = _write(owners, differences)
+    written = {str(difference.table): difference.size for difference in differences}
+    return Report(written, skipped, dangling, staging.notes + notes)
+
+
+def _compare(
+    owners: Owners, tables: Sequence[SharedTable], origin: Member | None, member: Member, local: bool
+) -> tuple[list[Difference], list[str]]:
+    """Return the differences to write, and sentences about the mirrored columns that stay."""
+    swapped = origin is not None and origin.is_opposite(member)
+    is_side_known = swapped or local or (origin is not None and origin.is_same_side(member))
+    differences, notes = [], []
+    for table in tables:
+        kept = [] if is_side_known else [name for name in table.columns if table.swapped(name) != name]
+        if kept:
+            notes.append(
+                f"{table}: existing rows keep the mirrored columns {', '.join(kept)}, because the dump may be from "
+                "either gateway. Check them in rows that came back. With this gateway's own dump, --local "
+                "restores them and the local data."
+            )
+        if (difference := Difference(owners, table, swapped, kept)).size:
+            differences.append(difference)
+    return differences, notes
 
 
 def _describe_host_tables(connection: Connection, declared: Scope, member: Member, local: bool) -> list[SharedTable]:
@@ -103,25 +129,31 @@ def _describe_host_tables(connection: Connection, declared: Scope, member: Membe
     return list(describe_tables(connection, list(specs.values())).values())
 
 
-def _read_reactions(connection: Connection, tables: Sequence[SharedTable]) -> list[tuple[str, str, list[str]]]:
+def _read_reactions(connection: Connection, tables: Sequence[SharedTable]) -> list[tuple[int, str, str, str | None]]:
     oids = [relation.oid for table in tables for relation in table.relations]
     return connection.execute(_REACTIONS, {"tables": oids}).fetchall()
 
 
-def _lock(connection: Connection, tables: Sequence[SharedTable]) -> None:
+def _lock(owners: Owners, tables: Sequence[SharedTable]) -> None:
     """Take all locks at once. To take a stronger one later would deadlock with an app that reads and then writes."""
-    unreadable = {name for *_, names in _read_reactions(connection, tables) for name in names}
-    unreadable |= {table.only.as_string() for table in tables if _list_unsteady_relations(table)}
+    connection = owners.connection
+    unreadable = {
+        (end.only, end.oid) for key in read_foreign_keys(connection, tables) for end in (key.child, key.parent)
+    }
+    unreadable |= {(name, oid) for oid, _, _, name in _read_reactions(connection, tables) if name}
+    unreadable |= {(table.only.as_string(), table.oid) for table in tables if _list_unsteady_relations(table)}
     locks = [
-        *(sql.SQL("LOCK {} IN ACCESS EXCLUSIVE MODE").format(sql.SQL(name)) for name in sorted(unreadable)),
-        *(sql.SQL("LOCK {} IN EXCLUSIVE MODE").format(table.only) for table in tables),
+        *((oid, f"LOCK {name} IN ACCESS EXCLUSIVE MODE") for name, oid in sorted(unreadable)),
+        *((table.oid, f"LOCK {table.only.as_string()} IN EXCLUSIVE MODE") for table in tables),
     ]
     # The app must not wait for a command that was suspended, or whose terminal hangs.
     connection.execute("SET LOCAL idle_in_transaction_session_timeout = '20s'")
     for timeout in LOCK_TIMEOUTS:
         with suppress(errors.LockNotAvailable, errors.DeadlockDetected), connection.transaction():
             connection.execute("SELECT set_config('lock_timeout', %s, true)", (timeout,))
-            connection.execute(sql.SQL("; ").join([*locks, sql.SQL("SET LOCAL lock_timeout = '20s'")]))
+            for oid, lock in locks:
+                owners.alter(oid, lock)
+            connection.execute("SET LOCAL lock_timeout = '20s'")
             return
         time.sleep(LOCK_PAUSE_S)
     raise RequestRefused(
@@ -130,18 +162,27 @@ def _lock(connection: Connection, tables: Sequence[SharedTable]) -> None:
     )
 
 
-def _write(connection: Connection, differences: Sequence[Difference]) -> None:
-    reactions = _read_reactions(connection, [difference.table for difference in differences])
-    for suspend, _, _ in reactions:
-        connection.execute(suspend.encode())
-    checks = [add for difference in differences for add in _write_despite_checks(connection, difference)]
+def _write(owners: Owners, differences: Sequence[Difference]) -> list[DanglingRows]:
+    connection = owners.connection
+    tables = [difference.table for difference in differences]
+    keys = read_foreign_keys(connection, tables)
+    reactions = _read_reactions(connection, tables)
+    for key in keys:
+        key.drop(owners)
+    for oid, suspend, _, _ in reactions:
+        owners.alter(oid, suspend)
+    checks = [(each.table.oid, add) for each in differences for add in _write_despite_checks(owners, each)]
     connection.execute("SET CONSTRAINTS ALL IMMEDIATE")  # a table with pending checks cannot be altered
-    for statement in (*checks, *(resume for _, resume, _ in reactions)):
-        connection.execute(statement.encode())
+    for oid, add in checks:
+        owners.alter(oid, add)
+    for oid, _, resume, _ in reactions:
+        owners.alter(oid, resume)
+    return [dangling for key in keys if (dangling := key.add(owners))]
 
 
-def _write_despite_checks(connection: Connection, difference: Difference) -> list[str]:
+def _write_despite_checks(owners: Owners, difference: Difference) -> list[str]:
     """Write a table's rows, without each CHECK that an old row need not pass. Return the statements that add those."""
+    connection = owners.connection
     try:
         with connection.transaction():
             difference.write()
@@ -149,8 +190,8 @@ def _write_despite_checks(connection: Connection, difference: Difference) -> lis
         check = old_rows.find_violated_check(connection, error, _list_unsteady_relations(difference.table))
         if check is None or check.is_steady:
             raise
-        connection.execute(check.drop.encode())
-        return [check.add, *_write_despite_checks(connection, difference)]
+        owners.alter(difference.table.oid, check.drop)
+        return [check.add, *_write_despite_checks(owners, difference)]
     return []
 
 
@@ -158,14 +199,15 @@ def _list_unsteady_relations(table: SharedTable) -> list[int]:
     return old_rows.find_tables_whose_checks_may_reject_rows(table, table)
 
 
-def _advance_sequences(connection: Connection, tables: Sequence[SharedTable], last_numbers: Mapping[int, int]) -> None:
+def _advance_sequences(owners: Owners, tables: Sequence[SharedTable], last_numbers: Mapping[Name, int]) -> None:
     """Move sequences past the backup's numbers. None goes back, because quarantined rows keep their numbers."""
-    owners = {(table.oid, column): table for table in tables for column in table.columns}
+    connection = owners.connection
+    numbered = {(table.oid, column): table for table in tables for column in table.columns}
     for oid, name, step, least, most, owner, column, plain in connection.execute(_SEQUENCES.encode()).fetchall():
-        table = owners.get((owner, column))
+        table = numbered.get((owner, column))
         if owner and not table:  # it numbers something local
             continue
-        numbers = [last_numbers.get(oid)]
+        numbers = [last_numbers.get(tuple(name))]
         if table and plain:  # a passive gateway's sequence may lag behind its rows
             used = sql.SQL("SELECT {0}({1}) FROM {2} WHERE {1} BETWEEN {3} AND {4} AND {1} <> {5}").format(
                 sql.SQL("max" if step > 0 else "min"),
@@ -176,9 +218,13 @@ def _advance_sequences(connection: Connection, tables: Sequence[SharedTable], la
                 most if step > 0 else least,
             )
             numbers.append(fetch_first_value(connection, used.as_string()))
-        last, called = connection.execute(f"SELECT last_value, is_called FROM {name}".encode()).fetchall()[0]
-        present = last if called else last - step
-        if ahead := [number for number in numbers if number is not None and (number - present) * step > 0]:
+        known = [number for number in numbers if number is not None]
+        if not known:
+            continue
+        wanted = max(known) if step > 0 else min(known)
+        sequence = sql.Identifier(*name).as_string()
+        present = owners.read([oid], f"SELECT last_value::numeric - (NOT is_called)::int * {step} FROM {sequence}")
+        if (wanted - int(present)) * step > 0:
             # After RESTART, setval() is rolled back with the transaction.
-            connection.execute(f"ALTER SEQUENCE {name} RESTART".encode())
-            connection.execute("SELECT setval(%s::oid, %s)", (oid, max(ahead) if step > 0 else min(ahead)))
+            owners.alter(oid, f"ALTER SEQUENCE {sequence} RESTART")
+            owners.alter(oid, f"SELECT pg_catalog.setval({oid}::oid, {wanted})")

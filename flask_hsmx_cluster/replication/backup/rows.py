@@ -5,14 +5,14 @@ A row whose key remains is updated in place, so it keeps its local columns on bo
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from psycopg import errors, sql
 
 from ..postgres.catalog import SharedTable
-from ..postgres.connections import Connection
 from ..postgres.row_sql import build_row_text_sql, join_identifiers, join_with_commas
+from .owners import Owners
 from .staging import get_staging_table
 
 #: Pairs the rows by key, and keeps the places of those that differ. Without a key, identical rows are counted.
@@ -51,28 +51,31 @@ class Difference:
     """The rows in which a locked table differs from the backup.
 
     :param swapped: whether the backup is from the other gateway, which stores mirrored columns the other way round.
+    :param kept: the shared columns that only new rows get from the backup.
     """
 
-    def __init__(self, connection: Connection, table: SharedTable, swapped: bool) -> None:
+    def __init__(self, owners: Owners, table: SharedTable, swapped: bool, kept: Sequence[str]) -> None:
         self.table = table
-        self._connection = connection
+        self._owners = owners
+        self._kept = (*table.local, *kept)
+        self._compared = [name for name in table.columns if name not in kept]
         self._sources = {name: table.swapped(name) if swapped else name for name in table.columns}
         self._differing = sql.Identifier("pg_temp", f"hsmx_differing_{table.oid}")
         comparison = sql.SQL(_COMPARE).format(
             differing=self._differing,
-            present=self._select_digests(table.only, table.columns),
-            staged=self._select_digests(get_staging_table(table), self._sources.values()),
+            present=self._select_digests(table.only, self._compared),
+            staged=self._select_digests(get_staging_table(table), (self._sources[name] for name in self._compared)),
         )
         #: The number of rows to insert, update or delete.
-        self.size = connection.execute(comparison).rowcount
+        self.size = owners.write(table.oid, comparison)
 
     def write(self) -> None:
         """Write the differing rows. New rows get the defaults of the local columns."""
-        self._connection.execute(sql.SQL("ANALYZE {}, {}").format(self._differing, get_staging_table(self.table)))
+        self._execute("ANALYZE {differing}")
         self._execute(_DELETE)
-        if self.table.key and set(self.table.key) != set(self.table.columns):
+        if self.table.key and set(self.table.key) != set(self._compared):
             try:
-                with self._connection.transaction():
+                with self._owners.connection.transaction():
                     self._execute(_UPDATE)
             except (errors.UniqueViolation, errors.ExclusionViolation, errors.GeneratedAlways):
                 self._execute(_REINSERT)  # rows have exchanged unique values, or a column cannot be updated
@@ -89,9 +92,10 @@ class Difference:
     def _execute(self, statement: str) -> None:
         table = self.table
         values = {name: sql.Identifier("s", source) for name, source in self._sources.items()}
-        changing = [name for name in table.columns if name not in table.key]
-        kept = [sql.SQL("(gone.former).{}").format(sql.Identifier(name)) for name in table.local]
-        self._connection.execute(
+        changing = [name for name in self._compared if name not in table.key]
+        kept = [sql.SQL("(gone.former).{}").format(sql.Identifier(name)) for name in self._kept]
+        self._owners.write(
+            table.oid,
             sql.SQL(statement).format(
                 table=table.identifier,
                 only=table.only,
@@ -101,7 +105,7 @@ class Difference:
                 values=join_with_commas(values.values()),
                 changing=join_identifiers(changing),
                 changed=join_with_commas(values[name] for name in changing),
-                all_columns=join_identifiers((*table.columns, *table.local)),
-                all_values=join_with_commas([*values.values(), *kept]),
-            )
+                all_columns=join_identifiers((*self._compared, *self._kept)),
+                all_values=join_with_commas([*(values[name] for name in self._compared), *kept]),
+            ),
         )

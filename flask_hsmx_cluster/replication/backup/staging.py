@@ -1,32 +1,34 @@
-"""Loads a backup's rows into temporary tables, and checks that they fit the database. It runs no SQL from the file."""
+"""Loads a backup's rows into temporary tables, and checks that they fit the database."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Final
 
 from psycopg import sql
 
 from ...errors import RequestRefused
-from ..postgres.catalog import SharedTable
-from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.catalog import Name, SharedTable
+from ..postgres.connections import fetch_first_value
+from ..postgres.names import SCHEMA
 from ..postgres.row_sql import join_identifiers
+from ..scope.patterns import find_longest_matching_pattern
+from ..scope.scope import Scope
+from .login import Member
+from .owners import Owners
+from .script import Script, TableData
 
-_IDENTIFIER: Final = r'(?:"(?:[^"]|"")+"|\w+)'
-_COPY: Final = re.compile(rf"COPY ({_IDENTIFIER}\.{_IDENTIFIER}) (.*) FROM stdin;")
-_SETVAL: Final = re.compile(r"SELECT pg_catalog\.setval\('(.*)', (-?\d+), true\);")
-_ENCODING: Final = re.compile(r"SET client_encoding = '(\w+)';")
-_END_OF_ROWS: Final = b"\\.\n"
-#: An archive from plain ``pg_dump`` has the cluster's tables too.
+#: A dump from plain ``pg_dump`` has the cluster's tables too.
 _CLUSTER_SCHEMA: Final = re.compile(r"hsmx_cluster($|_aside)")
-_OID: Final = """
-SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE (nspname, relname) = (%s, %s)
-"""
-_OF_EXTENSION: Final = f"""
-SELECT true FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, ({_OID}), 'e')
+_OF_EXTENSION: Final = """
+SELECT true FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+JOIN pg_depend ON (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e') WHERE (nspname, relname) = (%s, %s)
 """
 _REVISION: Final = "SELECT coalesce(string_agg(version_num::text, ', ' ORDER BY version_num::text), 'none') FROM {}"
+#: Only this session can reach a temporary table, but it may act as several roles.
+_CREATE: Final = "CREATE TABLE {0} AS SELECT {1} FROM {2} WITH NO DATA; GRANT SELECT, INSERT, DELETE ON {0} TO PUBLIC"
 
 
 def get_staging_table(table: SharedTable) -> sql.Identifier:
@@ -37,75 +39,143 @@ def get_staging_table(table: SharedTable) -> sql.Identifier:
 class Staging:
     """A backup's content, for the rest of the transaction.
 
+    :param lines: the backup as an SQL script.
     :param tables: all of the host's tables.
-    :param restored: the tables whose rows are needed.
+    :param local: whether the rows of local tables are needed too.
     """
 
-    def __init__(self, connection: Connection, tables: Sequence[SharedTable], restored: Iterable[SharedTable]) -> None:
-        #: The last number of each sequence that had issued one, by the sequence's oid.
-        self.last_numbers: dict[int, int] = {}
-        self._connection = connection
+    def __init__(
+        self, owners: Owners, lines: Iterator[bytes], tables: Sequence[SharedTable], scope: Scope, local: bool
+    ) -> None:
+        self.script = Script(lines, partial(fetch_first_value, owners.connection, "SELECT convert_from(%s, %s)"))
+        #: Where the dump was taken, if it has the cluster's tables.
+        self.origin: Member | None = None
+        #: Sentences about the tables that only one of backup and database has.
+        self.notes: list[str] = []
+        self._owners = owners
         self._tables = tables
+        self._scope = scope
+        self._local = local
         self._roots = {(part.schema, part.name): table for table in tables for part in table.relations}
-        self._staged = {table.oid: table for table in (*restored, *filter(_is_version_table, tables))}
-        self._found: set[int] = set()
-        self._encoding = "UTF8"
-        for table in self._staged.values():
-            creation = sql.SQL("CREATE TABLE {} AS SELECT {} FROM {} WITH NO DATA")
-            columns = join_identifiers((*table.columns, *table.local))
-            connection.execute(creation.format(get_staging_table(table), columns, table.only))
+        self._created: set[int] = set()
+        self._found: set[Name] = set()
 
-    def load(self, script: Iterator[bytes]) -> None:
-        """Load the lines that ``pg_restore --data-only`` prints.
+    def load(self) -> None:
+        """Load the rows that are needed.
 
-        :raises RequestRefused: the backup has other tables or columns.
+        :raises RequestRefused: the database has no place for some of them.
         """
-        for line in script:
-            if not line.startswith((b"COPY ", b"SELECT pg_catalog.setval", b"SET client_encoding")):
-                continue
-            statement = fetch_first_value(self._connection, "SELECT convert_from(%s, %s)", line, self._encoding)
-            if match := _COPY.match(statement):
-                rows = _read_rows(script)
-                self._load_table(match[1], _split_identifiers(match[2]), rows)
-                for _skipped in rows:
-                    pass
-            elif match := _SETVAL.match(statement):
-                oid = fetch_first_value(self._connection, _OID, *_split_identifiers(match[1].replace("''", "'")))
-                self.last_numbers[oid] = int(match[2])
-            elif match := _ENCODING.match(statement):
-                self._encoding = match[1]
+        for data in self.script.read_tables():
+            self._found.add(data.name)
+            if data.name == (SCHEMA, "node"):
+                self._read_origin(data)
+            elif (table := self._roots.get(data.name)) is None:
+                self._skip_unknown_table(data)
+            elif self._is_wanted(table) or _is_version_table(table):
+                self._load_table(table, data)
 
-    def require_same_schema(self) -> None:
-        """Raise unless the loaded backup had every table, and has this database's revision."""
-        for table in self._tables:
-            # pg_dump writes no rows for a partitioned table without partitions.
-            if table.oid not in self._found and not all(part.partitioned for part in table.relations):
-                raise _build_refusal(f"The backup lacks the table {table}.")
+    def list_restorable_tables(self) -> list[SharedTable]:
+        """Return the tables whose rows are to be replaced.
+
+        :raises RequestRefused: the backup lacks a shared table's rows, or has another revision.
+        """
         for table in filter(_is_version_table, self._tables):
-            former, present = (
-                fetch_first_value(self._connection, sql.SQL(_REVISION).format(name).as_string())
-                for name in (get_staging_table(table), table.only)
-            )
-            if former != present:
-                raise _build_refusal(f"The backup has the revision {former}, but this database has {present}.")
+            self._require_same_revision(table)
+        restorable = []
+        for table in filter(self._is_wanted, self._tables):
+            if not (lacking := self._find_lacking_part(table)):
+                self._create(table)
+                self._owners.write(table.oid, sql.SQL("ANALYZE {}").format(get_staging_table(table)))
+                restorable.append(table)
+                self.notes += [
+                    f"{part}: the backup lacks this partition, so it counts as newer than the backup"
+                    for part in table.partitions
+                    if not part.partitioned and not {(part.schema, part.name), (table.schema, table.name)} & self._found
+                ]
+            elif table.wanted.declared and not _is_version_table(table):
+                raise _build_refusal(f"The backup lacks the table {lacking}, or its rows.")
+            else:
+                self.notes.append(f"{table}: left as it is, because the backup lacks it")
+        return restorable
 
-    def _load_table(self, name: str, columns: Sequence[str], rows: Iterable[bytes]) -> None:
-        schema, relation = _split_identifiers(name)
-        table = self._roots.get((schema, relation))
-        if table is None:
-            if _CLUSTER_SCHEMA.match(schema) or fetch_first_value(self._connection, _OF_EXTENSION, schema, relation):
-                return
-            raise _build_refusal(f"The backup has the table {name}, which this database lacks.")
-        if others := set(columns) ^ {*table.columns, *table.local}:
-            raise _build_refusal(f"The backup has other columns in the table {table}: {', '.join(sorted(others))}.")
-        self._found.add(table.oid)
-        if table.oid in self._staged:
-            statement = sql.SQL("COPY {} ({}) FROM STDIN (ENCODING {})").format(
-                get_staging_table(table), join_identifiers(columns), self._encoding
+    def _is_wanted(self, table: SharedTable) -> bool:
+        return self._local or table.wanted.declared is not None
+
+    def _read_origin(self, data: TableData) -> None:
+        for row in data.rows:
+            values = dict(zip(data.columns, row[:-1].decode(errors="replace").split("\t"), strict=False))
+            self.origin = Member(values.get("node_id", ""), values.get("peer_id", ""))
+
+    def _create(self, table: SharedTable) -> None:
+        if table.oid not in self._created:
+            self._created.add(table.oid)
+            columns = join_identifiers((*table.columns, *table.local))
+            self._owners.write(table.oid, sql.SQL(_CREATE).format(get_staging_table(table), columns, table.only))
+
+    def _load_table(self, table: SharedTable, data: TableData) -> None:
+        if others := _list_other_columns(table, data):
+            raise _build_refusal(f"The backup has other columns in the table {table}: {', '.join(others)}.")
+        self._create(table)
+        statement = sql.SQL("COPY {} ({}) FROM STDIN (ENCODING {})").format(
+            get_staging_table(table), join_identifiers(data.columns), self.script.encoding
+        )
+        with self._owners.connection.cursor().copy(statement) as copy:
+            for row in data.rows:
+                copy.write(row)
+
+    def _skip_unknown_table(self, data: TableData) -> None:
+        if _CLUSTER_SCHEMA.match(data.name[0]) or next(data.rows, None) is None:
+            return
+        if fetch_first_value(self._owners.connection, _OF_EXTENSION, *data.name):
+            return
+        name = ".".join(data.name)
+        if self._would_be_wanted(data):
+            raise RequestRefused(
+                f"The backup has the table {name}, which this database lacks.",
+                "Nothing was changed. Create that table or partition on both gateways, and restore again.",
             )
-            with self._connection.cursor().copy(statement) as copy:
-                for row in rows:
-                    copy.write(row)
+        self.notes.append(f"{name}: not restored, because this database lacks it")
+
+    def _would_be_wanted(self, data: TableData) -> bool:
+        """Return whether a table that the database lacks is declared, or was a part of a table that is restored."""
+        parents = dict(self.script.parents)
+        name: Name | None = data.name
+        while name:
+            if table := self._roots.get(name):
+                return self._is_wanted(table)
+            if declared := self._scope.find(*name) or find_longest_matching_pattern(self._scope.patterns, *name):
+                return self._local or declared.kind != "local"
+            name = parents.pop(name, None)
+        # In a dump without definitions, only its columns show that it may have been a partition.
+        return not self.script.parents and any(
+            table.partitioned and self._is_wanted(table) and not _list_other_columns(table, data)
+            for table in self._tables
+        )
+
+    def _find_lacking_part(self, table: SharedTable) -> str | None:
+        """Return the table or partition whose rows were left out. A partition that is newer than the backup is none."""
+        partitions = dict(self.script.partitions)
+        names = [(table.schema, table.name)]
+        if names[0] not in partitions:
+            has_rows = any((part.schema, part.name) in self._found for part in table.relations)
+            return None if has_rows or all(part.partitioned for part in table.relations) else str(table)
+        while names:
+            if (name := names.pop()) not in self._found:
+                if name not in partitions:
+                    return ".".join(name)
+                names += partitions.pop(name)
+        return None
+
+    def _require_same_revision(self, table: SharedTable) -> None:
+        if table.oid not in self._created:
+            self.notes.append(f"{table}: the revision was not compared, because the backup has none")
+            return
+        former, present = (
+            self._owners.read([table.oid], _REVISION.format(name.as_string()))
+            for name in (get_staging_table(table), table.only)
+        )
+        if former != present:
+            raise _build_refusal(f"The backup has the revision {former}, but this database has {present}.")
 
 
 def _is_version_table(table: SharedTable) -> bool:
@@ -113,21 +183,13 @@ def _is_version_table(table: SharedTable) -> bool:
     return list(table.every) == ["version_num"]
 
 
-def _read_rows(script: Iterator[bytes]) -> Iterator[bytes]:
-    for line in script:
-        if line == _END_OF_ROWS:
-            return
-        yield line
-    raise EOFError
-
-
-def _split_identifiers(text: str) -> list[str]:
-    return [name[1:-1].replace('""', '"') if name[0] == '"' else name for name in re.findall(_IDENTIFIER, text)]
+def _list_other_columns(table: SharedTable, data: TableData) -> list[str]:
+    return sorted(set(data.columns) ^ {*table.columns, *table.local})
 
 
 def _build_refusal(difference: str) -> RequestRefused:
     return RequestRefused(
         difference,
-        "Nothing was changed. The database needs the tables and the revision of the backup. For an older backup, load "
-        "it into an empty database with pg_restore, migrate that, and back it up again.",
+        "Nothing was changed. The backup needs this database's shared tables and revision. For an older backup, load "
+        "it into an empty database, migrate that, and back it up again.",
     )

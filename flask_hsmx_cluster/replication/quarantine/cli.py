@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from dataclasses import replace
-from pathlib import Path
 from typing import TypedDict, Unpack
 
 import click
@@ -14,7 +13,7 @@ from ...core.cli.options import make_int_range
 from ...core.i18n.translate import format_time
 from ...core.node.api import GetStatus
 from ...core.values import Json
-from ...errors import DataConflict, RequestRefused
+from ...errors import ClusterError, DataConflict, RequestRefused
 from ...settings.api import GetSettings
 from ..api import STATUS, ComparisonResult, RepairSummary
 from ..backup.cli import IdOrFile, restore_file
@@ -221,17 +220,18 @@ def discard(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]
 @click.option("--local", is_flag=True, help="With FILE: also replace this gateway's local tables, rows and columns.")
 @_bulk_options
 @_gateway_option
-def restore(row_ids: tuple[int | Path, ...], local: bool, name: str, **options: Unpack[_BulkOptions]) -> Output:
+def restore(row_ids: tuple[int | str, ...], local: bool, name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Restore a backup, or discarded changes.
 
     FILE replaces the shared rows on both gateways. Run this as root or the app's user, on the active gateway.
+    FILE comes from backup or pg_dump, and may be gzipped. - is the standard input.
     With ids or a selection instead, discarded changes go back to quarantine.
     """
     match row_ids:
-        case [Path() as file] if not name and not _has_filter(options):
+        case [str() as file] if not name and not _has_filter(options) and (local or not _is_change(file)):
             return restore_file(file, local, options["yes"])
-    ids = tuple(row_id for row_id in row_ids if isinstance(row_id, int))
-    if local or ids != row_ids:
+    ids = tuple(_CHANGE_ID(row_id) for row_id in row_ids if str(row_id).isdecimal())
+    if local or len(ids) < len(row_ids):
         raise click.UsageError("Pass either one FILE, or changes. --local goes with a FILE, and --on with changes.")
     _refuse_ids_with_filter(ids, options)
     return _run_bulk_action("restore", ids, name, options)
@@ -249,6 +249,14 @@ def delete(row_ids: tuple[int, ...], state: str | None, name: str, **options: Un
     """
     _refuse_ids_with_filter(row_ids, options)
     return _run_bulk_action("delete", row_ids, name, options, state or "")
+
+
+def _is_change(word: str) -> bool:
+    """Return whether a file's name is also the id of a change in quarantine. The change is meant then."""
+    try:
+        return bool(send(api.ListChanges.matching(Filter(state="", ids=[_CHANGE_ID(word)], limit=1)))["total"])
+    except (click.BadParameter, ClusterError):
+        return False
 
 
 def _has_filter(options: _BulkOptions) -> bool:

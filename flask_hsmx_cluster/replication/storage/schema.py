@@ -402,6 +402,8 @@ $$;
 GRANT INSERT ON hsmx_cluster.commit_check TO PUBLIC;
 GRANT SELECT ON SEQUENCE hsmx_cluster.lease_until_cs, hsmx_cluster.lease_server, hsmx_cluster.lease_seen,
     hsmx_cluster.unhindered TO PUBLIC;
+-- A backup and a restore need these, also if the app's role owns nothing.
+GRANT SELECT (node_id, peer_id, copying) ON hsmx_cluster.node TO PUBLIC;
 """
 
 #: The migrations of the cluster's schema. The first one creates it. Never change a released migration.

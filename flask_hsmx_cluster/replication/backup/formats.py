@@ -1,0 +1,98 @@
+"""Opens a dump in any of ``pg_dump``'s formats as an SQL script. Its content tells the format, not its name."""
+
+from __future__ import annotations
+
+import gzip
+import os
+import re
+import shutil
+import sys
+import tempfile
+import zlib
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import IO, Final, cast
+
+from ...errors import RequestRefused
+from .archive import verify_backup
+from .login import Login, Member
+from .script import HEADING
+
+#: What precedes a custom archive is skipped: an app may have printed lines before ``backup -`` began.
+_FORMAT: Final = re.compile(
+    rb"\A(?P<gzip>\x1f\x8b)|\A(?P<tar>toc\.dat\0)|\A[^\0]*?(?:(?P<custom>PGDMP\x01)|(?P<plain>%s))" % HEADING
+)
+_HEAD_BYTES: Final = 1024 * 1024
+_END_OF_TAR: Final = bytes(1024)
+_END_OF_DATA_FILE: Final = b"\n\n"
+
+
+@contextmanager
+def open_script(login: Login, path: Path | None) -> Iterator[tuple[IO[bytes], Member | None]]:
+    """Give a dump's script, and the gateway on which ``backup`` wrote it. The block must read the whole script.
+
+    :param path: a file, a pipe or a directory. None is the standard input.
+    :raises RequestRefused: it is no dump, or is damaged.
+    :raises OSError: it cannot be read.
+    """
+    try:
+        with ExitStack() as stack:
+            if path and path.is_dir():
+                _require_whole_data_files(path)
+                yield stack.enter_context(login.run("pg_restore", "--file=-", str(path.absolute()))), None
+            else:
+                yield _open_file(login, stack.enter_context(path.open("rb")) if path else sys.stdin.buffer, stack)
+    except (EOFError, gzip.BadGzipFile, zlib.error):
+        raise RequestRefused("The dump is cut off or damaged.", "Nothing was changed. Use another backup.") from None
+
+
+def _open_file(login: Login, file: IO[bytes], stack: ExitStack) -> tuple[IO[bytes], Member | None]:
+    is_gzipped = isinstance(file, gzip.GzipFile)
+    head = file.read(_HEAD_BYTES)
+    match = _FORMAT.match(head)
+    if match is None or (match["gzip"] and is_gzipped):
+        raise RequestRefused(
+            "The file is not a dump of PostgreSQL." if head else "The file is empty.",
+            "Nothing was changed. Use what `backup` or pg_dump has written, as it is or gzipped.",
+        )
+    kind = str(match.lastgroup)
+    is_archive = kind in ("custom", "tar")
+    # pg_restore needs a real file that begins with the archive.
+    if not file.seekable() or (is_archive and (is_gzipped or match.start(kind))):
+        copy = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
+        copy.write(head[match.start(kind) :])
+        shutil.copyfileobj(file, copy)
+        file = copy
+    file.seek(0)
+    if kind == "gzip":
+        return _open_file(login, stack.enter_context(_unzip(file)), stack)
+    if kind == "plain":
+        return file, None
+    if kind == "tar":
+        _require_ending(file, _END_OF_TAR)
+    origin = verify_backup(file) if kind == "custom" else None
+    os.lseek(file.fileno(), 0, os.SEEK_SET)  # seek() may move only within Python's buffer
+    return stack.enter_context(login.run("pg_restore", f"--format={kind}", "--file=-", given=file)), origin
+
+
+def _require_whole_data_files(directory: Path) -> None:
+    """Raise EOFError if a table's file is cut off. ``pg_restore`` would print it, and go on with the next table."""
+    for path in directory.glob("[0-9]*.dat*"):
+        with path.open("rb") as file:
+            if path.suffix == ".gz":
+                _require_ending(_unzip(file), _END_OF_DATA_FILE)
+            elif path.suffix == ".dat":
+                _require_ending(file, _END_OF_DATA_FILE)
+
+
+def _require_ending(file: IO[bytes], ending: bytes) -> None:
+    tail = b""
+    while chunk := file.read(_HEAD_BYTES):
+        tail = (tail + chunk)[-len(ending) :]
+    if tail != ending:
+        raise EOFError
+
+
+def _unzip(file: IO[bytes]) -> IO[bytes]:
+    return cast("IO[bytes]", gzip.GzipFile(fileobj=file, mode="rb"))

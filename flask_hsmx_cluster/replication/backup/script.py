@@ -1,0 +1,138 @@
+"""Reads the rows out of the SQL script that ``pg_dump`` or ``pg_restore`` has printed. None of it is run."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple
+
+from ...errors import RequestRefused
+from ..postgres.catalog import Name
+
+HEADING: Final = b"-- PostgreSQL database dump\n"
+_ENDING: Final = b"-- PostgreSQL database dump complete\n"
+_END_OF_ROWS: Final = b"\\.\n"
+#: Matches the start of a comment or of a quoted text. Such a text ends as it begins.
+_OPENING: Final = re.compile(rb"""--|['"]|\$\w*\$""")
+_IDENTIFIER: Final = r'(?:"(?:[^"]|"")+"|\w+)'
+_NAME: Final = rf"({_IDENTIFIER}\.{_IDENTIFIER})".encode()
+_COPY: Final = re.compile(rb"COPY %s (.*) FROM stdin;" % _NAME, re.DOTALL)
+_CREATE: Final = re.compile(rb"CREATE (?:UNLOGGED )?TABLE %s" % _NAME)
+_INHERITS: Final = re.compile(rb"\nINHERITS \(%s" % _NAME)
+_ATTACH: Final = re.compile(rb"ALTER TABLE ONLY %s ATTACH PARTITION %s" % (_NAME, _NAME))
+_SETVAL: Final = re.compile(rb"SELECT pg_catalog\.setval\('%s', (-?\d+), true\);" % _NAME)
+_ENCODING: Final = re.compile(rb"SET client_encoding = '(\w+)';")
+
+
+class TableData(NamedTuple):
+    """The rows of a table, in COPY's text format."""
+
+    name: Name
+    columns: list[str]
+    rows: Iterator[bytes]
+
+
+class Script:
+    """A script that is read once. Its attributes hold what has been read so far.
+
+    :param decode: turns bytes into text, given PostgreSQL's name of their encoding.
+    """
+
+    def __init__(self, lines: Iterator[bytes], decode: Callable[[bytes, str], str]) -> None:
+        self.encoding = "UTF8"
+        #: The last number of each sequence that had issued one.
+        self.last_numbers: dict[Name, int] = {}
+        #: The tables that the script creates, each with the table that it is a partition or an heir of.
+        self.parents: dict[Name, Name | None] = {}
+        #: The partitions of each partitioned table that the script creates.
+        self.partitions: dict[Name, list[Name]] = {}
+        self._lines = lines
+        self._decode = decode
+
+    def read_tables(self) -> Iterator[TableData]:
+        """Yield each table's data. The caller need not read the rows.
+
+        :raises EOFError: the script is cut off.
+        :raises RequestRefused: the script has INSERT statements, or several dumps.
+        """
+        for statement in self._read_statements():
+            if match := _COPY.match(statement):
+                rows = self._read_rows()
+                yield TableData(self._parse_name(match[1]), self._parse_identifiers(match[2]), rows)
+                for _skipped in rows:
+                    pass
+            elif statement.startswith(b"INSERT INTO "):
+                raise RequestRefused(
+                    "The dump was taken with --inserts, and a restore runs no SQL of a dump.",
+                    "Nothing was changed. Load it into an empty database, and dump that without --inserts.",
+                )
+            else:
+                self._note(statement)
+
+    def _note(self, statement: bytes) -> None:
+        if match := _CREATE.match(statement):
+            name = self._parse_name(match[1])
+            inherits = _INHERITS.search(statement)
+            self.parents[name] = self._parse_name(inherits[1]) if inherits else None
+            if b"\nPARTITION BY " in statement:
+                self.partitions[name] = []
+        elif match := _ATTACH.match(statement):
+            parent, partition = map(self._parse_name, match.groups())
+            self.parents[partition] = parent
+            self.partitions.get(parent, []).append(partition)
+        elif match := _SETVAL.match(statement):
+            self.last_numbers[self._parse_name(match[1].replace(b"''", b"'"))] = int(match[2])
+        elif match := _ENCODING.match(statement):
+            self.encoding = match[1].decode()
+
+    def _read_statements(self) -> Iterator[bytes]:
+        """Yield whole statements, so that no line of a function's body or of a comment is taken for one."""
+        if HEADING not in self._lines:
+            raise EOFError
+        awaited = {_ENDING}
+        statement: list[bytes] = []
+        quote = b""
+        for line in self._lines:
+            if statement or not line.startswith((b"--", b"\\", b"\n")):
+                statement.append(line)
+                quote = _find_open_quote(line, quote)
+                if not quote and line.endswith(b";\n"):
+                    yield b"".join(statement)
+                    statement.clear()
+            elif line == HEADING:
+                raise RequestRefused(
+                    "The file holds several dumps.", "Nothing was changed. Use one dump of the app's database."
+                )
+            elif line.startswith(b"\\restrict "):
+                awaited.add(b"\\un" + line[1:])
+            else:
+                awaited.discard(line)
+        if awaited:
+            raise EOFError
+
+    def _read_rows(self) -> Iterator[bytes]:
+        for line in self._lines:
+            if line == _END_OF_ROWS:
+                return
+            if line.endswith(b"\n"):
+                yield line
+        raise EOFError
+
+    def _parse_name(self, text: bytes) -> Name:
+        schema, name = self._parse_identifiers(text)
+        return schema, name
+
+    def _parse_identifiers(self, text: bytes) -> list[str]:
+        names = re.findall(_IDENTIFIER, self._decode(text, self.encoding))
+        return [name[1:-1].replace('""', '"') if name[0] == '"' else name for name in names]
+
+
+def _find_open_quote(line: bytes, quote: bytes) -> bytes:
+    """Return the quote that is open at the end of a line, given the one at its start. Empty means none."""
+    position = 0
+    while (end := line.find(quote, position)) >= 0:
+        opening = _OPENING.search(line, end + len(quote))
+        if opening is None or opening[0] == b"--":
+            return b""
+        quote, position = opening[0], opening.end()
+    return quote
