@@ -10,4 +10,5 @@ __version__ = "0.5.0"
 #: Version 6 allows a webhook to have a URL of more than 200 characters, and to name its format.
 #: It also allows a route whose router is outside the network of a single address.
 #: Version 7 allows heartbeat intervals of less than 50 ms.
-PROTOCOL = 7
+#: Version 8 adds requests over the heartbeats' UDP port.
+PROTOCOL = 8

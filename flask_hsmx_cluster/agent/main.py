@@ -37,6 +37,7 @@ from ..core.node.control_server import ControlServer
 from ..core.node.health_checks import DISK_JOB
 from ..core.node.recovery_mode import RecoveryDispatcher
 from ..core.node.scheduler import Jobs, Periodic
+from ..core.rpc.direct_channel import DirectChannel
 from ..core.rpc.http_client import Post, post
 from ..core.store.background_writer import StoreWriter
 from ..core.store.sqlite import StoreDamaged, StoreError
@@ -135,7 +136,7 @@ def run(
 ) -> None:
     """Run the agent until SIGTERM, SIGINT, or a restart by request or by SIGHUP.
 
-    :param post_to_peer: replaces HTTP as the way to the peer.
+    :param post_to_peer: replaces HTTP and the direct channel as the way to the peer.
     :param register: is called like the ``register`` of one more feature.
     """
     try:
@@ -192,6 +193,9 @@ def run(
         exit_process=leave,
         post=post_to_peer or partial(post, stalled=set()),
     )
+    if post_to_peer is None:
+        agent.rpc.direct = DirectChannel(loop.send_direct_datagrams, agent.rpc.answer)
+        loop.on_direct_datagram = agent.rpc.direct.receive
     register_features(agent)
     if register:
         register(agent)
@@ -235,6 +239,8 @@ def run(
     schedule_jobs(agent, jobs)
     server = ControlServer(config, agent.control, agent.cluster.is_peer_address)
     server.start()
+    if agent.rpc.direct:
+        agent.rpc.direct.start()
     log.info("Agent of %s is up", config.node_name)
     if launch is not None:
         app_config.save(LAST_GOOD)
@@ -251,6 +257,8 @@ def run(
     else:
         loop.stop()
     server.stop()
+    if agent.rpc.direct:
+        agent.rpc.direct.stop()
     for manager in agent.managers:
         manager.cancel()
     jobs.stop()

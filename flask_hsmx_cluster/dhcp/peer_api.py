@@ -21,7 +21,7 @@ class LeaseReport:
     age_s: Annotated[float, between(0, 1e10)] | None
 
 
-class GetLease(PeerRequest[LeaseReport], name="dhcp_lease", timeout_s=2.0):
+class GetLease(PeerRequest[LeaseReport], name="dhcp_lease", timeout_s=2.0, direct=True):
     """Ask the other gateway for the provider's latest answer."""
 
 

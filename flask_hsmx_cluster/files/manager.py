@@ -11,6 +11,7 @@ import select
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
@@ -20,6 +21,7 @@ from ..core.health.proofs import Proof
 from ..core.health.status import provides
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s, wait_until, wall_time
+from ..core.node.api import Ping
 from ..core.node.manager import WorkerManager
 from ..core.node.part import AgentCore, AgentPart
 from ..core.node.peer import UnreadableReply, list_peer_routes
@@ -27,10 +29,10 @@ from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles, make_method_tag_decorator
 from ..core.rpc.http_client import PeerRoute
 from ..core.rpc.request import PeerRequest, Reply
-from ..core.settings.model import Settings
+from ..core.settings.model import DIRECT_LINKS, Settings
 from ..core.values import read
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
-from ..services.planner import DIRECT_LINKS, ParticipantPlan
+from ..services.planner import ParticipantPlan
 from . import api
 from .config import DIGESTS_FILE, STEPS_SOCKET, Files, Transport, choose_transport
 from .own_changes import NO_COPY, OwnChanges
@@ -46,7 +48,7 @@ from .peer_api import (
 from .preflight import LOGIN_REMEDY, find_ssh_login_problem, host_key
 from .process import FilesProcess, FilesWorkerDown
 from .proof import MAX_LAG_S, Comparison, Pass, SyncEvidence
-from .sync_state import SyncState, build_tree_status
+from .sync_state import SHARING_TIMEOUT_S, SyncState, build_tree_status
 from .tree_alarms import build_tree_alarms
 from .worker_api import (
     AllowDeletions,
@@ -470,6 +472,10 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
         self._state.details = reply.details
         self._state.peer_digests = reply.trees
+        if any(details.unreadable for details in reply.details.values()):
+            # The peer's web app shares its private files when it relays a request, even one that was given up.
+            with suppress(ClusterError):
+                self._rpc.send(Ping(), SHARING_TIMEOUT_S)
         return reply.trees
 
     @handles(ExchangeDigests)

@@ -49,7 +49,7 @@ class CredentialsReply(TypedDict):
     facts: Credentials
 
 
-class ExchangeCredentials(PeerRequest[CredentialsReply], name="files_facts", timeout_s=3.0):
+class ExchangeCredentials(PeerRequest[CredentialsReply], name="files_facts", timeout_s=3.0, direct=True):
     """Send this gateway's credentials, and get the other gateway's."""
 
     facts: Credentials
@@ -83,7 +83,7 @@ class DigestsReply:
     details: _Details = field(default_factory=dict)
 
 
-class ExchangeDigests(PeerRequest[DigestsReply], name="files_state", timeout_s=3.0):
+class ExchangeDigests(PeerRequest[DigestsReply], name="files_state", timeout_s=3.0, direct=True):
     """Send the passive gateway's digests, and get the active gateway's."""
 
     trees: _Digests

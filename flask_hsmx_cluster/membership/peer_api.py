@@ -39,7 +39,7 @@ class SentProbes(TypedDict):
     found: MtuReadings
 
 
-class SendMtuProbes(PeerRequest[SentProbes], name="probe_mtu", timeout_s=4.0):
+class SendMtuProbes(PeerRequest[SentProbes], name="probe_mtu", timeout_s=4.0, direct=True):
     """Ask the peer to send MTU probes, with one token per path. ``found`` holds the caller's own readings."""
 
     tokens: dict[str, bytes]

@@ -23,7 +23,7 @@ class NotificationHistory(TypedDict):
     told: dict[str, list[HistoryEntry]]
 
 
-class ForwardNotices(SentenceArguments, PeerRequest[NotificationHistory], name="news", timeout_s=3.0):
+class ForwardNotices(SentenceArguments, PeerRequest[NotificationHistory], name="news", timeout_s=3.0, direct=True):
     """Forward queued notices to the active gateway. ``waiting`` maps each target's name to its queue."""
 
     events: list[Notice]

@@ -47,5 +47,5 @@ class SessionReport:
     sessions: Sessions
 
 
-class GetSessions(PeerRequest[SessionReport], name="pppoe_report", timeout_s=2.0):
+class GetSessions(PeerRequest[SessionReport], name="pppoe_report", timeout_s=2.0, direct=True):
     """Ask the other gateway for its sessions."""

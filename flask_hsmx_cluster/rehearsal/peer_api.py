@@ -29,7 +29,7 @@ class LogbookMessage(TypedDict):
     wall_s: float
 
 
-class ExchangeLogbooks(PeerRequest[LogbookMessage], name="rehearsals"):
+class ExchangeLogbooks(PeerRequest[LogbookMessage], name="rehearsals", direct=True):
     """Send this gateway's logbook update to the peer, and receive the peer's update in reply."""
 
     book: SentBook

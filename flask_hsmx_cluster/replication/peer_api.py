@@ -55,7 +55,7 @@ def _parse_limited_alarm_list(data: object) -> list[PeerAlarm]:
 _Alarms = Annotated[list[PeerAlarm], _parse_limited_alarm_list]
 
 
-class SendAlarms(PeerRequest[None], name="data_alarms", timeout_s=3.0):
+class SendAlarms(PeerRequest[None], name="data_alarms", timeout_s=3.0, direct=True):
     """Tell the other gateway that this gateway's alarms have changed."""
 
     alarms: _Alarms
@@ -78,7 +78,7 @@ class PeerDatabaseInfo(ServerInfo):
     alarms: _Alarms
 
 
-class GetDatabaseInfo(PeerRequest[PeerDatabaseInfo], name="data_facts", timeout_s=3.0):
+class GetDatabaseInfo(PeerRequest[PeerDatabaseInfo], name="data_facts", timeout_s=3.0, direct=True):
     """Ask how to connect to the other gateway's database, and for its scope and alarms."""
 
 
@@ -105,7 +105,7 @@ class PeerDivergencePoint(DivergencePositions):
     peer_id: NotRequired[object]
 
 
-class GetPeerForkPoint(PeerRequest[PeerDivergencePoint], name="data_fork"):
+class GetPeerForkPoint(PeerRequest[PeerDivergencePoint], name="data_fork", direct=True):
     """Ask the active gateway where its data diverged from ours."""
 
     fetches: bool = False  #: The asking gateway is the active one, and its writes wait for this one's rows.
@@ -121,7 +121,7 @@ class RowsReply(ReceivedPositions):
     is_whole: NotRequired[bool]  #: no copy, resync or migration is unfinished there
 
 
-class CompareRows(PeerRequest[RowsReply], name="data_compare"):
+class CompareRows(PeerRequest[RowsReply], name="data_compare", direct=True):
     """Tell the active gateway how far this gateway has its WAL, in the main stream and in the bulk stream."""
 
     lsn: _Lsn

@@ -15,11 +15,12 @@ from ..core.node.manager import Manager
 from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
+from ..core.settings.model import DIRECT_LINKS
 from ..errors import ClusterError, RequestRefused
 from .api import ConntrackStatus
 from .conntrackd_config import UDP_PORT
 from .peer_api import ConntrackHealth, ExchangeConntrackHealth
-from .planner import DIRECT_LINKS, Planner
+from .planner import Planner
 
 POLL_INTERVAL_S = 5.0
 #: The peer's health report is valid for this many seconds, which is long enough to survive one lost request.

@@ -29,7 +29,7 @@ class ConntrackHealth:
     blocked: tuple[str, ...]
 
 
-class ExchangeConntrackHealth(PeerRequest[ConntrackHealth], name="conntrack_report", timeout_s=2.0):
+class ExchangeConntrackHealth(PeerRequest[ConntrackHealth], name="conntrack_report", timeout_s=2.0, direct=True):
     """Report this gateway's :class:`ConntrackHealth`, and get the other gateway's."""
 
     runs: bool
@@ -48,7 +48,7 @@ class OwnAddresses:
     addresses: Annotated[tuple[OwnAddress, ...], max_length(MAX_OWN_ADDRESSES)]
 
 
-class ExchangeOwnAddresses(PeerRequest[OwnAddresses], name="own_addresses", timeout_s=2.0):
+class ExchangeOwnAddresses(PeerRequest[OwnAddresses], name="own_addresses", timeout_s=2.0, direct=True):
     """Report the addresses that this gateway has besides the shared ones, and get the other gateway's."""
 
     addresses: Annotated[tuple[OwnAddress, ...], max_length(MAX_OWN_ADDRESSES)]

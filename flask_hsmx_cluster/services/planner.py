@@ -11,7 +11,7 @@ from pathlib import Path
 from ..core.agent_config import AgentConfig
 from ..core.linux.virtual_mac import device_name
 from ..core.node.cluster import Cluster
-from ..core.settings.model import LinkKind, Settings
+from ..core.settings.model import DIRECT_LINKS, Settings
 from .config import GuestCheck, read_services_config
 from .peer_api import OwnAddress
 from .worker_api import (
@@ -26,8 +26,6 @@ from .worker_api import (
 
 #: Debian's directories for daemons, which are not in every user's PATH.
 _DAEMON_PATH = "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin"
-#: The kinds of links that only the gateways use, the preferred one first.
-DIRECT_LINKS: tuple[LinkKind, ...] = ("sync", "backup")
 #: The worker stops active-only services once the agent has been silent for this fraction of the address lease time.
 _WATCHDOG_LEASE_FRACTION = 0.75
 

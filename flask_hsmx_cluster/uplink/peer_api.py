@@ -51,7 +51,7 @@ class UplinkReport:
     retrace: Annotated[tuple[str, ...], max_length(MAX_RETRACED)] = ()
 
 
-class ExchangeUplinkReports(PeerRequest[UplinkReport], name="uplink", timeout_s=8.0):
+class ExchangeUplinkReports(PeerRequest[UplinkReport], name="uplink", timeout_s=8.0, direct=True):
     """Send this gateway's results, and get those of the other one."""
 
     report: UplinkReport

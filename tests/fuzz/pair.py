@@ -278,8 +278,8 @@ def record_conversation(pair: FuzzPair) -> list[tuple[str, Any]]:
     rpc = pair.world.b.agent.rpc
     send_sealed = rpc._send_sealed
 
-    def listen(target: Any, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
-        answer = send_sealed(target, payload, timeout_s, repeatable)
+    def listen(target: Any, payload: bytes, *options: Any) -> bytes:
+        answer = send_sealed(target, payload, *options)
         messages.append((json.loads(payload)["verb"], json.loads(payload)))
         messages.append(("", json.loads(answer)))
         return answer

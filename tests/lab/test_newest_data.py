@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import signal
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -103,6 +105,21 @@ def test_gateway_that_failed_last_gets_the_role_although_it_boots_last(
             wait_until(lambda: writable(connection))
     lab.faults.power_on(newer)
     assert_in_service(lab, newer, sold, prices)
+
+
+def test_returning_gateway_catches_up_and_gets_the_role_while_no_web_worker_is_free(lab: Lab) -> None:
+    busy = wait_until_ready(lab)
+    returning = lab.other(busy)
+    lab.faults.power_off(returning)
+    sold = write_alone(busy, 5, b"busy")
+    os.killpg(busy.web.pid, signal.SIGSTOP)
+    try:
+        lab.faults.power_on(returning)
+        wait_until(lambda: synchronous(busy) and busy.call("status")["readiness"]["ready"])
+        returning.cli("failover")
+    finally:
+        os.killpg(busy.web.pid, signal.SIGCONT)
+    assert_in_service(lab, returning, sold, b"busy")
 
 
 @pytest.mark.parametrize(

@@ -133,6 +133,8 @@ class HeartbeatLoop:
         self._reference_check_at = 0.0
         #: Called on a thread of its own when this gateway has been replaced in the cluster.
         self.withdraw: Callable[[], None] = lambda: None
+        #: Called on the loop's thread with each datagram of the direct channel, and its source; must not block.
+        self.on_direct_datagram: Callable[[bytes, str], None] = lambda _data, _address: None
         self._withdrawal: threading.Thread | None = None
         #: The role and the next wake-up time, which other threads may read while the loop sleeps.
         self._asleep: tuple[Role | None, float] = (None, 0.0)
@@ -164,6 +166,9 @@ class HeartbeatLoop:
 
     def peer_macs(self) -> dict[str, str]:
         return self.call(lambda: self._runtime.peer_macs() if self._runtime else {})
+
+    def send_direct_datagrams(self, datagrams: Sequence[bytes]) -> None:
+        self.call(lambda: self._runtime.send_direct_datagrams(datagrams) if self._runtime else None)
 
     def peer_revision(self) -> int | None:
         if (runtime := self._runtime) is None:  # read on the caller's thread: waking the loop costs more
@@ -477,6 +482,7 @@ class HeartbeatLoop:
             arbiter=self._arbiter,
             eviction=topology.create_eviction_notice(membership),
             on_evicted=self._on_evicted,
+            on_direct_datagram=self.on_direct_datagram,
         )
         self._monitor.watch_added_addresses(core.role is not Role.ACTIVE)
         for name, index in runtime.link_index.items():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from ipaddress import IPv4Network, ip_address
@@ -30,6 +30,8 @@ from ..linux.address_lease import AddressLease
 from ..linux.clock import boot_time_s
 from ..linux.netlink import KernelLink, RequestSocket, parse_address, parse_link
 from ..linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
+from ..rpc import direct_channel
+from ..settings.model import DIRECT_LINKS
 from ..store.background_writer import StoreWriter
 from .announcements import Announcer, PortFrames
 from .datagram import CloneDatagram, Codec, DropReason, EvictionNotice, Received
@@ -149,6 +151,7 @@ class NodeRuntime:
     watch_added_addresses: Callable[[bool], None]
     on_handover_ended: Callable[[events.HandoverEnded], None]
     on_evicted: Callable[[], None] = lambda: None
+    on_direct_datagram: Callable[[bytes, str], None] = lambda _data, _address: None
 
     def __post_init__(self) -> None:
         self.frames: Mapping[str, PortFrames] = {}
@@ -187,11 +190,19 @@ class NodeRuntime:
         """Return when this gateway stops forwarding for the peer and removes its silenced addresses, or NEVER."""
         return self.services.drained_at if self.core.role is Role.PASSIVE else NEVER
 
+    def send_direct_datagrams(self, datagrams: Sequence[bytes]) -> None:
+        for path in (*self.udp.values(), *self.former.values()):
+            if path.name in DIRECT_LINKS:
+                for datagram in datagrams:
+                    path.send(datagram)
+
     # Input ----------------------------------------------------------------------------------------------
 
     def receive_udp(self, path: UdpPath) -> None:
         for data in path.receive():
-            if not self._accept_datagram(path.name, path.tag, data):
+            if data.startswith(direct_channel.MAGIC) and path.name in DIRECT_LINKS:
+                self.on_direct_datagram(data, path.ends.remote)
+            elif not self._accept_datagram(path.name, path.tag, data):
                 self._handle_eviction_datagram(path.name, data, path.send)
             elif path.name in self.former:
                 self.former[path.name].quiet = path is self.udp[path.name]

@@ -176,7 +176,9 @@ class Ping(PeerRequest[None], name="hello"):
     """Ask whether the other gateway's agent answers."""
 
 
-class PeerFailOver(PeerRequest[FailoverResult], name="failover", timeout_s=FAILOVER_TIMEOUT_S - 2, repeatable=False):
+class PeerFailOver(
+    PeerRequest[FailoverResult], name="failover", timeout_s=FAILOVER_TIMEOUT_S - 2, repeatable=False, direct=True
+):
     """Ask the active gateway to fail over."""
 
     force: bool = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import threading
+import time
 from collections import Counter, deque
 from contextlib import suppress
 from dataclasses import dataclass
@@ -16,6 +17,7 @@ from ..heartbeat.interface import HeartbeatService
 from ..i18n.sentence import Sentence, add_translation_keys
 from ..rpc import http_client, user
 from ..rpc.client import read_json, result_from_dict
+from ..rpc.direct_channel import DIRECT_PROTOCOL, DirectChannel, NotDelivered
 from ..rpc.dispatch import Dispatcher, UnknownRequest
 from ..rpc.envelope import (
     NO_INCARNATION,
@@ -31,7 +33,7 @@ from ..rpc.envelope import Request as SealedRequest
 from ..rpc.http_client import PeerRoute
 from ..rpc.request import PeerRequest, Reply
 from ..settings.keys import Key
-from ..settings.model import Settings
+from ..settings.model import DIRECT_LINKS, Settings
 from ..settings.revisions import RevisionState
 from ..store.store import NodeStore, PeerInfo
 from ..values import Json, read, write
@@ -64,6 +66,7 @@ class Recipient:
     http_port: int
     routes: tuple[PeerRoute, ...]
     keys: tuple[Key, ...]
+    has_direct_channel: bool = False
 
 
 class PeerRPC:
@@ -85,6 +88,8 @@ class PeerRPC:
         self._store = store
         self._heartbeat = heartbeat
         self._post = post
+        #: Without this channel, direct requests also pass through the peer's web app.
+        self.direct: DirectChannel | None = None
         self._lock = threading.Lock()
         self._receiver: Receiver | None = None
         self._incarnations: dict[str, bytes] = {}
@@ -123,7 +128,9 @@ class PeerRPC:
             theirs = routes(revision_state.there.settings)
             switched = snapshot["peer"] and snapshot["peer"]["revision"] == revision_state.applied.number
             candidates = [*candidates, *theirs] if switched else [*theirs, *candidates]
-        return Recipient(peer.node_id, http_port, tuple(dict.fromkeys(candidates)), self._store.keys())
+        is_linked = any(path["kind"] in DIRECT_LINKS and path["state"] != "down" for path in snapshot["paths"])
+        has_channel = is_linked and info is not None and info.protocol >= DIRECT_PROTOCOL
+        return Recipient(peer.node_id, http_port, tuple(dict.fromkeys(candidates)), self._store.keys(), has_channel)
 
     def send(self, request: PeerRequest[Reply], timeout_s: float | None = None, to: Recipient | None = None) -> Reply:
         """Send a request to the other agent, and return its checked reply.
@@ -139,7 +146,7 @@ class PeerRPC:
         timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
         named = {"user": user.current()} if user.current() else {}
         message = self._attach_own_gateway_info({"verb": request.wire_name, "arguments": request.to_json(), **named})
-        answer = self._send_sealed(recipient, json.dumps(message).encode(), timeout_s, request.is_repeatable)
+        answer = self._send_sealed(recipient, json.dumps(message).encode(), timeout_s, type(request))
         result = self._read_result(recipient, answer)
         try:
             return request.read_reply(result)
@@ -160,12 +167,12 @@ class PeerRPC:
             unreadable = UnreadableReply()
             raise PeerUnavailable(unreadable.message, unreadable.remedy) from None
 
-    def _send_sealed(self, target: Recipient, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
+    def _send_sealed(self, target: Recipient, payload: bytes, timeout_s: float, kind: type[PeerRequest[Any]]) -> bytes:
         key = target.keys[0]
         for _ in range(MAX_CHALLENGES + 1):
             incarnation = self._incarnations.get(target.node_id, NO_INCARNATION)
             sealed, request = seal_request(key, self._cluster.node_id, target.node_id, incarnation, payload)
-            answer = self._post(target.routes, target.http_port, self._config.peer_path, sealed, timeout_s, repeatable)
+            answer = self._transmit(target, sealed, timeout_s, kind)
             try:
                 return open_answer(answer, request)
             except ReceiverRestarted as stale:
@@ -182,6 +189,17 @@ class PeerRPC:
             Sentence("The other gateway's agent keeps restarting."),
             Sentence("Check the log on the other gateway: journalctl -u hsmx-cluster-agent"),
         )
+
+    def _transmit(self, target: Recipient, sealed: bytes, timeout_s: float, kind: type[PeerRequest[Any]]) -> bytes:
+        """Return the answer to a sealed request. If it arrives both ways, the peer refuses the second as a replay."""
+        if kind.is_direct and target.has_direct_channel and self.direct is not None:
+            began_at = time.monotonic()
+            try:
+                return self.direct.ask(sealed, timeout_s)
+            except NotDelivered:
+                timeout_s -= time.monotonic() - began_at
+        path = self._config.peer_path
+        return self._post(target.routes, target.http_port, path, sealed, timeout_s, kind.is_repeatable)
 
     # -- answering --------------------------------------------------------------------------------------------
 

@@ -163,21 +163,29 @@ class PeerRequest(GatewayRequest[Reply]):
     default_timeout_s: ClassVar[float]
     is_repeatable: ClassVar[bool]
     admits_strangers: ClassVar[bool]
+    is_direct: ClassVar[bool]
 
     def __init_subclass__(
-        cls, name: str, timeout_s: float = 5.0, repeatable: bool = True, from_strangers: bool = False
+        cls,
+        name: str,
+        timeout_s: float = 5.0,
+        repeatable: bool = True,
+        from_strangers: bool = False,
+        direct: bool = False,
     ) -> None:
         """Declare how the request is sent and accepted.
 
         :param repeatable: False for a request that must not run twice.
         :param from_strangers: True also accepts the request from a gateway that knows the cluster key but is not in the
             settings.
+        :param direct: True for a request that must not wait behind the guests in the peer's web app.
         """
         super().__init_subclass__()
         cls.wire_name = name
         cls.default_timeout_s = timeout_s
         cls.is_repeatable = repeatable
         cls.admits_strangers = from_strangers
+        cls.is_direct = direct
 
 
 class SentenceArguments(Arguments):

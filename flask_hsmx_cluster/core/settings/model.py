@@ -22,6 +22,8 @@ from .pppoe import MAX_CONNECTIONS, Connection
 
 LinkKind = Literal["sync", "backup", "service"]
 LINK_KINDS: tuple[LinkKind, ...] = get_args(LinkKind)
+#: The links that only the two gateways share, the preferred one first.
+DIRECT_LINKS: tuple[LinkKind, ...] = ("sync", "backup")
 #: Bounds of the advanced settings: (lowest, default, highest).
 HEARTBEAT_MS = (10, 100, 5000)
 PING_PONGS = (3, 5, 20)

@@ -62,7 +62,7 @@ class BulkArguments(Arguments):
 # -- the comparison ---------------------------------------------------------------------------------------------
 
 
-class PeerGetReport(PeerRequest[PeerReport], name="data_look", timeout_s=TIMEOUT_S):
+class PeerGetReport(PeerRequest[PeerReport], name="data_look", timeout_s=TIMEOUT_S, direct=True):
     """Ask the peer for the state of the comparison, and the number of changes in quarantine."""
 
 
