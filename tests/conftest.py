@@ -12,6 +12,8 @@ from werkzeug.routing import Rule
 
 from flask_hsmx_cluster.core.store import sqlite
 
+pytest_plugins = ["tests.support.leftovers", "tests.support.own_process"]
+
 #: The quick tests, by the beginning of their ids. Those that are marked thorough are left out.
 QUICK = (
     "tests/unit/",

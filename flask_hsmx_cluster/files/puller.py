@@ -92,6 +92,7 @@ class Puller:
         self._deleted: dict[str, list[tuple[float, int]]] = {}
         self._new: dict[str, dict[bytes, float]] = {}  # recently created files, with their times
         self._passive = False
+        self._closed = False
         self._processes: set[subprocess.Popen[bytes]] = set()
         self._running: dict[str, PullProgress] = {}
         self.results: dict[str, PullResult] = {}
@@ -165,10 +166,17 @@ class Puller:
         """Whether a pass is running or queued."""
         return bool(self._running or self._queued)
 
+    def close(self) -> None:
+        """Abort the passes, and let :meth:`run` return."""
+        self.stop()
+        with self._lock:
+            self._closed = True
+            self._lock.notify_all()
+
     def run(self) -> None:
-        """Run queued passes indefinitely. May be called from several threads."""
-        while True:
-            tree, paths, repair = self._wait_for_queued_sync_pass()
+        """Run queued passes until :meth:`close`. May be called from several threads."""
+        while queued := self._wait_for_queued_sync_pass():
+            tree, paths, repair = queued
             name = tree.name
             began = boot_time_s()
             result = PullResult(whole=paths is None)
@@ -196,10 +204,12 @@ class Puller:
                 self._lock.notify_all()
             self._on_done(name)
 
-    def _wait_for_queued_sync_pass(self) -> tuple[Tree, set[str] | None, bool]:
+    def _wait_for_queued_sync_pass(self) -> tuple[Tree, set[str] | None, bool] | None:
         """Wait until a queued synchronisation can begin. Return its tree, paths, and whether to compare contents."""
         with self._lock:
             while not (due := [key for key in self._queued if key[0] not in self._running]):
+                if self._closed:
+                    return None
                 self._lock.wait()
             name = due[0][0]
             paths = self._queued.pop(due[0])

@@ -193,6 +193,7 @@ class PPPoE(Participant):
         self._stopped = False
         self._may_dial_at = 0.0
         self._wakeup, self._wakeup_writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._closed = False
         self._thread: threading.Thread | None = None
 
     # -- steps and commands -------------------------------------------------------------------------------------
@@ -314,13 +315,18 @@ class PPPoE(Participant):
     def _start_dialling_thread(self, directory: Path) -> None:
         """Start the dialling thread.
 
-        The thread must never end, because the kernel then kills every pppd that it started.
+        The thread must outlive every pppd that it has started, because the kernel kills them when it ends.
         """
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory.chmod(0o700)
         terminate_orphaned_pppd_processes(directory)
         self._thread = threading.Thread(target=self._run, name="pppoe dialler", daemon=True)
         self._thread.start()
+
+    def close(self) -> None:
+        """Kill every pppd, and end the dialling thread once they are gone."""
+        self._closed = True
+        self.stop_now()
 
     def _run(self) -> None:
         while True:
@@ -329,6 +335,8 @@ class PPPoE(Participant):
                     next_polls = self._dial_or_disconnect_as_needed(boot_time_s())
                     self._changed.notify_all()
                     sources = [dialler.pppd for dialler in self._list_diallers() if dialler.pppd is not None]
+                    if self._closed and not sources:
+                        return
                 watched: list[int | Pppd] = [self._wakeup, *sources]
                 ready = select.select(watched, [], [], max(0.0, next_polls - boot_time_s()))[0]
                 if self._wakeup in ready:

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from sample_app.lab import Gateway, Lab, form
+from tests.support.leftovers import busy_fixtures
 
 from .hotel import SharedHotel
 
@@ -34,6 +35,7 @@ def lab() -> Iterator[Lab]:
 @pytest.fixture
 def shared_hotel(request: pytest.FixtureRequest) -> Lab:
     """A pair with databases that goes on from test to test, also between files."""
+    busy_fixtures["shared_hotel"] = 1
     return request.config.stash.setdefault(_HOTEL, SharedHotel()).get()
 
 
@@ -48,6 +50,7 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
         return (yield)
     finally:
         if _HOTEL in item.config.stash and not _shares_hotel(nextitem):
+            busy_fixtures["shared_hotel"] = 0
             item.config.stash[_HOTEL].close()
 
 

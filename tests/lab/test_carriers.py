@@ -67,4 +67,5 @@ def test_a_carrier_change_while_settings_are_applied_is_noticed(
         finally:
             loop.end()
             thread.join(5)
+            loop.writer.close()
             link("up")

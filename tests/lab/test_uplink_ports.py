@@ -79,6 +79,7 @@ def site(lab, tmp_path, monkeypatch):
                 loop.call(loop._leave_cluster)
                 loop.end()
                 thread.join(5)
+                loop.writer.close()
 
     monkeypatch.setattr(NodeRuntime, "dispatch", listen)
     monkeypatch.setattr("flask_hsmx_cluster.core.heartbeat.loop.SLOW_TICK_INTERVAL_S", 0.05)

@@ -109,6 +109,7 @@ def test_default_dsn_uses_the_unix_socket() -> None:
             commands.build_local_dsn(url)
 
 
+@pytest.mark.own_process
 def test_command_run_as_root_connects_under_the_postgres_system_account(tmp_path: Path) -> None:
     """Peer authentication uses the system user that the kernel reports."""
     with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as client:

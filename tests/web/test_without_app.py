@@ -182,6 +182,7 @@ def test_a_load_error_names_the_apps_own_line(tmp_path: Path, folder: str, line:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a directory away")
+@pytest.mark.own_process
 def test_root_does_not_connect_to_a_database_socket_of_the_agents(tmp_path: Path, last_good: AppConfig) -> None:
     replace(last_good, agent=replace(last_good.agent, database_url=f"{URL}?host={tmp_path}")).save(LAST_GOOD)
     os.chown(tmp_path, 65534, -1)

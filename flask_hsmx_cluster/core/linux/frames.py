@@ -66,6 +66,11 @@ def build_frames(requests: Sequence[FrameRequest]) -> list[Frames]:
     return [Frames(tuple(bytes.fromhex(frame) for frame in row[:-1]), bytes.fromhex(row[-1])) for row in built]
 
 
+def stop_scapy_process() -> None:
+    """End the scapy process and its timer now. The next request starts another one."""
+    _SCAPY.stop()
+
+
 class _ScapyProcess:
     """The scapy subprocess. It answers each line with a line and exits with its parent."""
 
@@ -90,6 +95,14 @@ class _ScapyProcess:
                 text=True,
             )
             return self._exchange(self._process, line)
+
+    def stop(self) -> None:
+        with self._lock:
+            if self._idle_timer is not None:
+                self._idle_timer.cancel()
+            if self._process is not None:
+                _kill(self._process)
+            self._process = self._idle_timer = None
 
     def _exchange(self, process: subprocess.Popen[str], line: str) -> str:
         if self._idle_timer is not None:

@@ -29,6 +29,7 @@ class FakeSocket:
 
 
 @pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
+@pytest.mark.own_process
 def test_counting_local_files_blocks_until_the_first_scan_has_finished(tmp_path: Path) -> None:
     state = tmp_path / "state"
     root = tmp_path / "portal"
@@ -54,6 +55,7 @@ def test_counting_local_files_blocks_until_the_first_scan_has_finished(tmp_path:
 
 
 @pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
+@pytest.mark.own_process
 def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:

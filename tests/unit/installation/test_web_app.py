@@ -216,6 +216,7 @@ def test_one_of_several_servers_must_be_named(systemd: Systemd, tmp_path: Path) 
 @pytest.mark.parametrize(
     ("has_run", "options", "uses_service"), [(True, [], False), (True, ["--web-unit", "a"], True), (False, [], True)]
 )
+@pytest.mark.own_process
 def test_an_agent_that_has_been_loading_the_app_goes_on_until_a_unit_is_named(
     systemd: Systemd,
     tmp_path: Path,
@@ -274,6 +275,7 @@ def test_the_agent_sees_only_its_python_in_a_closed_directory(home: Path) -> Non
 
 
 @needs_root
+@pytest.mark.own_process
 def test_root_is_the_apps_user_only_while_the_app_loads(home: Path) -> None:
     def describe() -> tuple[object, ...]:
         return os.getresuid(), os.getresgid(), os.getgroups(), os.getcwd(), dict(os.environ)
@@ -287,6 +289,7 @@ def test_root_is_the_apps_user_only_while_the_app_loads(home: Path) -> None:
 @needs_root
 @pytest.mark.parametrize("path", ["site/wsgi.py", "site/.env", "site/instance/keys.cfg", "variables", "site", ""])
 @pytest.mark.parametrize("how", ["owner", "group"])
+@pytest.mark.own_process
 def test_what_the_apps_user_can_change_is_named_with_a_remedy_that_works(home: Path, path: str, how: str) -> None:
     (home / "site/instance").mkdir()
     for name in ("site/wsgi.py", "site/.env", "site/instance/keys.cfg", "variables"):
@@ -303,6 +306,7 @@ def test_what_the_apps_user_can_change_is_named_with_a_remedy_that_works(home: P
 
 
 @needs_root
+@pytest.mark.own_process
 def test_the_remedy_shows_a_private_file_to_the_apps_user_and_not_to_its_group(home: Path) -> None:
     def can_read(uid: int) -> bool:
         with WebApp(uid, (NOBODY,)).act_as_user():
@@ -318,6 +322,7 @@ def test_the_remedy_shows_a_private_file_to_the_apps_user_and_not_to_its_group(h
 
 
 @needs_root
+@pytest.mark.own_process
 def test_roots_backup_logs_in_as_the_apps_user_and_keeps_its_own_rights_to_files(
     systemd: Systemd, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

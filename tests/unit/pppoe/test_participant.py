@@ -63,6 +63,7 @@ def make(tmp_path: Path, padts: list[tuple[Any, ...]]) -> Iterator[Make]:
     for pppoe in participants:
         pppoe.stop_now()
         wait_until(lambda pppoe=pppoe: all(row["state"] in ("down", "off") for row in pppoe.status()["connections"]))
+        pppoe.close()
 
 
 def connection_status(pppoe: PPPoE, name: str = "fibre") -> dict[str, Any]:

@@ -140,6 +140,7 @@ def test_restarting_a_daemonising_service_leaves_no_duplicate_processes(
     assert within(10, lambda: not find_marked_processes(f"{tmp_path}:forks"))
 
 
+@pytest.mark.own_process
 def test_one_components_configuration_error_does_not_reconfigure_the_other_components() -> None:
     class Broken(LoggingParticipant):
         def configure(self, setup: Any) -> None:
@@ -155,6 +156,7 @@ def test_one_components_configuration_error_does_not_reconfigure_the_other_compo
     assert [line for line in log if "configure" in line] == ["second configure {'b': 2}"]
 
 
+@pytest.mark.own_process
 def test_repeated_failures_of_a_periodic_task_are_reported_in_one_event() -> None:
     class FakeSocket:
         messages: ClassVar[list[dict[str, Any]]] = []
@@ -324,6 +326,7 @@ def test_runner_survives_hooks_that_fork_block_signals_or_close_descriptors(tmp_
     assert within(10, lambda: not find_marked_processes(f"{tmp_path}:app"))
 
 
+@pytest.mark.own_process
 def test_check_that_cannot_start_does_not_stop_other_checks(tmp_path: Path) -> None:
     checks = Checks(Runner())
     declarations = [{"name": name, "every_s": 0.1, "command": ["/bin/true"]} for name in ("broken", "fine")]

@@ -6,6 +6,8 @@ import threading
 import time
 from typing import Any
 
+import pytest
+
 from flask_hsmx_cluster import features
 from flask_hsmx_cluster.files.participant import FileSync
 from flask_hsmx_cluster.pppoe.participant import DISCONNECT_TIMEOUT_S, PPPoE
@@ -44,6 +46,7 @@ class ExclusiveRecorder(Recorder):
     exclusive = True
 
 
+@pytest.mark.own_process
 def test_component_that_must_never_run_on_both_gateways_starts_in_order_but_stops_first() -> None:
     steps: list[str] = []
     reached = threading.Event()
@@ -61,6 +64,7 @@ def test_component_that_must_never_run_on_both_gateways_starts_in_order_but_stop
     assert steps == ["line before passive", "dhcp before passive"]
 
 
+@pytest.mark.own_process
 def test_role_change_does_not_wait_for_the_tick_of_a_component_that_is_not_awaited() -> None:
     steps: list[str] = []
     failures = []
@@ -125,6 +129,7 @@ def start_orchestrator(
     return orchestrator, failed, reached
 
 
+@pytest.mark.own_process
 def test_participants_start_in_order_and_stop_in_reverse_order() -> None:
     log: list[str] = []
     orchestrator, _failed, reached = start_orchestrator(LoggingParticipant("x", log), LoggingParticipant("y", log))
@@ -143,6 +148,7 @@ def test_participants_start_in_order_and_stop_in_reverse_order() -> None:
     assert sorted(log[6:]) == ["x after_passive", "y after_passive"], "at the same time"
 
 
+@pytest.mark.own_process
 def test_failing_or_hanging_participant_is_reported_and_blocks_no_other() -> None:
     log: list[str] = []
     hangs = LoggingParticipant("hangs", log, hangs="before_active")
@@ -159,6 +165,7 @@ def test_failing_or_hanging_participant_is_reported_and_blocks_no_other() -> Non
     assert log.index("hangs stop_now") < log.index("hangs after_passive")
 
 
+@pytest.mark.own_process
 def test_queued_activation_steps_are_skipped_after_the_active_role_is_lost() -> None:
     log: list[str] = []
     hangs = LoggingParticipant("hangs", log, hangs="before_active")
@@ -176,6 +183,7 @@ def test_queued_activation_steps_are_skipped_after_the_active_role_is_lost() -> 
     assert "hangs after_passive" in log
 
 
+@pytest.mark.own_process
 def test_components_restart_when_activation_is_requested_again_after_an_emergency_stop() -> None:
     log: list[str] = []
     orchestrator, _failed, reached = start_orchestrator(LoggingParticipant("x", log))
@@ -188,6 +196,7 @@ def test_components_restart_when_activation_is_requested_again_after_an_emergenc
     assert within(10, lambda: log.count("x after_active") == 2)
 
 
+@pytest.mark.own_process
 def test_activation_requested_right_after_an_emergency_stop_restarts_the_components() -> None:
     """The agent's next request arrives before the orchestrator's thread has noticed the emergency stop."""
     log: list[str] = []
@@ -202,6 +211,7 @@ def test_activation_requested_right_after_an_emergency_stop_restarts_the_compone
     assert log.count("x after_active") == 2
 
 
+@pytest.mark.own_process
 def test_second_emergency_stop_waits_for_the_first() -> None:
     log: list[str] = []
     slow = LoggingParticipant("slow", log)
@@ -228,6 +238,7 @@ def test_second_emergency_stop_waits_for_the_first() -> None:
         assert not orchestrator.stop_now()
 
 
+@pytest.mark.own_process
 def test_hanging_hook_blocks_neither_stopping_services_nor_periodic_tasks() -> None:
     log: list[str] = []
     service = LoggingParticipant("service", log)
@@ -250,6 +261,7 @@ def test_hanging_hook_blocks_neither_stopping_services_nor_periodic_tasks() -> N
     hook.freed.set()
 
 
+@pytest.mark.own_process
 def test_delayed_emergency_stop_does_not_stop_what_the_next_activation_starts() -> None:
     steps: list[str] = []
     may_stop = threading.Event()

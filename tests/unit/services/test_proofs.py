@@ -104,6 +104,7 @@ def test_crashed_service_raises_no_alarm_once_the_gateway_is_passive(tmp_path: P
     assert get_proofs_and_alarms(services) == ([True], [])
 
 
+@pytest.mark.own_process
 def test_only_checks_that_can_cause_a_failover_have_a_readiness_proof(tmp_path: Path) -> None:
     checks = Checks(Runner())
     declared = [{"name": str(moves), "command": ["/bin/false"], "moves_role": moves} for moves in (True, False)]

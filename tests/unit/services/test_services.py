@@ -416,6 +416,7 @@ def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, t
     )
 
 
+@pytest.mark.own_process
 def test_hook_runner_loads_the_app_once_and_forks_a_process_for_each_call(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -523,6 +524,7 @@ def test_hook_runner_exit_is_detected_even_if_its_child_processes_survive(
         hooks.configure({})
 
 
+@pytest.mark.own_process
 def test_health_check_that_runs_a_command_reports_whether_the_command_succeeded(tmp_path: Path) -> None:
     checks = Checks(Runner())
     flag = tmp_path / "flag"
