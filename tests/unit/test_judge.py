@@ -7,17 +7,21 @@ from pathlib import Path
 import pytest
 
 from tests.tools.judge import harms
-from tests.tools.judge.harms import Harm
+from tests.tools.judge.control import compare_with_control, measure
+from tests.tools.judge.harms import Harm, Trait
 from tests.tools.judge.headlines import Served, Sight, list_wrong_headlines
+from tests.tools.judge.lab import stage as lab
 from tests.tools.judge.record import Absence, Blow, Move, Record, Span, Write
+from tests.tools.judge.report import format_table
 from tests.tools.judge.run import Result, play_episodes, read_results, summarise
 from tests.tools.judge.schedule import draw_episode
 from tests.tools.judge.simulated import stage as simulated
+from tests.tools.judge.table import EVENTS, STATES, list_cells
 from tests.tools.judge.verdict import judge
 
 
-def blow(harm: Harm, gateway: str | None, start: float, end: float) -> Blow:
-    return Blow("fault", harm, gateway, start, end)
+def blow(harm: Harm, gateway: str | None, start: float, end: float, traits: Trait = Trait.NONE) -> Blow:
+    return Blow("fault", harm, gateway, start, end, traits)
 
 
 def find(
@@ -109,12 +113,73 @@ def test_third_move_for_one_fault_is_a_swing() -> None:
     assert find(blows, moves=(10, 20, 500, 510)) == ["swings"]
 
 
-def test_quarantine_is_right_only_if_both_gateways_accepted_writes() -> None:
+def test_absent_write_is_a_violation_even_if_both_gateways_accepted_writes() -> None:
     sale = Write("1", "a", 10)
     both = [Write("0", "b", 5), sale, Write("2", "b", 20)]
     assert find([], writes=both, absences=[Absence(sale, 30, True)]) == ["sale out of service"]
     assert find([], writes=both, absences=[Absence(sale, 15, True)]) == ["needless quarantine"]
     assert find([], writes=both, absences=[Absence(sale, 30, False)]) == ["write lost"]
+
+
+LAG = blow(harms.NUISANCE, None, 0, 900, Trait.HOLDS_COPY)
+LOSS = ["sale out of service", "number given twice"]
+OUTLASTED = ["(a fault outlasted the wait)"]
+
+
+@pytest.mark.parametrize(
+    ("blows", "overruled_at", "expected"),
+    [
+        ([blow(harms.DEATH, "a", 10, 800)], 60, LOSS),
+        ([blow(harms.DEATH, "a", 10, 800)], 70, OUTLASTED),
+        ([blow(harms.DEATH, "a", 10, 20)], 70, LOSS),
+        ([blow(harms.DEAD_DATABASE, "a", 10, 800)], 70, OUTLASTED),
+        ([blow(harms.DEATH, "a", 10, 800, Trait.CLEAN_STOP)], 600, LOSS),
+        ([blow(harms.DEATH, "a", 10, 800, Trait.CLEAN_STOP)], 610, OUTLASTED),
+        ([blow(harms.FACT, "a", 10, 800)], 700, LOSS),
+        ([blow(harms.NUISANCE, "b", 0, 900, Trait.NO_COPY), blow(harms.DEATH, "a", 10, 800)], 700, LOSS),
+        ([blow(harms.IMPAIRMENT, None, 5, 20, Trait.SPLITS)], 11, ["(a split without any link)"]),
+    ],
+)
+def test_sale_may_be_in_quarantine_only_after_the_wait_or_a_split(
+    blows: list[Blow], overruled_at: float, expected: list[str]
+) -> None:
+    writes = [Write("1", "a", 9, numbers=("invoice-1",)), Write("2", "b", overruled_at, numbers=("invoice-1",))]
+    assert find([LAG, *blows], writes=writes, absences=[Absence(writes[0], 950, True)]) == expected
+
+
+def test_split_excuses_nothing_in_a_later_step() -> None:
+    writes = [Write("1", "a", 50), Write("2", "b", 51)]
+    split = blow(harms.IMPAIRMENT, None, 5, 20, Trait.SPLITS)
+    assert find([split], writes=writes, audits=[30, 60], absences=[Absence(writes[0], 60, True)]) == LOSS[:1]
+
+
+def test_only_writes_may_wait_and_only_on_a_gateway_that_is_behind() -> None:
+    def pause(blows: list[Blow], until: float) -> list[str]:
+        return find(blows, outages={"browse": [], "buy": [Span(10, until)]})
+
+    death = blow(harms.DEATH, "a", 10, 800)
+    assert pause([LAG, death], 70) == ["(writes wait on a gateway that is behind)"]
+    assert pause([LAG, death], 200) == ["offline"]
+    assert pause([death], 70) == ["offline"]
+    assert pause([LAG, blow(harms.FACT, "a", 10, 13)], 70) == ["offline"]
+    assert find([LAG, death], (10, 70)) == ["offline"]
+
+
+def test_pause_beyond_the_repair_is_worse_than_one_gateway_and_is_named_as_grown() -> None:
+    event = blow(harms.FACT, "a", 10, 20)
+    old, new = (Record(blows=[event], event=event, outages={"browse": [], "buy": [Span(10, end)]}) for end in (21, 30))
+    assert not list(compare_with_control(old))
+    assert [each.name for each in compare_with_control(new)] == ["worse than one gateway"]
+    results = [[{"episode": 1, "cell": "cell", "findings": [], "figures": measure(each)}] for each in (new, old)]
+    assert format_table(*results).endswith("\n- cell: 11.0 -> 20.0 s")
+
+
+def test_lab_has_every_cell_and_the_simulator_lacks_only_the_unused_port() -> None:
+    in_lab, in_simulator = (
+        {episode.cell for episode in list_cells(1, stage.TABLE_SITE, stage.PACE)} for stage in (lab, simulated)
+    )
+    assert in_lab >= {f"{state}/{event}/active" for state in STATES for event in EVENTS}
+    assert {cell.split("/")[0] for cell in in_lab - in_simulator} == {"unused_port_unplugged"}
 
 
 def test_critical_alarm_of_a_healthy_site_is_a_violation() -> None:

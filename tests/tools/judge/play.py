@@ -94,6 +94,8 @@ class Player:
                 gateway = {"active": holder, "passive": other(holder), "other": other(gateway)}[fault.target]
                 if done := self._deal(fault, gateway):
                     dealt[number] = done
+                elif self._episode.cell and fault is not step.faults[-1]:
+                    raise NotJudged(f"the state was not reached, because {fault.kind} was refused")
             elif event == 2:
                 self._pair.selling = False
             elif number in dealt:

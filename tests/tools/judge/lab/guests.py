@@ -31,6 +31,9 @@ ARRIVAL_S = 3.0
 FORGED_ADDRESSES = 4
 FORGER_PERIOD_S = 30.0
 FORGER_ANSWERED_S = 8.0
+#: This many buyers with slow payments make the portal answer after 6 s. They have more patience.
+SLOW_BUYERS = 48
+SLOW_PATIENCE_S = 12.0
 #: A timer that is this late shows that this machine stood still, s.
 STALL_S = 0.5
 _KINDS: dict[str, WriteKind] = {"sale": "sale", "voucher": "sale", "metering": "bulk", "uploads": "file"}
@@ -75,6 +78,7 @@ class Guests:
     def __init__(self, hotel: Hotel, record: Record, now: Callable[[], float]) -> None:
         self.selling = True
         self.forging = False  #: the rooms' guests sleep, but for one who fakes bad news
+        self.crowded = False  #: the slow buyers are there
         #: Held while an administrator moves the files, so that the move itself loses no upload.
         self.uploads_paused = threading.Lock()
         self._lab = hotel.lab
@@ -115,16 +119,20 @@ class Guests:
     async def _live(self) -> None:
         habits: list[Callable[[], Awaitable[None]]] = []
         wishes = []
-        for port in self._layout.routers:
+        ports = list(self._layout.routers)
+        for port in ports[:-1] if self._layout.has("table") else ports:
             for number in range(CROWD if port in ("lan0", "lan1") else 1):
                 wishes.append(Wish(self._record, "browse", self._now))
                 habits.append(partial(self._browse, self._add_device(port, 60 + number), wishes[-1]))
         wishes.append(Wish(self._record, "buy", self._now))
-        habits.append(partial(self._buy, self._add_device("lan0", 65), wishes[-1]))
+        buyer = self._add_device("lan0", 65)
+        habits.append(partial(self._buy, buyer, wishes[-1]))
         habits += [partial(self._forge, self._add_device("lan1", 65 + number)) for number in range(FORGED_ADDRESSES)]
         if not self._layout.has("none"):  # a phone whose owner never logs in
             habits.append(partial(self._try_without_login, self._add_device("lan0", 70)))
         async with asyncio.TaskGroup() as attempts:
+            for _ in range(SLOW_BUYERS if self._layout.has("table") else 0):
+                attempts.create_task(self._buy_slowly(buyer, wishes[-1]))
             if self._layout.has("sample"):
                 wishes.append(Wish(self._record, "buy", self._now))
                 attempts.create_task(self._arrive(self._add_device("lan0", 71), wishes[-1]))
@@ -196,11 +204,22 @@ class Guests:
             finally:
                 self.uploads_paused.release()
 
-    async def _write(self, device: Device, name: str) -> bool:
-        status, gateway = await _request(device, device.router, f"/shop/{name}", "")
-        if status == 200:
-            self._record.writes.append(Write(name, gateway.decode(), self._now(), _KINDS[name.partition("/")[0]]))
-        return status == 200
+    async def _buy_slowly(self, device: Device, wish: Wish) -> None:
+        while not self._closing:
+            if self.crowded and await self._write(device, f"sale/{next(self._numbers)}", slowly=True):
+                wish.fulfil()
+            else:
+                await asyncio.sleep(INTERVAL_S)
+
+    async def _write(self, device: Device, name: str, slowly: bool = False) -> bool:
+        path = f"/shop/{name}?slowly" if slowly else f"/shop/{name}"
+        patience_s = SLOW_PATIENCE_S if self.crowded else PATIENCE_S
+        status, receipt = await _request(device, device.router, path, "", patience_s=patience_s)
+        if status != 200 or not receipt:  # a gateway may die between an answer's head and its body
+            return False
+        gateway, *numbers = receipt.decode().split()
+        self._record.writes.append(Write(name, gateway, self._now(), _KINDS[name.partition("/")[0]], tuple(numbers)))
+        return True
 
     async def _try_without_login(self, device: Device) -> None:
         await _request(device, Lab.outside, "/", port=443)
@@ -210,11 +229,13 @@ class Guests:
             await _request(device, Lab.outside if self._now() % FORGER_PERIOD_S < FORGER_ANSWERED_S else DEAD_HOST, "/")
 
 
-async def _request(device: Device, host: str, path: str, form: str | None = None, port: int = 80) -> tuple[int, bytes]:
+async def _request(
+    device: Device, host: str, path: str, form: str | None = None, port: int = 80, patience_s: float = PATIENCE_S
+) -> tuple[int, bytes]:
     """Return an answer's status and body; status 0 if there is none in time."""
     head = f"{'GET' if form is None else 'POST'} {path} HTTP/1.0\r\nHost: {host}\r\nContent-Length: {len(form or '')}"
     with contextlib.suppress(OSError, IndexError):
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(patience_s):
             reader, writer = await asyncio.open_connection(host, port, local_addr=(device.address, 0))
             with contextlib.closing(writer):
                 writer.write(f"{head}\r\nContent-Type: application/x-www-form-urlencoded\r\n\r\n{form or ''}".encode())

@@ -33,6 +33,7 @@ MONITOR = Target("noc", "syslog", "udp://10.0.0.50:514")
 #: An address outside at which nobody answers.
 DEAD_HOST = "198.51.100.99"
 _SERVICES = [{"name": "DHCP", "run": ["/bin/sleep", "infinity"]}]
+_PORTAL_CHECK = {"kind": "portal", "port": "lan0", "ask": "/welcome", "runs_on": "both"}
 _PPPOE = {"name": "fibre", "port": "wan0", "user": "hotel", "password": "secret", "default_route": True}
 _UPLOAD_LIMIT = """ip link add ifb0 up type ifb; tc qdisc add dev ifb0 root tbf rate 100mbit burst 64k latency 50ms
 for port in lan0 lan1; do
@@ -166,6 +167,8 @@ class Hotel:
             environment["HSMX_CLUSTER_DHCP_UPLINK"] = "wan0"
         if self.layout.has("pppoe"):
             environment["HSMX_CLUSTER_PPPD"] = pppd_on_this_kernel()
+        if self.layout.has("table"):
+            environment["HSMX_CLUSTER_GUEST_CHECKS"] = json.dumps([_PORTAL_CHECK])
         if self.layout.has("shaping"):
             gateway.namespace.run("sh", "-ec", _UPLOAD_LIMIT)
         if self.layout.has("two_providers"):
@@ -182,6 +185,8 @@ class Hotel:
         gateway.postgres_in_place().start()
         with connect(gateway, "hsmx") as connection:
             connection.execute(firmware.TABLES)
+            if self.layout.has("table"):
+                connection.execute(firmware.FIRST_REVISION)
 
     def _share_files(self, gateway: Gateway) -> None:
         for folder in ("uploads", "pages"):
@@ -212,7 +217,7 @@ def open_hotel(layout: Layout) -> Iterator[Hotel]:
     two = layout.has("two_providers")
     lab = Lab(
         sync="direct" if layout.has("direct") else "switch",
-        backup="switch",
+        backup=None if layout.has("table") else "switch",
         app="firmware:create_sample_app" if layout.has("sample") else "firmware:create_app",
         lans=layout.ports + two,
         wan=True,

@@ -15,8 +15,20 @@ from .hotel import connect, portal_of
 _MODE_BITS = 0o104
 _ROWS = "SELECT 'sale/' || name FROM sale WHERE paid UNION ALL SELECT 'metering/' || name FROM metering WHERE paid"
 _VOUCHERS = "SELECT 'voucher/' || code FROM voucher"
-_QUARANTINED = """SELECT table_name || '/' || coalesce(new_row ->> 'name', new_row ->> 'code')
+_PRICES = "SELECT 'price/' || id FROM price WHERE id = 1"
+_GAPS = "SELECT generate_series(1, last)::text FROM counter EXCEPT SELECT number::text FROM invoice"
+_QUARANTINED = """SELECT table_name || '/' || coalesce(new_row ->> 'name', new_row ->> 'code', new_row ->> 'id')
 FROM hsmx_cluster.quarantine"""
+
+
+def print_vouchers(gateway: Gateway) -> None:
+    with connect(gateway, "hsmx") as connection:
+        connection.execute("INSERT INTO unused_voucher SELECT generate_series(1, 3000)")
+
+
+def list_gaps(gateway: Gateway) -> set[str]:
+    """Return the numbers that were taken, and that no invoice has."""
+    return _query(gateway, _GAPS)
 
 
 def list_in_service(gateway: Gateway, modes: Mapping[str, int]) -> set[str]:
@@ -24,7 +36,7 @@ def list_in_service(gateway: Gateway, modes: Mapping[str, int]) -> set[str]:
 
     :param modes: of the files whose mode was changed.
     """
-    names = _query(gateway, _ROWS) | _query(gateway, _VOUCHERS)
+    names = _query(gateway, f"{_ROWS} UNION ALL {_PRICES}") | _query(gateway, _VOUCHERS)
     portal = portal_of(gateway)
     for path in (*portal.glob("pages/*.html"), *portal.glob("uploads/*.html")):
         name = str(path.relative_to(portal))

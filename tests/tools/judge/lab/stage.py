@@ -28,13 +28,14 @@ from . import ledger
 from .faults import FAULTS
 from .guests import PATIENCE_S, Guests
 from .hotel import Hotel, open_hotel, portal_of
-from .layouts import LAYOUTS
+from .layouts import LAYOUTS, TABLE_LAYOUT
 from .machine import Machine, Refused
 
 PACE = Pace(steps=3, repeats=3, longest_s=10.0)
-SITES = [
+_LAYOUTS = {**LAYOUTS, TABLE_LAYOUT.name: TABLE_LAYOUT}
+*SITES, TABLE_SITE = [
     Site(name, {kind: each.kind for kind, each in FAULTS.items() if each.fits(layout)}, layout.own_s)
-    for name, layout in LAYOUTS.items()
+    for name, layout in _LAYOUTS.items()
 ]
 #: In an almost empty directory, the few files lost at a power-off would count as a mass deletion.
 _PAGES = [f"pages/{number}.html" for number in range(50)]
@@ -49,12 +50,13 @@ def open_pair(episode: Episode, record: Record) -> Iterator[LabPair]:
 
     :raises NotJudged: the lab has failed.
     """
-    with open_hotel(LAYOUTS[episode.site.name]) as hotel:
+    with open_hotel(_LAYOUTS[episode.site.name]) as hotel:
         try:
             hotel.build()
             with contextlib.closing(LabPair(hotel, record)) as pair:
                 pair.start()
                 yield pair
+                pair.check_invoices()
         except (LabError, ClusterError, OSError, psycopg.Error, subprocess.SubprocessError, AssertionError) as error:
             raise NotJudged(f"{type(error).__name__}: {error}") from error
         finally:
@@ -80,8 +82,9 @@ class LabPair:
     def start(self) -> None:
         """Let the guests in, and wait until they are served. What they got before does not count."""
         self._watcher.start()
-        self._guests.start()
         lab = self._hotel.lab
+        ledger.print_vouchers(lab.a)
+        self._guests.start()
         for name in _PAGES:
             path = portal_of(lab.a) / name
             path.write_text(name)
@@ -93,6 +96,10 @@ class LabPair:
         until(self.is_serving, "the guests are not served to begin with")
         self._hotel.flush_disks()
         self._record.forget_outages()
+
+    def check_invoices(self) -> None:
+        if gaps := ledger.list_gaps(self._gateways[self._record.holder]):
+            self._record.broken["gap in the invoices"] = f"{len(gaps)} numbers, such as {min(gaps)}"
 
     def close(self) -> None:
         self._closed.set()

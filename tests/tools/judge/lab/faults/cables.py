@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from ...harms import FACT, IMPAIRMENT, MISLEADING, NUISANCE, SILENT
+from ...harms import FACT, IMPAIRMENT, MISLEADING, NUISANCE, SILENT, Trait
 from .. import delay_line
 from .. import hostile_guest as attacker
 from ..layouts import SECOND_PROVIDER
@@ -26,7 +26,7 @@ def pull_last_guest_port(machine: Machine) -> None:
     _pull(machine, f"lan{machine.hotel.layout.ports - 1}")
 
 
-@fault(NUISANCE)
+@fault(NUISANCE, traits=Trait.HOLDS_COPY)
 def pull_sync(machine: Machine) -> None:
     _pull(machine, "sync")
 
@@ -56,12 +56,12 @@ def cut_wan(machine: Machine) -> None:
     machine.cut("wan")
 
 
-@fault(NUISANCE)
+@fault(NUISANCE, traits=Trait.HOLDS_COPY)
 def cut_sync_out(machine: Machine) -> None:
     machine.cut("sync", directions=["out"])
 
 
-@fault(NUISANCE)
+@fault(NUISANCE, traits=Trait.HOLDS_COPY)
 def cut_sync_in(machine: Machine) -> None:
     machine.cut("sync", directions=["in"])
 
@@ -78,7 +78,7 @@ def isolated(machine: Machine) -> None:
     machine.on_undo(machine.lab.faults.isolate, False)
 
 
-@fault(IMPAIRMENT, whole=True, alone=True)
+@fault(IMPAIRMENT, whole=True, alone=True, traits=Trait.SPLITS)
 def partition(machine: Machine) -> None:
     cut_links(machine)
     isolated(machine)

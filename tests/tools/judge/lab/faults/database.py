@@ -17,7 +17,7 @@ from flask_hsmx_cluster.replication.postgres.names import (
     SUBSCRIPTION_BULK,
 )
 
-from ...harms import HARMLESS, IMPAIRMENT, INVISIBLE_TO_BUYERS
+from ...harms import HARMLESS, IMPAIRMENT, INVISIBLE_TO_BUYERS, Trait
 from ..machine import Machine, fault
 
 _STANDBYS = "synchronous_standby_names"
@@ -26,19 +26,19 @@ _STANDBYS = "synchronous_standby_names"
 # Settings
 
 
-@fault(IMPAIRMENT, role="active")
+@fault(IMPAIRMENT, role="active", traits=Trait.HOLDS_COPY)
 def standby_names_reset(machine: Machine) -> None:
     """A tuning script resets what it does not know."""
     _change_standbys(machine, None)
 
 
-@fault(INVISIBLE_TO_BUYERS)
+@fault(INVISIBLE_TO_BUYERS, traits=Trait.HOLDS_COPY)
 def standby_names_replaced(machine: Machine) -> None:
     """Somebody prepares a standby for reporting, which is not there yet."""
     _change_standbys(machine, "reporting")
 
 
-@fault(IMPAIRMENT)
+@fault(IMPAIRMENT, traits=Trait.HOLDS_COPY)
 def all_settings_reset(machine: Machine) -> None:
     """The undo restores the file, because PostgreSQL would not start without it."""
     path = machine.postgres.data / "postgresql.auto.conf"
@@ -50,12 +50,12 @@ def all_settings_reset(machine: Machine) -> None:
     machine.on_undo(lambda: path.write_text("".join(lines) + path.read_text()))
 
 
-@fault(IMPAIRMENT)
+@fault(IMPAIRMENT, traits=Trait.HOLDS_COPY)
 def server_commits_asynchronously(machine: Machine) -> None:
     machine.alter_system("synchronous_commit", "off")
 
 
-@fault(IMPAIRMENT)
+@fault(IMPAIRMENT, traits=Trait.HOLDS_COPY)
 def role_commits_locally(machine: Machine) -> None:
     machine.sql("ALTER ROLE hsmx SET synchronous_commit = local", undo="ALTER ROLE hsmx RESET synchronous_commit")
 
@@ -67,7 +67,7 @@ def database_read_only(machine: Machine) -> None:
     machine.sql(f"ALTER DATABASE hsmx SET {setting} = on", undo=f"ALTER DATABASE hsmx RESET {setting}")
 
 
-@fault(IMPAIRMENT)
+@fault(IMPAIRMENT, traits=Trait.HOLDS_COPY)
 def tls_off(machine: Machine) -> None:
     machine.alter_system("ssl", "off")
     _end_streams(machine)
@@ -79,7 +79,7 @@ def typo_in_configuration(machine: Machine) -> None:
     machine.edit_configuration("postgresql.conf", lambda text: f"{text}log_min_duraton_statement = 500\n")
 
 
-@fault(IMPAIRMENT)
+@fault(IMPAIRMENT, traits=Trait.HOLDS_COPY)
 def hba_from_template(machine: Machine) -> None:
     """Configuration management writes its own pg_hba.conf, without the cluster's block."""
     block = re.compile(r"# hsmx_cluster: begin.*# hsmx_cluster: end\.\n", re.DOTALL)
@@ -110,7 +110,7 @@ def configuration_extended(machine: Machine) -> None:
 # Roles
 
 
-@fault(IMPAIRMENT)
+@fault(IMPAIRMENT, traits=Trait.HOLDS_COPY)
 def peer_login_revoked(machine: Machine) -> None:
     """An audit locks the accounts that nobody knows."""
     machine.sql(f"ALTER ROLE {PEER_ROLE} NOLOGIN", undo=f"ALTER ROLE {PEER_ROLE} LOGIN")
@@ -132,7 +132,7 @@ def reporting_role_added(machine: Machine) -> None:
 # Locks and tables
 
 
-@fault(IMPAIRMENT, role="passive")
+@fault(IMPAIRMENT, role="passive", traits=Trait.HOLDS_COPY)
 def main_table_locked(machine: Machine) -> None:
     machine.leave_transaction_open("LOCK sale IN SHARE MODE")
 
@@ -177,7 +177,7 @@ def tables_maintained(machine: Machine) -> None:
 # Publications and subscriptions
 
 
-@fault(IMPAIRMENT, role="passive")
+@fault(IMPAIRMENT, role="passive", traits=Trait.HOLDS_COPY)
 def main_subscription_disabled(machine: Machine) -> None:
     _disable_subscription(machine, SUBSCRIPTION)
 
@@ -187,7 +187,7 @@ def bulk_subscription_disabled(machine: Machine) -> None:
     _disable_subscription(machine, SUBSCRIPTION_BULK)
 
 
-@fault(IMPAIRMENT, role="active")
+@fault(IMPAIRMENT, role="active", traits=Trait.HOLDS_COPY)
 def main_table_unpublished(machine: Machine) -> None:
     _unpublish(machine, PUBLICATION, "sale")
 
@@ -197,7 +197,7 @@ def bulk_table_unpublished(machine: Machine) -> None:
     _unpublish(machine, PUBLICATION_BULK, "metering")
 
 
-@fault(IMPAIRMENT, role="active")
+@fault(IMPAIRMENT, role="active", traits=Trait.HOLDS_COPY)
 def only_inserts_published(machine: Machine) -> None:
     """A command for the reporting system's publication hits the cluster's."""
     alter = f"ALTER PUBLICATION {PUBLICATION} SET"

@@ -12,7 +12,7 @@ from pathlib import Path
 from sample_app.lab.namespace import run
 from sample_app.lab.privileges import GROUP, WEB_UID
 
-from ...harms import DEATH, HARMLESS, IMPAIRMENT, INVISIBLE_TO_BUYERS
+from ...harms import DEATH, HARMLESS, IMPAIRMENT, INVISIBLE_TO_BUYERS, Trait
 from ..machine import Machine, fault
 
 # Modes and contents
@@ -137,7 +137,7 @@ def store_full(machine: Machine) -> None:
     _fill(machine, machine.gateway.state)
 
 
-@fault(INVISIBLE_TO_BUYERS)
+@fault(INVISIBLE_TO_BUYERS, traits=Trait.BREAKS_DATABASE)
 def disk_full(machine: Machine) -> None:
     """The same on the disk of the database and the shared files."""
     _fill(machine, machine.gateway.directory)

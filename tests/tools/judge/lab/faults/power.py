@@ -8,7 +8,7 @@ import sys
 from sample_app.lab.privileges import AGENT_UID, POSTGRES_UID
 from tests.support.waiting import within
 
-from ...harms import DEATH, IMPAIRMENT, NUISANCE
+from ...harms import DEATH, IMPAIRMENT, NUISANCE, Trait
 from ...record import Write
 from .. import clocks
 from ..hotel import is_synchronised, portal_of, save_file, send_signal
@@ -32,7 +32,7 @@ def power_cut(machine: Machine) -> None:
     machine.on_undo(machine.hotel.power_on, machine.gateway)
 
 
-@fault(DEATH)
+@fault(DEATH, traits=Trait.CLEAN_STOP)
 def reboot(machine: Machine) -> None:
     machine.gateway.signal_agent(signal.SIGTERM)
     machine.postgres.stop()

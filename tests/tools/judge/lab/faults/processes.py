@@ -13,7 +13,7 @@ from flask_hsmx_cluster.errors import ClusterError
 from sample_app.lab import wait_for_roles
 from sample_app.lab.namespace import run
 
-from ...harms import DEAD_DATABASE, DEATH, IMPAIRMENT, INVISIBLE_TO_BUYERS, NUISANCE, SILENT
+from ...harms import DEAD_DATABASE, DEATH, IMPAIRMENT, INVISIBLE_TO_BUYERS, NUISANCE, SILENT, Trait
 from ..hotel import MONITOR, send_signal
 from ..machine import Machine, Refused, fault
 from .operators import settings
@@ -26,7 +26,7 @@ def kill_agent(machine: Machine) -> None:
     _end_agent(machine, signal.SIGKILL)
 
 
-@fault(DEATH)
+@fault(DEATH, traits=Trait.CLEAN_STOP)
 def stop_agent(machine: Machine) -> None:
     _end_agent(machine, signal.SIGTERM)
 
