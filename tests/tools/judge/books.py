@@ -35,13 +35,12 @@ def audit(record: Record) -> Iterator[Finding]:
 
 
 def list_repeats(record: Record) -> list[Write]:
-    """Return the sales that got an invoice number or a voucher of an earlier sale."""
-    given: set[str] = set()
-    repeats = []
+    """Return the sales whose invoice number or voucher a later sale got too."""
+    owners: dict[str, Write] = {}
+    repeats: list[Write] = []
     for write in record.writes:
-        if not given.isdisjoint(write.numbers):
-            repeats.append(write)
-        given.update(write.numbers)
+        repeats += {owners[number] for number in write.numbers if number in owners}
+        owners |= dict.fromkeys(write.numbers, write)
     return repeats
 
 

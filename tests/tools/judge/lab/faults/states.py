@@ -18,7 +18,7 @@ from ..machine import Machine, fault
 from .cables import pull_last_guest_port, pull_sync
 
 #: The standby needs several seconds for this many rows.
-_LARGE_WRITE_ROWS = 400_000
+_LARGE_WRITE_ROWS = 200_000
 _MIGRATION_TIMEOUT_S = 180
 
 
