@@ -19,10 +19,8 @@ STEPS = (
     Step((Fault("pull_lan", "active", 0, 5), Fault("pull_wan", "active", 8, 5))),
     Step((Fault("power_cut", "active", 0, 5),)),
 )
-#: The violations that a busy machine can cause.
+#: The violations that a busy machine can cause. So can a cut just after an upload: files are copied afterwards.
 BY_LOAD = {"offline", "moved for nothing", "swings", "false alarm", "wrong headline", "file out of service"}
-#: The product still accepts writes on a gateway that is behind.
-BY_LOAD |= {"sale out of service", "number given twice"}
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,8 @@
-"""The judge's simulated stage: the shipped cores keep the limits, and those of version 0.3.0 do not."""
+"""The judge's simulated stage: the shipped cores keep the limits, and those of earlier versions do not."""
 
 from __future__ import annotations
 
+from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
@@ -11,17 +12,44 @@ from tests.tools.judge.__main__ import main
 from tests.tools.judge.run import list_violations, play_episode, read_results
 from tests.tools.judge.schedule import SCENARIOS, Episode, Pace, draw_episode
 from tests.tools.judge.simulated import stage as simulated
+from tests.tools.judge.table import list_cells
 
 SHORT = Pace(steps=6, repeats=4, longest_s=40.0)
-#: The cores still accept writes on a gateway that is behind.
-WHILE_BEHIND = {"sale out of service", "number given twice"}
+CELLS = list_cells(1, simulated.TABLE_SITE, simulated.PACE)
+#: The cells in which the cores still miss a limit for guests. Their books and their control must hold all the same.
+MISSES = {
+    # A gateway in maintenance takes over only from a dead one, and late.
+    "peer_in_maintenance/*/active": "offline",
+    # A gateway that is behind gets no trial.
+    **{
+        f"{state}/dead_wan_port/active": "offline"
+        for state in ("sync_cable_out", "held_by_lock", "joined_without_copy", "one_migrated", "slow_portal")
+    },
+    # The gateway that is behind wins the split-brain, and gives the role back at once.
+    "sync_cable_out/dead_lan_port/passive": "moved for nothing",
+}
 
 
 @pytest.mark.parametrize("number", make_seed_params(6, range(1, 61)))
 def test_guests_are_served_whenever_either_gateway_could_serve(number: int, tmp_path: Path) -> None:
     result = play_episode(simulated.open_pair, draw_episode(1, number, simulated.SITES, SHORT), tmp_path)
     assert result["faults"]
-    assert {each["name"] for each in result["findings"] if not each["apart"]} <= WHILE_BEHIND, result
+    assert not list_violations(result)
+
+
+@pytest.mark.parametrize("episode", CELLS, ids=lambda episode: episode.cell)
+def test_pair_is_never_worse_than_one_gateway(episode: Episode, tmp_path: Path) -> None:
+    result = play_episode(simulated.open_pair, episode, tmp_path)
+    assert result["figures"]["sales"]
+    known = {name for pattern, name in MISSES.items() if fnmatch(episode.cell, pattern)}
+    assert {each["name"] for each in result["findings"] if not each["apart"]} <= known, list_violations(result)
+
+
+def test_table_catches_the_reboot_while_behind_of_version_0_4(tmp_path: Path) -> None:
+    cell = "sync_cable_out/reboot/active"
+    assert main(["simulated", "--former", "4d563ea6", "--table", cell, "--jobs", "1", "--out", str(tmp_path)]) == 1
+    (result,) = read_results(tmp_path / "results.jsonl")
+    assert {each["name"] for each in result["findings"]} == {"sale out of service", "number given twice"}
 
 
 @pytest.mark.parametrize(("scenario", "failovers"), [("cable_pulls", [10]), ("forged_guest", [0, 1, 2])])
