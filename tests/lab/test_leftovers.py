@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import textwrap
 from pathlib import Path
 
 from flask_hsmx_cluster.network import proxy_guard, steering
@@ -14,7 +15,9 @@ PAGES = [Path(__file__).parents[2] / "docs" / name for name in ("upgrading.md", 
 
 def test_downgrade_and_uninstall_remove_the_nftables_rules() -> None:
     text = "".join(page.read_text() for page in PAGES)
-    going_back, uninstalling = re.findall(r"(?ms)^nft delete table arp .*?^ip rule .*?$", text)
+    going_back, uninstalling = map(
+        textwrap.dedent, re.findall(r"(?ms)^ *nft delete table arp .*?^ *ip rule .*?$", text)
+    )
     assert going_back == uninstalling
     with Lab() as lab:
         namespace = lab.a.namespace
