@@ -218,6 +218,13 @@ def _check_systemd_unit(host: Machine) -> Iterator[Finding]:
             INSTALL,
             blocking=False,
         )
+    if unit.get_shutdown_service().name not in text:
+        yield Finding(
+            "unit_old",
+            "At a shutdown, PostgreSQL may stop before the agent has delivered the latest writes.",
+            INSTALL,
+            blocking=False,
+        )
     if host.web.service and os.geteuid() == 0:
         present_app = web_app.find(files=unit.list_environment_files())
         if not present_app.is_installed(machine.find_flask_command()):

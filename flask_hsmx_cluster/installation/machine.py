@@ -147,6 +147,8 @@ class Installer:
                 self._write(unit.get_private_file(), site.private, mode=0o600)
             self._write(unit.APP_SOCKET, unit.render_app_socket(site))
             self._write(unit.APP_SERVICE, site.app_service)
+        shutdown_service = unit.get_shutdown_service()
+        self._write(shutdown_service, unit.read_shipped(shutdown_service))
         self._write(unit.INSTALLED, text)
         self._run("systemctl", "daemon-reload")
         if site.app_service:
@@ -178,10 +180,11 @@ class Installer:
                 "Run `flask cluster leave` while the agent is running. If the agent can no longer "
                 "run: `flask cluster agent uninstall --purge --force`.",
             )
-        for path in filter(Path.exists, (unit.INSTALLED, unit.APP_SOCKET)):
+        started = (unit.INSTALLED, unit.APP_SOCKET, unit.get_shutdown_service())
+        for path in filter(Path.exists, started):
             self._run("systemctl", "disable", "--now", path.name, timeout_s=START_TIMEOUT_S)
             self._record_change(path.name, "stopped and disabled")
-        units = (unit.INSTALLED, unit.APP_SOCKET, unit.APP_SERVICE, unit.get_private_file())
+        units = (*started, unit.APP_SERVICE, unit.get_private_file())
         written = (*units, PPPOE, PPP_PEER, POLKIT, SYSCTL, DHCLIENT_RULES)
         for path in (*written, *map(_backup_path, written)):
             if path.exists():

@@ -91,7 +91,7 @@ def render(site: Site) -> str:
     former = read(site.former)
     name = site.state_dir.removeprefix("/var/lib/")
     in_var_lib = name != site.state_dir and "/" not in name
-    socket = read(_read_shipped(APP_SOCKET), "Socket")["ListenStream"] if site.app_service else []
+    socket = read(read_shipped(APP_SOCKET), "Socket")["ListenStream"] if site.app_service else []
     variables = [*_list_extra_environment_lines(former), *(f"{SOCKET_VARIABLE}={path}" for path in socket)]
     app = hide_arguments(site.app) if site.app_service else site.app  # with that service, the agent loads no app
     values = {
@@ -126,12 +126,12 @@ def render(site: Site) -> str:
 
 def render_app_service(values: Mapping[str, Sequence[str]]) -> str:
     """Return the service that loads the app, with the lines of some keys replaced."""
-    return _fill(_read_shipped(APP_SERVICE), values, {})
+    return _fill(read_shipped(APP_SERVICE), values, {})
 
 
 def render_app_socket(site: Site) -> str:
     """Return the socket of that service. Only the agent's user may connect."""
-    return _fill(_read_shipped(APP_SOCKET), {"SocketUser": [site.account("User")]}, {})
+    return _fill(read_shipped(APP_SOCKET), {"SocketUser": [site.account("User")]}, {})
 
 
 def get_private_file() -> Path:
@@ -139,7 +139,12 @@ def get_private_file() -> Path:
     return APP_SERVICE.with_name("hsmx-cluster-app.env")
 
 
-def _read_shipped(installed: Path) -> str:
+def get_shutdown_service() -> Path:
+    """Return the unit that makes PostgreSQL and SSH outlast the agent at a shutdown."""
+    return INSTALLED.with_name("hsmx-cluster-shutdown.service")
+
+
+def read_shipped(installed: Path) -> str:
     return SHIPPED.with_name(installed.name).read_text()
 
 

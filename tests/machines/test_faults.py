@@ -17,6 +17,10 @@ from tests.machines.pair import Gateway, Pair
 from tests.support.waiting import within
 
 FROZEN_S = 5
+#: Until the next boot, the agent takes as long to stop as one that has writes to deliver.
+SLOW_STOP = """printf '[Service]\\nExecStopPost=/bin/sleep 3\\n' |
+install -D -m 644 /dev/stdin /run/systemd/system/hsmx-cluster-agent.service.d/slow.conf
+systemctl daemon-reload"""
 Fault = Callable[[Pair], AbstractContextManager[None]]  # happens when it is entered, is put right when it is left
 thorough = pytest.mark.thorough
 
@@ -65,9 +69,17 @@ def frozen(pair: Pair) -> Iterator[None]:
 @contextlib.contextmanager
 def reboot(gateway: Gateway) -> Iterator[None]:
     before = gateway.first_process
+    gateway.run(SLOW_STOP)
     gateway.run("systemctl reboot")
     assert within(30, lambda: gateway.first_process not in (before, None))
     yield
+    gateway.wait_until_up()
+    stops = gateway.run("journalctl --boot=-1 -o cat JOB_TYPE=stop").stdout
+    after_the_agent = stops[stops.rindex("Stopped hsmx-cluster-agent.service") :]
+    assert "Stopping postgresql@" in after_the_agent, stops
+    assert "Stopping systemd-user-sessions" in after_the_agent, stops
+    assert "Failed" not in gateway.run("journalctl --boot=-1 -u hsmx-cluster-shutdown").stdout
+    assert "postgresql" not in gateway.run("systemctl show -P After hsmx-cluster-agent").stdout
 
 
 def during(work: Callable[[Pair], object]) -> Fault:

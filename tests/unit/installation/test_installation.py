@@ -235,6 +235,8 @@ def test_install_is_idempotent_and_uninstall_reverts_it(root: Path) -> None:
     assert [("systemctl", verb, unit.NAME) in commands for verb in ("enable", "start")] == [True, True]
     machine.write_sysctl.assert_called_once_with(Path("ipv4/ip_nonlocal_bind"), "1")  # type: ignore[attr-defined]
     assert unit.INSTALLED.read_text() == unit.render(SITE)
+    [wanted] = unit.read(unit.INSTALLED.read_text(), "Unit")["Wants"]
+    assert unit.INSTALLED.with_name(wanted).exists()
     assert '["kea.service"]' in machine.POLKIT.read_text()
 
     unit.INSTALLED.write_text("an older one")
