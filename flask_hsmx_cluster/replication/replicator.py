@@ -468,6 +468,7 @@ class Replicator:
         with self._promoter_lock:
             if any(stream.enabled for stream in subscriptions.read_subscription_states(self.connection())):
                 subscriptions.pause(self.connection())
+                promotion.terminate_apply_workers(self.connection())  # a blocked one would hold up the peer's shutdown
 
     @handles(worker_api.MaintainPassive)
     def maintain_passive(self) -> None:
@@ -545,9 +546,9 @@ class Replicator:
         copy = own_writes.read_copy_state(connection)
         return {
             **own_writes.read_received_positions(connection),
-            "may_be_newest": has_served and is_whole,
+            "may_be_newest": has_served and is_whole and not self.migrator.running,
             "has_served": has_served and copy != "none" and self.continuity.poll(connection) is DatabaseCondition.SOUND,
-            "is_whole": is_whole,
+            "is_whole": is_whole and not migration_state.is_pending(connection),
             "copy": copy,
         }
 

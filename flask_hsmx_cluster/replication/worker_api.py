@@ -191,7 +191,7 @@ CopyState = Literal["none", "served alone", "joined"]
 class OwnReceivedPositions(ReceivedPositions):
     copy: NotRequired[CopyState]
     may_be_newest: bool  #: it was the active database since it last followed, and could be that again
-    has_served: NotRequired[bool]  #: the same, even if a migration or a resync is unfinished
+    has_served: NotRequired[bool]  #: the same, even if a resync is unfinished
     is_whole: NotRequired[bool]  #: no copy, resync or migration is unfinished
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.replication.failover import own_writes, promotion, subscriptions
 from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.storage import migration_state
 from tests.support.waiting import wait_until
 
 from .conftest import Pair
@@ -81,3 +82,12 @@ def test_lost_slot_counts_as_holding_writes(gateways: Gateways) -> None:
     take_over(b)
     subscriptions.drop_all_slots(a.connection)
     assert has_own_writes(a, b)
+
+
+@pytest.mark.parametrize(("term", "has_served"), [(None, True), (1, False)])
+def test_migrated_database_may_be_the_newest_once_it_has_served(gateways: Gateways, term, has_served) -> None:
+    a, _ = gateways
+    a.connection.execute("UPDATE hsmx_cluster.node SET joined_system = '7'")
+    migration_state.mark_migrated(a.connection, term)
+    assert own_writes.is_whole(a.connection, "7")
+    assert own_writes.has_served(a.connection) is has_served

@@ -13,6 +13,7 @@ from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.names import SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..postgres.pgoutput import AnyMessage, Begin, Change, Decoder, MalformedMessage, Origin, Truncate, lsn_to_int
 from ..storage import migration_state
+from ..storage.migration_config import MIGRATED
 from ..worker_api import CopyState
 from . import promotion, subscriptions, timelines
 
@@ -31,7 +32,9 @@ _COPY: Final = "hsmx_own_writes"
 _FORK: Final = """
 SELECT coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text FROM hsmx_cluster.node"""
 _IS_WHOLE: Final = """
-SELECT NOT copying AND joined_system = %s AND NOT EXISTS (SELECT FROM hsmx_cluster.dirty_key) FROM hsmx_cluster.node"""
+SELECT NOT copying AND joined_system = %s
+    AND NOT EXISTS (SELECT FROM hsmx_cluster.dirty_key WHERE (schema_name, table_name) <> ('hsmx_cluster', %s))
+FROM hsmx_cluster.node"""
 _COPY_STATE: Final = """
 SELECT CASE WHEN copying THEN 'none' WHEN joined_system IS NOT NULL THEN 'joined' WHEN term > 0 THEN 'served alone'
     ELSE 'none' END FROM hsmx_cluster.node"""
@@ -54,8 +57,8 @@ def read_received_positions(connection: Connection) -> ReceivedPositions:
 
 
 def is_whole(connection: Connection, peer_system: str) -> bool:
-    """Return whether this database is a copy of the peer's, with no copy, resync or migration unfinished."""
-    return bool(fetch_first_value(connection, _IS_WHOLE, peer_system)) and not migration_state.is_pending(connection)
+    """Return whether this database is a copy of the peer's, with no copy or resync unfinished."""
+    return bool(fetch_first_value(connection, _IS_WHOLE, peer_system, MIGRATED))
 
 
 def has_served(connection: Connection) -> bool:

@@ -134,7 +134,7 @@ def promote(
         connection.execute(_DISABLE)
         # Only busy apply workers are terminated, because terminating takes 10 ms, or 1 s if the peer is frozen.
         # An idle worker exits by itself when it sees the disabled subscription.
-        terminate_sessions(connection, _APPLYING)
+        terminate_apply_workers(connection)
         applied = {name: lsn for name, lsn, _ in read_applied_positions(connection)}
         main, bulk = (applied.get(name, ZERO_LSN) for name in (SUBSCRIPTION, SUBSCRIPTION_BULK))
         with connection.transaction():
@@ -193,6 +193,11 @@ def prepare_promotion_statements(connection: Connection, sequences: SharedSequen
             _warm.add(connection)
             connection.execute(b"EXPLAIN " + _REMEMBER_FORK, (0, *[ZERO_LSN] * 4, 0))
             connection.execute(b"EXPLAIN " + write_fence.GRANT_LEASE_SQL, (0, 0))
+
+
+def terminate_apply_workers(connection: Connection) -> None:
+    """Terminate the apply workers that are in a transaction."""
+    terminate_sessions(connection, _APPLYING)
 
 
 def terminate_resync_sessions(connection: Connection) -> None:
