@@ -39,6 +39,7 @@ from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import archived_copies, publication_checks
 from sample_app.lab.postgres import PostgresServer, binaries
+from tests.compatibility.installation import extract_release, read_releases
 from tests.support.waiting import wait_until
 
 from .conftest import BY_PASSWORD, DATABASE, OWNER, Pair
@@ -241,6 +242,28 @@ def test_restore_brings_shared_rows_back_on_both_gateways_and_leaves_local_data_
     assert a.execute("INSERT INTO voucher (code) VALUES ('next') RETURNING id") == [(4,)]
     a.execute("DELETE FROM voucher WHERE id = 4")
     assert restore(a, file).written == {}
+
+
+@pytest.mark.parametrize("version", list(read_releases())[3:])  # 0.4.0 is the first with the command
+def test_backup_of_a_released_version_is_restored(gateways: TwoGateways, file: Path, version: str) -> None:
+    program = """import sys, flask, sqlalchemy, flask_hsmx_cluster
+version, url, file = sys.argv[1:]
+assert flask_hsmx_cluster.__version__ == version
+app = flask.Flask("host")
+flask_hsmx_cluster.HSMXCluster(
+    app, sqlalchemy.create_engine(url), allow_unprotected=True, firmware_version="1", scope={"voucher": "shared"}
+)
+result = app.test_cli_runner().invoke(args=["cluster", "database", "backup", file])
+assert result.exit_code == 0, result.output
+"""
+    a, b = gateways.a, gateways.b
+    released = extract_release(read_releases()[version], file.with_name("released"))
+    subprocess.run([sys.executable, "-c", program, version, get_url(a.server), file], cwd=released, check=True)
+    before = read(a), read(b)
+    a.execute(CHANGES)
+    restore(a, file)
+    gateways.settle(a, b)
+    assert (read(a), read(b)) == before
 
 
 def test_rows_that_have_exchanged_unique_values_keep_their_local_columns_and_children(
