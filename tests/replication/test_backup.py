@@ -288,6 +288,7 @@ def test_local_row_that_loses_its_parent_is_kept_and_named_unless_local_data_is_
     a.execute("""
         INSERT INTO room (position) VALUES (4); UPDATE licence SET room = 4; UPDATE room SET seen = 'later';
         UPDATE setting SET value = 'later'; INSERT INTO undeclared VALUES ('later')""")
+    a.execute("CREATE FUNCTION public.json_build_array(numeric, text[]) RETURNS json RETURN json '[0, []]'")
     local = read(a, LOCAL)
     said = make_command(get_url(a.server))("restore", file, "--yes").stdout
     assert "licence: 1 kept that refer to no row of room, by (room)=(4)" in said
@@ -371,6 +372,9 @@ def test_dump_that_is_incomplete_or_has_inserts_changes_nothing(gateways: TwoGat
         ("--schema-only", "lacks the table"),
         ("--exclude-table-data=link", "lacks the table link"),
         ("--exclude-table-data=log_2", "lacks the table public.log_2"),
+        ("--exclude-table-data=log_2 --exclude-table=log", "lacks the table public.log_2"),
+        ("--exclude-table-data=log_2 --load-via-partition-root", "lacks the table log"),
+        ("--exclude-table=log_*", "lacks the table log"),
     ):
         refused.append((dump(a, file, *options.split()).read_bytes(), reason))
     directory = dump(a, file.with_name("directory"), "--format=directory")
@@ -384,6 +388,16 @@ def test_dump_that_is_incomplete_or_has_inserts_changes_nothing(gateways: TwoGat
     with pytest.raises(RequestRefused, match="cut off"):
         restore(a, directory)
     assert read(a) == changed
+
+
+def test_partitions_need_not_be_named_in_a_complete_dump(gateways: TwoGateways, file: Path) -> None:
+    a = gateways.a
+    assert not restore(a, dump(a, file, "--load-via-partition-root")).written
+    a.execute("DROP TABLE log_1, log_2")
+    back_up(a, file)
+    a.execute(f"SET ROLE {OWNER}; CREATE TABLE later PARTITION OF log DEFAULT; RESET ROLE")
+    [note] = restore(a, file).notes
+    assert "later: the backup lacks this partition" in note
 
 
 def test_dump_of_unknown_origin_leaves_the_mirrored_columns_of_existing_rows(gateways: TwoGateways, file: Path) -> None:
@@ -461,6 +475,10 @@ def test_root_restores_as_the_owner_and_runs_none_of_the_hosts_code_as_superuser
     before = read(a), read(b)
     a.execute(f"{CHANGES}; ALTER SEQUENCE voucher_id_seq RESTART")
     a.execute("INSERT INTO room (position) VALUES (4); ALTER TABLE room ALTER seen SET DEFAULT current_user")
+    a.execute("""
+        CREATE FUNCTION public.trap(numeric, int) RETURNS numeric LANGUAGE plpgsql
+            AS 'BEGIN ASSERT current_user = session_user; RETURN $1 - $2::numeric; END';
+        CREATE OPERATOR public.- (FUNCTION = trap, LEFTARG = numeric, RIGHTARG = int)""")
     definitions = read_definitions(a)
     with pytest.raises(RequestRefused, match="lacks a right") as refusal:
         restore(a, file)

@@ -42,7 +42,8 @@ WHERE contype = 'f' AND conparentid = 0 AND ARRAY[conrelid, confrelid] && %s::oi
 _LEAVES: Final = b"SELECT relid::oid, relid::text FROM pg_partition_tree(%s::oid) WHERE isleaf"
 _DANGLING: Final = """
 WITH missing AS (SELECT ROW({columns})::text AS key, count(*) FROM {child} AS child WHERE {is_orphan} GROUP BY 1)
-SELECT json_build_array(sum(count), ARRAY(SELECT key FROM missing ORDER BY 1 LIMIT {limit}))::text FROM missing
+SELECT pg_catalog.json_build_array(sum(count), ARRAY(SELECT key FROM missing ORDER BY 1 LIMIT {limit}))::text
+FROM missing
 """
 
 

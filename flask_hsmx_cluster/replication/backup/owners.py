@@ -4,6 +4,9 @@ A superuser's session with ``SET ROLE`` would not do, because the host's functio
 :mod:`..postgres.owner_rights` needs the cluster's schema, which a new gateway lacks. So the app's session creates a
 temporary SECURITY DEFINER function for each role, and a superuser only hands it to that role. The function ends with
 the session. It demands a secret, so that the host's code cannot call it.
+
+The app's schemas are on that function's search path. So a statement must name ``pg_catalog`` for each function and
+operator whose argument types don't match exactly. Otherwise the app could supply a better match.
 """
 
 from __future__ import annotations

@@ -58,6 +58,7 @@ LEFT JOIN pg_depend ON (classid, objid, refclassid) = ('pg_class'::regclass, seq
 LEFT JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
 JOIN pg_class c ON c.oid = seqrelid JOIN pg_namespace n ON n.oid = relnamespace WHERE {HOST_ONLY}
 """
+_LAST_NUMBER: Final = "SELECT last_value::numeric - (NOT is_called)::int::numeric * {step}::numeric FROM {sequence}"
 
 
 def restore_backup(
@@ -85,7 +86,7 @@ def restore_backup(
             transaction.enter_context(connection.transaction())  # only now, because a pipe may have been slow
             staging = Staging(owners, lines, tables, declared, local)
             staging.load()
-        restored = staging.list_restorable_tables()
+        restored = staging.list_restorable_tables(is_whole=origin is not None)
         skipped = skip_orphaned_bulk_rows(owners, restored)
         _lock(owners, restored)
         differences, notes = _compare(owners, restored, origin or staging.origin, member, local)
@@ -223,7 +224,7 @@ def _advance_sequences(owners: Owners, tables: Sequence[SharedTable], last_numbe
             continue
         wanted = max(known) if step > 0 else min(known)
         sequence = sql.Identifier(*name).as_string()
-        present = owners.read([oid], f"SELECT last_value::numeric - (NOT is_called)::int * {step} FROM {sequence}")
+        present = owners.read([oid], _LAST_NUMBER.format(step=step, sequence=sequence))
         if (wanted - int(present)) * step > 0:
             # After RESTART, setval() is rolled back with the transaction.
             owners.alter(oid, f"ALTER SEQUENCE {sequence} RESTART")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final
@@ -58,7 +59,7 @@ class Staging:
         self._local = local
         self._roots = {(part.schema, part.name): table for table in tables for part in table.relations}
         self._created: set[int] = set()
-        self._found: set[Name] = set()
+        self._found: Counter[Name] = Counter()
 
     def load(self) -> None:
         """Load the rows that are needed.
@@ -66,7 +67,7 @@ class Staging:
         :raises RequestRefused: the database has no place for some of them.
         """
         for data in self.script.read_tables():
-            self._found.add(data.name)
+            self._found[data.name] += 1
             if data.name == (SCHEMA, "node"):
                 self._read_origin(data)
             elif (table := self._roots.get(data.name)) is None:
@@ -74,23 +75,24 @@ class Staging:
             elif self._is_wanted(table) or _is_version_table(table):
                 self._load_table(table, data)
 
-    def list_restorable_tables(self) -> list[SharedTable]:
+    def list_restorable_tables(self, is_whole: bool) -> list[SharedTable]:
         """Return the tables whose rows are to be replaced.
 
+        :param is_whole: whether ``backup`` has written the dump, so that no option has left a partition out.
         :raises RequestRefused: the backup lacks a shared table's rows, or has another revision.
         """
         for table in filter(_is_version_table, self._tables):
             self._require_same_revision(table)
         restorable = []
         for table in filter(self._is_wanted, self._tables):
-            if not (lacking := self._find_lacking_part(table)):
+            if not (lacking := self._find_lacking_part(table, is_whole)):
                 self._create(table)
                 self._owners.write(table.oid, sql.SQL("ANALYZE {}").format(get_staging_table(table)))
                 restorable.append(table)
                 self.notes += [
                     f"{part}: the backup lacks this partition, so it counts as newer than the backup"
                     for part in table.partitions
-                    if not part.partitioned and not {(part.schema, part.name), (table.schema, table.name)} & self._found
+                    if not (part.partitioned or any(self._found[each.schema, each.name] for each in (part, table)))
                 ]
             elif table.wanted.declared and not _is_version_table(table):
                 raise _build_refusal(f"The backup lacks the table {lacking}, or its rows.")
@@ -152,19 +154,21 @@ class Staging:
             for table in self._tables
         )
 
-    def _find_lacking_part(self, table: SharedTable) -> str | None:
+    def _find_lacking_part(self, table: SharedTable, is_whole: bool) -> str | None:
         """Return the table or partition whose rows were left out. A partition that is newer than the backup is none."""
+        names = [(part.schema, part.name) for part in table.relations]
         partitions = dict(self.script.partitions)
-        names = [(table.schema, table.name)]
-        if names[0] not in partitions:
-            has_rows = any((part.schema, part.name) in self._found for part in table.relations)
-            return None if has_rows or all(part.partitioned for part in table.relations) else str(table)
-        while names:
-            if (name := names.pop()) not in self._found:
-                if name not in partitions:
-                    return ".".join(name)
-                names += partitions.pop(name)
-        return None
+        for name in names:  # adds those that were dropped since
+            names += partitions.pop(name, ())
+        if not any(name in self._found for name in names):
+            had_no_partitions = is_whole and names[0] in self.script.partitions
+            return None if had_no_partitions or all(part.partitioned for part in table.relations) else str(table)
+        defined = {name for name in names if name in self.script.parents and name not in self.script.partitions}
+        lacking = [name for name in defined if name not in self._found]
+        # With --load-via-partition-root, each partition's rows come under the table's own name.
+        if via_root := self._found[names[0]]:
+            return str(table) if len(lacking) > via_root else None
+        return ".".join(min(lacking)) if lacking else None
 
     def _require_same_revision(self, table: SharedTable) -> None:
         if table.oid not in self._created:
