@@ -166,7 +166,9 @@ def test_older_gateway_waits_with_its_writes_and_yields_to_newer_data(host: Host
     page = client.get(f"{PREFIX}/", environ_base=on_older).text
     assert "accepts no writes yet" in page
     assert f"{PREFIX}/take-over" in page
-    assert "accepts writes now" in client.get(f"{PREFIX}/take-over", environ_base=on_older).text
+    confirmation = client.get(f"{PREFIX}/take-over", environ_base=on_older).text
+    assert "accepts writes now" in confirmation
+    assert "the latest sales may be missing" in confirmation
     older.call("take_over", by="Ada")
     pair.wait(2)
     with older.serve(), host.app.app_context():

@@ -138,9 +138,6 @@ declare_alarms(
     ),
     #: No reference address answers. Fix: Check the upstream router.
     AlarmKind("reference", Sentence("reference addresses")),
-    #: Guests are served, but writes wait for a gateway that may have newer data. Fix: Bring it back. If it is dead,
-    #: press *Take over anyway*.
-    AlarmKind("stale_wait", Sentence("waiting, data may be outdated"), stops="some"),
     #: This gateway can't apply the settings. Fix: Mend the named cause, or change the settings.
     AlarmKind("settings_not_in_force", Sentence("settings not in force")),
 )
@@ -161,6 +158,9 @@ declare_alarms(
     ),
     #: This gateway accepts writes, although its data may be outdated. Fix: Bring the other gateway back, or replace it.
     AlarmKind("stale", Sentence("data may be outdated")),
+    #: Guests are served, but writes wait for a gateway that may have newer data. Fix: Bring it back. If it is dead,
+    #: press *Take over anyway*.
+    AlarmKind("stale_wait", Sentence("waiting, data may be outdated"), stops="some"),
 )
 #: Guests got no answer after a failover, so the role went back. Fix: Check that gateway's switch ports, routes and
 #: firewall. Then fail over to it.
