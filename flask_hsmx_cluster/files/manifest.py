@@ -30,6 +30,7 @@ from .worker_api import Summary
 _TIMESTAMP_RESOLUTION_NS = 50_000_000
 _CHUNK = 1024 * 1024
 _DIRECTORY = b"d"
+_UNREADABLE = b"?"
 _EXAMPLES = 5
 _MAX_UNREADABLE_PATHS = 50
 #: For more changes than this, one flush of the whole file system is faster than one for each.
@@ -235,16 +236,16 @@ class Manifest:
             self.left_out[path] = os.fsdecode(os.path.realpath(self._full_path(path)))
             return False
         stamp = make_file_stamp(status)
-        if former is not None and former.is_stamp_reliable and former.stamp == stamp:
+        if former and former.is_stamp_reliable and former.stamp == stamp and former.content != _UNREADABLE:
             self._entries[path] = former
             return False
         try:
-            content = self._hash_file(path)
+            content = hash_file(self._full_path(path))
         except FileNotFoundError:
             return False
         except OSError:
             self.unreadable.add(path)
-            content = b"?"
+            content = _UNREADABLE
         # After a boot with a flat clock battery, every file is from the future.
         is_stamp_reliable = abs(time.time_ns() - status.st_ctime_ns) > _TIMESTAMP_RESOLUTION_NS
         self._entries[path] = _ManifestEntry(
@@ -252,15 +253,16 @@ class Manifest:
         )
         return False
 
-    def _hash_file(self, path: bytes) -> bytes:
-        digest = hashlib.sha256()
-        descriptor = os.open(self._full_path(path), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
-        try:
-            while piece := os.read(descriptor, _CHUNK):
-                digest.update(piece)
-        finally:
-            os.close(descriptor)
-        return b"f" + digest.digest()
+
+def hash_file(path: bytes) -> bytes:
+    digest = hashlib.sha256()
+    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+    try:
+        while piece := os.read(descriptor, _CHUNK):
+            digest.update(piece)
+    finally:
+        os.close(descriptor)
+    return b"f" + digest.digest()
 
 
 def make_file_stamp(status: os.stat_result) -> FileVersionStamp:

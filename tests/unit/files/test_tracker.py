@@ -7,10 +7,11 @@ import os
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
-from flask_hsmx_cluster.files import tracker
+from flask_hsmx_cluster.files import manifest, tracker
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.tracker import Tracker
@@ -81,6 +82,21 @@ def test_new_file_that_stays_open_and_empty_is_reported(tree: TrackedTree) -> No
     """The peer's full pass copies it, so the trees would differ until the next scan."""
     with (tree.root / "new").open("ab"):
         assert [tree.reported(), tree.reported(tracker.EMPTY_FILE_DELAY_S), tree.reported()] == [[], [{b"new"}], []]
+
+
+def test_unreadable_file_stays_listed_through_scans_until_it_can_be_read(
+    tree: TrackedTree, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The web app shares only what is listed. A busy machine first sees a file when its timestamps have settled."""
+    monkeypatch.setattr(manifest, "_TIMESTAMP_RESOLUTION_NS", -1)
+    tree.reported(tracker.MAX_SCAN_INTERVAL_S)
+    (tree.root / "logo").write_text("private")
+    with patch.object(manifest, "hash_file", side_effect=PermissionError):
+        for _ in range(2):
+            tree.reported(tracker.MAX_SCAN_INTERVAL_S)
+            assert tree.summary.unreadable_paths == ("logo",)
+    assert tree.reported(tracker.MAX_SCAN_INTERVAL_S)
+    assert not tree.summary.unreadable_paths
 
 
 def test_each_write_to_a_memory_mapping_is_reported(tree: TrackedTree, file: int) -> None:
