@@ -35,7 +35,7 @@ def apply_file_permissions(root: str, path: bytes, original: int) -> bool:
     wanted = compute_permissions_of_copy(original)
     *parents, name = path.split(b"/")
     with (
-        _open_subdirectory(root, parents) as parent,
+        open_subdirectory(root, parents) as parent,
         _open_in_directory(name, os.O_PATH | os.O_NOFOLLOW, parent) as entry,
     ):
         status = os.fstat(entry)
@@ -61,7 +61,7 @@ def _get_preserved_mode_bits(mode: int) -> int:
 
 def _recreate_file(root: str, parent: int, name: bytes, mode: int) -> None:
     with (
-        _open_subdirectory(root, [TEMPORARY.encode()]) as temporary,
+        open_subdirectory(root, [TEMPORARY.encode()]) as temporary,
         open(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=parent), "rb") as former,
         open(os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=temporary), "wb") as copy,
     ):
@@ -107,12 +107,15 @@ def _open_in_directory(name: bytes, flags: int, parent: int) -> Iterator[int]:
 
 
 @contextmanager
-def _open_subdirectory(root: str, names: list[bytes]) -> Iterator[int]:
+def open_subdirectory(root: str, names: list[bytes], *, create: bool = False) -> Iterator[int]:
     """Open a subdirectory one path component at a time, because the web app could replace a component with a link."""
     descriptor = os.open(root, _DIRECTORY)
     try:
         for name in names:
             parent = descriptor
+            if create:
+                with suppress(FileExistsError):
+                    os.mkdir(name, dir_fd=parent)
             descriptor = os.open(name, _DIRECTORY, dir_fd=parent)
             os.close(parent)
         yield descriptor

@@ -11,6 +11,7 @@ import signal
 import subprocess
 import tempfile
 import threading
+from collections import defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -19,9 +20,9 @@ from pathlib import Path
 from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
 from ..core.linux.clock import boot_time_s
 from ..errors import ClusterError, cause_of
-from . import dry_run
+from . import dry_run, moves
 from .archive import Archive, create_private_directory
-from .config import HOLDING, STAGING, TEMPORARY, Tree
+from .config import HOLDING, STAGING, TEMPORARY, Tree, compile_exclusions
 from .manifest import FileVersionStamp
 from .modes import apply_file_permissions
 from .rsync import Source, pull
@@ -91,6 +92,8 @@ class Puller:
         # For each tree, the time and the number of each recent batch of deletions.
         self._deleted: dict[str, list[tuple[float, int]]] = {}
         self._new: dict[str, dict[bytes, float]] = {}  # recently created files, with their times
+        # For each tree, the received files that may turn out to be the new names of others.
+        self._arrived: dict[str, set[bytes]] = defaultdict(set)
         self._passive = False
         self._closed = False
         self._processes: set[subprocess.Popen[bytes]] = set()
@@ -108,6 +111,7 @@ class Puller:
                 self._archives.clear()
                 self._deleted.clear()
                 self._new.clear()
+                self._arrived.clear()
                 for result in self.results.values():
                     # After a role change, the deletions that awaited approval no longer apply.
                     result.asks = 0
@@ -160,6 +164,7 @@ class Puller:
         with self._lock:
             if self._passive and name in self._archives:
                 self._archives[name].confirm(stamps, during_pass=name in self._running)
+                self._arrived[name].difference_update(stamps)
 
     @property
     def busy(self) -> bool:
@@ -271,16 +276,33 @@ class Puller:
         # wait for the scan first, because the scan writes the filter rules
         local_files = self._file_count(tree.name)
         former = self.results.get(tree.name)
-        files = (
-            str(self._state.get_receiver_exclude_file_path(tree)),
-            str(self._state.get_deletion_protection_file_path(tree)),
+        if tree.name not in self._arrived and (common_ns := self.common_ns.get(tree.name)):
+            # A restart may have come between the two halves of a move.
+            is_excluded = compile_exclusions(tree.exclude).fullmatch
+            self._arrived[tree.name].update(moves.list_files_changed_since(tree.path, common_ns, is_excluded))
+        arrived_before = self._arrived[tree.name].copy()
+        dry = pull(
+            self._rsync, source, tree, *self._get_rule_files(tree), dry=True, max_deletions=10**9, checksum=repair
         )
-        dry = pull(self._rsync, source, tree, *files, dry=True, max_deletions=10**9, checksum=repair)
         changes = self._dry_run(dry, tree, source, result)
         # Set the permissions first, so that no new content lands in a file that too many users may read.
         mode_problem = self._apply_file_permissions(tree, changes)
-        plan = dry_run.summarise_dry_run(changes, self._list_routine_deletions(tree, changes))
+        routine = self._list_routine_deletions(tree, changes)
+        plan = dry_run.summarise_dry_run(changes, routine)
         _require_free_disk_space(tree, plan.size)
+        progress = self._running[tree.name]
+        progress.of_files = plan.files
+        progress.of_size = plan.size
+        if tree.name not in self._fresh:
+            self._record_new_files(tree, plan.coming)
+        elif tree.name in self._allowed:
+            self._archives[tree.name].start_new_archive()
+        moved = self._pull_moves(tree, source, changes, repair, result) if plan.deleted_files else {}
+        for old in moved.keys() - routine:  # A new name does not make a file short-lived.
+            self._new.get(tree.name, {}).pop(moved[old], None)
+        local_files -= len(arrived_before.intersection(moved.values()))  # they were counted under both names
+        changes = [item for item in changes if not (item.is_deleted and item.path in moved)]
+        plan = dry_run.summarise_dry_run(changes, routine)
         with self._lock:
             asks = dry_run.deletions_need_approval(
                 plan.deleted_files,
@@ -289,31 +311,18 @@ class Puller:
                 self._count_recent_deletions(tree.name),
                 bool(former and former.asks),
             )
-            progress = self._running[tree.name]
-            progress.of_files = plan.files
-            progress.of_size = plan.size
         if asks:
             result.asks = plan.deleted_files
             result.of = local_files
             result.examples = plan.examples
-        archive = self._archives[tree.name]
-        if tree.name not in self._fresh:
-            self._record_new_files(tree, plan.coming)
-        elif not asks:
-            archive.start_new_archive()
-        displaced = [item.path for item in changes if item.update != "." and not (item.is_deleted and asks)]
-        archive.forget_locally_changed_copies(tree.path, displaced)
-        self._require_archive_space(tree, archive.measure_size_of_local_only_files(tree.path, displaced))
-        with self._archive_replaced_and_deleted_files(tree, result) as (holding, received):
-            if any(item.update != "." for item in changes):
-                limit = 0 if asks else plan.deletions
-                argv = pull(self._rsync, source, tree, *files, max_deletions=limit, backup_dir=holding, checksum=repair)
-                self._transfer_files(argv, tree, result, received)
+        received = self._pull_changes(tree, source, changes, 0 if asks else plan.deletions, repair, result)
         # Set the permissions again, because a default ACL may have restricted those of the new entries.
-        mode_problem = self._apply_file_permissions(tree, changes) if mode_problem or received else ""
+        mode_problem = self._apply_file_permissions(tree, changes) if mode_problem or received or plan.files else ""
         result.partly = result.partly or mode_problem
         _remove_staging_directories(tree)
         with self._lock:
+            if not moved and not asks:  # The dry run would have shown the old names of these files.
+                self._arrived[tree.name] -= arrived_before | {item.path for item in changes}
             if not asks:
                 self._fresh.discard(tree.name)
                 if self._allowed.pop(tree.name, None) is None:
@@ -321,6 +330,58 @@ class Puller:
                     self._deleted.setdefault(tree.name, []).append((boot_time_s(), counted))
                 else:  # Deletions that the operator has approved do not count towards the deletion limit.
                     self._deleted.pop(tree.name, None)
+
+    def _pull_moves(
+        self, tree: Tree, source: Source, changes: list[dry_run.RsyncItem], repair: bool, result: PullResult
+    ) -> dict[bytes, bytes]:
+        """Remove the files whose content arrives under another name, and return the new path of each."""
+        leaving = moves.read_sizes(tree.path, (item.path for item in changes if item.is_deleted))
+        if {item.size for item in changes if item.is_received}.intersection(leaving.values()):
+            partly = result.partly
+            self._pull_changes(tree, source, changes, 0, repair, result)
+            result.partly = partly  # An old name may have been in the way. The next transfer reports what lasts.
+        with self._lock:
+            self._arrived[tree.name].difference_update(leaving)
+            arrived = list(self._arrived[tree.name])
+        found = moves.find_moves(tree.path, leaving, moves.read_sizes(tree.path, arrived))
+        moved = {}
+        self._prepare_archive(tree, list(found))
+        with self._archive_replaced_and_deleted_files(tree, result) as (holding, _):
+            for old, new in found.items():
+                if not self._passive:
+                    raise SyncPassAborted("ended")
+                with contextlib.suppress(OSError):  # rsync then deletes the file, or says why it cannot
+                    moves.displace(tree.path, old, holding)
+                    self._arrived[tree.name].discard(new)
+                    moved[old] = new
+        return moved
+
+    def _pull_changes(
+        self,
+        tree: Tree,
+        source: Source,
+        changes: list[dry_run.RsyncItem],
+        deletions: int,
+        repair: bool,
+        result: PullResult,
+    ) -> list[bytes]:
+        """Make the changes of a dry run, with at most so many deletions. Return the received files."""
+        displaced = [item.path for item in changes if item.update != "." and (deletions or not item.is_deleted)]
+        self._prepare_archive(tree, displaced)
+        with self._archive_replaced_and_deleted_files(tree, result) as (holding, received):
+            if any(item.update != "." for item in changes):
+                rules = self._get_rule_files(tree)
+                argv = pull(
+                    self._rsync, source, tree, *rules, max_deletions=deletions, backup_dir=holding, checksum=repair
+                )
+                self._transfer_files(argv, tree, result, received)
+        return received
+
+    def _get_rule_files(self, tree: Tree) -> tuple[str, str]:
+        return (
+            str(self._state.get_receiver_exclude_file_path(tree)),
+            str(self._state.get_deletion_protection_file_path(tree)),
+        )
 
     def _apply_file_permissions(self, tree: Tree, changes: Iterable[dry_run.RsyncItem]) -> str:
         """Give the local entries the modes that a dry run has listed; return the first failure, or ""."""
@@ -341,7 +402,11 @@ class Puller:
                 problem = problem or Sentence("The mode of %(path)s cannot be set: %(why)s.", path=path, why=why)
         return problem
 
-    def _require_archive_space(self, tree: Tree, size: int) -> None:
+    def _prepare_archive(self, tree: Tree, displaced: list[bytes]) -> None:
+        """Find out which of these files only this gateway has, and require the space to archive them."""
+        archive = self._archives[tree.name]
+        archive.forget_locally_changed_copies(tree.path, displaced)
+        size = archive.measure_size_of_local_only_files(tree.path, displaced)
         directory = self._state.directory
         if (
             size
@@ -375,6 +440,8 @@ class Puller:
         try:
             yield holding, received
         finally:
+            with self._lock:
+                self._arrived[tree.name].update(received)
             result.aside = archive.archive_replaced_and_deleted_files(tree.path) or result.aside
         for path in received:
             archive.record_file_copied_from_peer(tree.path, path, since_ns)
@@ -438,17 +505,13 @@ class Puller:
         self._new[tree.name] = dict(by_age[-dry_run.ROUTINE_DELETIONS :])
 
     def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
-        files = (
-            str(self._state.get_receiver_exclude_file_path(tree)),
-            str(self._state.get_deletion_protection_file_path(tree)),
-        )
         names = sorted(map(os.fsencode, paths))
         if not names:
             _require_free_disk_space(tree, 0)
         self._record_new_files(tree, names)
         self._archives[tree.name].forget_locally_changed_copies(tree.path, names)
         with self._archive_replaced_and_deleted_files(tree, result) as (holding, received):
-            argv = pull(self._rsync, source, tree, *files, paths=True, backup_dir=holding)
+            argv = pull(self._rsync, source, tree, *self._get_rule_files(tree), paths=True, backup_dir=holding)
             self._transfer_files(argv, tree, result, received, b"".join(name + b"\0" for name in names))
 
     def _transfer_files(
@@ -472,8 +535,8 @@ class Puller:
 
     def _record_progress(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
         """Record the transfer's progress, and check the free disk space, since more may arrive than was predicted."""
-        result.files = files
-        result.size = size
+        result.files = max(result.files, files)  # a pass may end with a transfer that only deletes
+        result.size = max(result.size, size)
         progress = self._running[tree.name]
         progress.files = files
         progress.size = size

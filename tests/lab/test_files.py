@@ -217,6 +217,17 @@ def test_mass_deletions_wait_for_approval(lab: Lab) -> None:
     wait_alike(lab)
 
 
+def test_renamed_folder_needs_no_approval(lab: Lab) -> None:
+    (tree(lab.a) / "summer").mkdir()
+    (tree(lab.a) / "summer").chmod(0o2775)
+    for number in range(120):
+        put(tree(lab.a) / "summer" / str(number), b"photo %d" % number)
+    wait_until(lambda: len(list(tree(lab.b).glob("summer/[0-9]*"))) == 120, lambda: why(lab))
+    (tree(lab.a) / "summer").rename(tree(lab.a) / "winter")
+    wait_until(lambda: not (tree(lab.b) / "summer").exists(), lambda: why(lab))
+    wait_alike(lab)
+
+
 def test_file_sync_uses_the_backup_link_and_reverses_after_a_failover(lab: Lab) -> None:
     wait_alike(lab)
     lab.faults.pull(lab.a, "sync")

@@ -1,0 +1,64 @@
+"""Tells moved files from deleted ones. rsync shows a move as a deletion and a new file.
+
+A file has moved if its content has arrived under another name. Each arrival accounts for one file, so one new empty
+file does not excuse the deletion of a hundred.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections import defaultdict
+from collections.abc import Callable, Container, Iterable, Iterator
+from contextlib import suppress
+
+from .manifest import hash_file
+from .modes import open_subdirectory
+
+
+def read_sizes(root: str, paths: Iterable[bytes]) -> dict[bytes, int]:
+    """Return the size of each path that is a regular file."""
+    sizes = {}
+    for path in paths:
+        with suppress(OSError):
+            status = os.lstat(os.path.join(os.fsencode(root), path))
+            if stat.S_ISREG(status.st_mode):
+                sizes[path] = status.st_size
+    return sizes
+
+
+def list_files_changed_since(root: str, since_ns: int, is_excluded: Callable[[bytes], object]) -> Iterator[bytes]:
+    """Yield the files whose ``ctime`` is later than a time."""
+    waiting = [b""]
+    while waiting:
+        above = waiting.pop()
+        with suppress(OSError), os.scandir(os.path.join(os.fsencode(root), above)) as entries:
+            for entry in (entry for entry in entries if not is_excluded(entry.name)):
+                if entry.is_dir(follow_symlinks=False):
+                    waiting.append(os.path.join(above, entry.name))
+                elif entry.stat(follow_symlinks=False).st_ctime_ns > since_ns:
+                    yield os.path.join(above, entry.name)
+
+
+def find_moves(root: str, leaving: dict[bytes, int], arrived: dict[bytes, int]) -> dict[bytes, bytes]:
+    """Return the new path of each file that has moved. Both kinds of files are given with their sizes."""
+    sizes = set(leaving.values()) & set(arrived.values())
+    unmatched = defaultdict(list)
+    for path, content in _hash_files(root, arrived, sizes):
+        unmatched[content].append(path)
+    return {path: unmatched[content].pop() for path, content in _hash_files(root, leaving, sizes) if unmatched[content]}
+
+
+def _hash_files(root: str, files: dict[bytes, int], sizes: Container[int]) -> Iterator[tuple[bytes, bytes]]:
+    for path, size in files.items():
+        if size in sizes:
+            with suppress(OSError):  # an unreadable file is not known to have moved
+                yield path, hash_file(os.path.join(os.fsencode(root), path))
+
+
+def displace(root: str, path: bytes, holding: str) -> None:
+    """Move a file into the holding directory, as rsync does with one that it deletes. No link is followed."""
+    *parents, name = path.split(b"/")
+    above = os.fsencode(os.path.relpath(holding, root)).split(b"/")
+    with open_subdirectory(root, parents) as source, open_subdirectory(root, above + parents, create=True) as target:
+        os.rename(name, name, src_dir_fd=source, dst_dir_fd=target)

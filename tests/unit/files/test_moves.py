@@ -1,0 +1,111 @@
+"""A file whose content arrives under another name is no deletion. Every other file still is."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.files import moves
+from tests.support.waiting import wait_until
+
+from .gateway import NAME, RSYNC, Gateway
+
+pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")
+
+
+@pytest.fixture
+def gateway(tmp_path: Path) -> Iterator[Gateway]:
+    """Both gateways have four folders of 12 files. ``twin`` is a copy of ``a/deep``."""
+    gateway = Gateway(tmp_path)
+    for folder, content in {"a": "a {}", "a/deep": "deep {}", "twin": "deep {}", "empty": ""}.items():
+        (gateway.active_root / folder).mkdir()
+        for number in range(12):
+            (gateway.active_root / folder / f"f{number}").write_text(content.format(number))
+    gateway.pull()
+    yield gateway
+    gateway.become_active()
+
+
+def change(gateway: Gateway, command: str) -> None:
+    subprocess.run(["sh", "-ec", command], cwd=gateway.active_root, check=True)
+
+
+def read(root: Path) -> dict[Path, object]:
+    return {path.relative_to(root): path.is_dir() or path.read_text() for path in root.rglob("[!.]*")}
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "mv a b; mv b/deep b/deeper; mv empty twin b",
+        "mv a b; rm b/f1; echo edited > b/f2",
+        "mv a b; echo a file now > a",
+        "mv twin older; mv a twin",
+    ],
+)
+def test_renamed_folders_follow_without_approval(gateway: Gateway, command: str) -> None:
+    change(gateway, command)
+    result = gateway.pull()
+    assert (result.asks, result.error, result.partly, result.aside) == (0, "", "", "")
+    assert read(gateway.passive_root) == read(gateway.active_root)
+
+
+@pytest.mark.parametrize(
+    ("command", "asks"),
+    [
+        ("rm -r twin", 12),
+        ("rm -r empty; touch new", 11),
+        ("mv twin b; rm -r a/deep", 12),
+        ("mv twin b; sed -i s/deep/peed/ b/*", 12),
+        ("mv a a.bak", 24),
+    ],
+)
+def test_files_whose_content_does_not_arrive_need_approval(gateway: Gateway, command: str, asks: int) -> None:
+    change(gateway, command)
+    assert [gateway.pull().asks, gateway.pull().asks] == [asks, asks]
+
+
+def test_folder_moves_while_deletions_await_approval(gateway: Gateway) -> None:
+    change(gateway, "mv a b; rm -r empty")
+    assert gateway.pull().asks == 12
+    assert not list(gateway.passive_root.glob("a/**/f*"))
+    gateway.puller.allow(NAME, 12)
+    gateway.pull()
+    assert read(gateway.passive_root) == read(gateway.active_root)
+
+
+def test_files_that_moved_one_by_one_neither_use_up_nor_widen_the_limit(gateway: Gateway) -> None:
+    change(gateway, "mv a/f* .")
+    gateway.pull(*(f"f{number}" for number in range(12)))
+    assert not gateway.pull().asks
+    change(gateway, "rm twin/f1 twin/f2")
+    assert not gateway.pull().asks
+    change(gateway, "rm f*")
+    assert gateway.pull().asks == 12
+
+
+@pytest.mark.parametrize("has_arrived", [False, True])
+def test_move_is_completed_after_a_restart(gateway: Gateway, has_arrived: bool) -> None:
+    common_ns = max(path.stat().st_ctime_ns for path in gateway.passive_root.rglob("f*"))
+    gateway.puller.common_ns = {NAME: common_ns}
+    wait_until(lambda: gateway.state.touch() or gateway.state.stat().st_ctime_ns > common_ns)
+    gateway.become_active()
+    change(gateway, "mv a b")
+    if has_arrived:
+        shutil.copytree(gateway.active_root / "b", gateway.passive_root / "b")
+    gateway.become_passive()
+    assert not gateway.pull().asks
+    assert read(gateway.passive_root) == read(gateway.active_root)
+
+
+def test_no_file_is_removed_through_a_link(tmp_path: Path) -> None:
+    root = tmp_path / "root"
+    root.mkdir()
+    (tmp_path / "outside").touch()
+    (root / "link").symlink_to(tmp_path)
+    with pytest.raises(NotADirectoryError):
+        moves.displace(str(root), b"link/outside", str(root / "holding"))
