@@ -44,7 +44,6 @@ from .postgres.connections import (
     DatabaseFailure,
     connect,
     fetch_first_value,
-    is_row_conflict_error,
     translate_errors,
 )
 from .postgres.names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
@@ -486,10 +485,7 @@ class Replicator:
         passive_until = fetch_first_value(connection, "SELECT pg_current_wal_flush_lsn()::text")
         streams = subscriptions.read_subscription_states(connection)
         if not (self._stalls.stall and self.following.under_way()):  # a resync stops the stream, but not its stall
-            # A conflicting local row is never overwritten: an operator decides.
-            self._stalled = self._stalls.observe(streams, boot_time_s()) and not is_row_conflict_error(
-                checks.read_last_worker_error(connection)
-            )
+            self._stalled = self._stalls.observe(streams, boot_time_s())
         for stream in streams:
             if stream.reported_lsn != promotion.ZERO_LSN:
                 self._applied[stream.name] = stream.reported_lsn

@@ -19,7 +19,7 @@ from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
-from flask_hsmx_cluster.replication.postgres.connections import find_apply_remedy, is_row_conflict_error
+from flask_hsmx_cluster.replication.postgres.connections import find_apply_remedy
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import table_checks
 from flask_hsmx_cluster.replication.prepare.table_checks import check_for_undeclared_data, check_tables
@@ -373,6 +373,25 @@ def test_truncate_that_cannot_be_applied_is_resolved_by_a_resync(host: Host, mor
     gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})
     gateways.app(gateways.a, "INSERT INTO t (v) VALUES ('newer')")
     gateways.arrives("SELECT v FROM t ORDER BY 1", [("new",), ("newer",)])
+    assert not gateways.b.quarantine()
+
+
+@pytest.mark.parametrize("constraint", ["PRIMARY KEY", "UNIQUE"])
+def test_rows_entered_by_hand_go_to_quarantine_when_they_stall_the_stream(host: Host, constraint: str) -> None:
+    gateways = host(f"CREATE TABLE t (id int {constraint}, v text)")
+    gateways.app(gateways.a, "INSERT INTO t SELECT generate_series(1, 4), 'old'")
+    gateways.arrives("SELECT count(*) FROM t", [(4,)])
+    gateways.b.execute("SET session_replication_role = replica; INSERT INTO t SELECT generate_series(5, 7), 'by hand'")
+    gateways.app(
+        gateways.a,
+        """INSERT INTO t VALUES (5, 'sold'), (6, 'sold'); UPDATE t SET v = 'used' WHERE id IN (1, 5);
+        DELETE FROM t WHERE id IN (2, 3, 6); INSERT INTO t VALUES (2, 'again'); UPDATE t SET id = 7 WHERE id = 4""",
+    )
+    wait_until(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 0)
+    assert gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})["kept"] == 3
+    kept = {(row.operation, row.new_row["id"], row.new_row["v"]) for row in gateways.b.quarantine()}
+    assert kept == {("insert", number, "by hand") for number in "567"}
+    gateways.arrives("TABLE t ORDER BY 1", [(1, "used"), (2, "again"), (5, "used"), (7, "old")])
 
 
 @pytest.mark.parametrize(
@@ -385,7 +404,7 @@ def test_truncate_that_cannot_be_applied_is_resolved_by_a_resync(host: Host, mor
             "ALTER TABLE t DROP CONSTRAINT c",
         ),
         (
-            "SET session_replication_role = replica; INSERT INTO t VALUES (1)",
+            "CREATE UNIQUE INDEX ON rest (v); SET session_replication_role = replica; INSERT INTO t VALUES (2, 'a')",
             "conflicts with the change",
             "DELETE FROM t",
         ),
@@ -401,11 +420,7 @@ def test_apply_failure_names_table_cause_and_remedy(host: Host, cause: str, advi
     failure = checks.read_last_worker_error(gateways.b.connection)
     assert "public.t" in failure
     assert advice in find_apply_remedy(failure)
-    assert is_row_conflict_error(failure) == (advice == "conflicts with the change")
-    if not is_row_conflict_error(failure):
-        assert gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})["ways"] == {
-            SUBSCRIPTION: "resume"
-        }
+    assert gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})["ways"] == {SUBSCRIPTION: "resume"}
     gateways.b.execute(remedy)
     gateways.arrives("TABLE t", [(1, "a")])
 

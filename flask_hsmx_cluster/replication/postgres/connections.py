@@ -26,10 +26,9 @@ from ...core.redaction import REDACTED, remove_row_values
 from ...errors import ClusterError, RequestRefused
 from .names import AGENT_ROLE, SCHEMA
 
-_CONFLICT: Final = "duplicate key|conflict detected|conflicting key"
 #: Remedies for apply errors, by a pattern of PostgreSQL's message. The first match wins.
 _APPLY_REMEDIES: Final = {
-    _CONFLICT: Sentence(
+    "duplicate key|conflict detected|conflicting key": Sentence(
         "A row on the passive gateway conflicts with the change. The PostgreSQL log there names the row. "
         "Delete it as the user postgres after SET session_replication_role = replica, or drop an index that "
         "only the passive gateway has."
@@ -133,11 +132,6 @@ def describe_apply_error(reason: str, table: str) -> str:
 def find_apply_remedy(failure: str) -> str:
     """Return the remedy for an apply error; "" if it is unknown."""
     return next((remedy for pattern, remedy in _APPLY_REMEDIES.items() if re.search(pattern, failure)), "")
-
-
-def is_row_conflict_error(failure: str) -> bool:
-    """Return whether an apply error is a conflict with a local row."""
-    return bool(re.match(_CONFLICT, failure))
 
 
 def parse_table_from_error_context(context: str) -> str:

@@ -29,6 +29,7 @@ class Conflict:
 
     :param name: the table name and the label of the changed row.
     :param present: the active gateway's conflicting row.
+    :param parent: the name of a row that the change refers to, and that was not applied.
     """
 
     kind: Kind
@@ -37,6 +38,7 @@ class Conflict:
     present: Values | None = None
     detail: str = ""
     seen: str = ""
+    parent: str = ""
 
     def error(self) -> DataConflict:
         change = self.change
@@ -85,6 +87,15 @@ class Conflict:
                 return (
                     Sentence("%(name)s has a unique value that another row uses on the active gateway.", name=name),
                     Sentence("Change or delete that row first."),
+                )
+            case "reference" if self.parent:
+                return (
+                    Sentence(
+                        "%(name)s belongs to %(parent)s, which is missing or is another row on the active gateway.",
+                        name=name,
+                        parent=self.parent,
+                    ),
+                    Sentence("Apply the change to that row first, or enter both rows again."),
                 )
             case "reference":
                 return (

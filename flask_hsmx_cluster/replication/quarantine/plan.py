@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import ChainMap, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 
 from ...core.i18n.sentence import Sentence
 from ...errors import Values
@@ -15,6 +16,7 @@ from ..postgres.catalog import Name
 from ..postgres.owner_rights import TableOwnerTransaction
 from . import label
 from .conflicts import Conflict, Kind, OverwriteConsent, row_matches_values
+from .references import ReferenceCheck
 from .source import Change
 from .target import Key, Row, TargetTable, Write
 
@@ -41,14 +43,19 @@ class ReapplyPlan:
     """
 
     def __init__(
-        self, targets: Targets, owners: TableOwnerTransaction, changes: Iterable[Change], applied: set[int]
+        self,
+        targets: Targets,
+        owners: TableOwnerTransaction,
+        changes: Iterable[tuple[TargetTable, Change]],
+        applied: set[int],
+        references: ReferenceCheck,
     ) -> None:
         self._targets = targets
         self._applied = applied
+        self._references = references
         self._adding: set[int] = set()
         keys: dict[TargetTable, set[Key]] = defaultdict(set)
-        for change in changes:
-            target = get_target_table(targets, change)
+        for target, change in changes:
             key = change.key or {}
             needs_row = change.operation != "insert" or target.is_unique(key)
             if key and needs_row and key.keys() <= set(target.table.columns):
@@ -98,6 +105,9 @@ class ReapplyPlan:
                 waits = kind == "order" and not consent.overwrites
                 raise make_conflict("order" if waits else "gone", target, change).error()
             consent.require(make_conflict(kind, target, change, present))
+        if (row or new) and (broken := self._references.find_broken(target, change, present)):
+            parent = label.format_row_name(broken.parent.table.name, "", dict(broken.key))
+            raise replace(make_conflict("reference", target, change), parent=parent).error()
         if change.operation == "delete":
             return target.delete(row) if row else None
         if row is None:

@@ -20,6 +20,7 @@ from ..scope.scope import Scope
 from .conflicts import Conflict, OverwriteConsent, is_transient
 from .plan import ReapplyPlan, get_target_table, make_conflict
 from .receipts import AppliedChangeReceipts
+from .references import ForeignKeys, ReferenceCheck
 from .replay_mode import replay_mode
 from .source import Change, QuarantineReader, Transaction, split_to_fit_memory
 from .target import TargetTable
@@ -42,6 +43,7 @@ class Reapplier:
         self._scope = scope
         self._active_id = active_id
         self._targets: dict[Name, TargetTable] = {}
+        self._foreign_keys = ForeignKeys(self._active, scope)
         self._applied: set[int] = set()
         self._loaded: Mapping[int, Change] = {}
 
@@ -125,8 +127,9 @@ class Reapplier:
         with owner_rights.transaction(self._active) as owners:
             with replay_mode(owners, targets.values(), self._scope, checks=consent.checks) as replay:
                 for chunk in self._load_change_chunks(group):
-                    every = (change for _, changes in chunk for change in changes)
-                    plan = ReapplyPlan(targets, owners, every, applied)
+                    every = [(get_target_table(targets, change), change) for _, changes in chunk for change in changes]
+                    references = ReferenceCheck(self._source, self._foreign_keys, owners, every, applied)
+                    plan = ReapplyPlan(targets, owners, every, applied, references)
                     for transaction, changes in chunk:
                         try:
                             writes = plan.add(changes, consent, whole=len(changes) == len(transaction.sizes))

@@ -19,7 +19,7 @@ from ..postgres.connections import Connection
 from . import worker_api
 from .reapply import Outcomes, Reapplier
 from .receipts import AppliedChangeReceipts
-from .source import CHUNK_ROWS, PreviousChangeIndex, QuarantineReader
+from .source import CHUNK_ROWS, IndexCache, QuarantineReader
 
 
 class _Job(NamedTuple):
@@ -49,7 +49,7 @@ class ReapplyRunner:
         self._setup = setup
         self._open_peer = open_peer
         self._running: tuple[_Job, Future[Outcomes]] | None = None
-        self._chains: dict[str, PreviousChangeIndex] = {}
+        self._indexes = IndexCache()
 
     @handles(worker_api.WorkerReapplyChange)
     def reapply_change(self, request: worker_api.WorkerReapplyChange) -> worker_api.ReapplyProgress:
@@ -84,7 +84,7 @@ class ReapplyRunner:
     def end_reapply(self) -> None:
         if self._running is None or self._running[1].done():
             self._running = None
-            self._chains = {}
+            self._indexes = IndexCache()
             with self._open_own() as active:
                 for on_peer in (False, True):
                     self._reconcile_receipts_with_quarantine(active, on_peer)
@@ -126,4 +126,4 @@ class ReapplyRunner:
     def _open_quarantine_reader(self, on_peer: bool) -> Iterator[QuarantineReader]:
         """Open a quarantine on its own connection, because the connection that writes runs the host app's code."""
         with self._open_peer() if on_peer else self._open_own() as connection:
-            yield QuarantineReader(connection, self._chains)
+            yield QuarantineReader(connection, self._indexes)

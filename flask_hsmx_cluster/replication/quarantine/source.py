@@ -8,15 +8,17 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 from ...core.i18n.sentence import Sentence
 from ...errors import RequestRefused, Values
+from ..postgres.catalog import SharedTable
 from ..postgres.connections import Connection, fetch_first_value
 from ..storage.quarantine_filter import FOUND_BY_COMPARISON, State
 from ..storage.quarantine_store import CHANGE_COLUMNS, NEW_KEY, StoredChange
+from .row_history import Resync, RowHistory
 from .transactions import build_from_clause
 
 #: The maximum number of changes, and of their bytes, that are held in memory at once.
@@ -28,7 +30,10 @@ _MEMBERS: Final = f"""
 SELECT chosen.ids[1], id, state, batch::text, schema_name, table_name, operation = 'truncate',
        coalesce(pg_column_size(new_row), 0) + coalesce(pg_column_size(old_row), 0), id = ANY(chosen.ids)
 FROM {build_from_clause("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
-_CHANGES: Final = f"SELECT {CHANGE_COLUMNS} FROM hsmx_cluster.quarantine WHERE id = ANY(%s)"
+_CHANGES: Final = (
+    f"SELECT {CHANGE_COLUMNS}, term, (end_lsn - '0/0')::bigint FROM hsmx_cluster.quarantine WHERE id = ANY(%s)"
+)
+_STATES: Final = "SELECT id, state FROM hsmx_cluster.quarantine WHERE id = ANY(%s)"
 # An update that changes a row's key is also listed under the new key, because the next change uses that key.
 _PREVIOUS: Final = f"""
 SELECT id, previous FROM (
@@ -48,10 +53,13 @@ _RESYNCING: Final = "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key WHERE bat
 class Change(StoredChange):
     """A change that is to be applied again.
 
+    :param position: the WAL position of its commit.
     :param base: the row before the change, as far as it is known.
     :param waits_for: the id of the row's previous change, if that one is neither applied nor discarded.
     """
 
+    term: int
+    position: int
     base: Values | None = None
     waits_for: int = 0
 
@@ -59,6 +67,11 @@ class Change(StoredChange):
     def compared(self) -> bool:
         """Whether the change was found by comparison. It then describes a row's state, not an actual write."""
         return self.note == FOUND_BY_COMPARISON
+
+    @property
+    def row_after(self) -> Values:
+        """The row after an insert or update, without long values that stayed as they were."""
+        return (self.key or {}) | (self.new_row or {})
 
 
 @dataclass
@@ -113,15 +126,21 @@ class PreviousChangeIndex:
         return self._previous[place] if place < len(self._ids) and self._ids[place] == change_id else 0
 
 
+@dataclass
+class IndexCache:
+    """The indexes of a quarantine that are kept during a job."""
+
+    chains: dict[str, PreviousChangeIndex] = field(default_factory=dict)
+    histories: dict[tuple[Resync, int, tuple[str, ...]], RowHistory] = field(default_factory=dict)
+
+
 class QuarantineReader:
-    """Reads transactions and changes from one gateway's quarantine.
+    """Reads transactions and changes from one gateway's quarantine."""
 
-    :param chains: a cache of :class:`PreviousChangeIndex` objects by batch id, which the caller keeps during a job.
-    """
-
-    def __init__(self, connection: Connection, chains: dict[str, PreviousChangeIndex]) -> None:
+    def __init__(self, connection: Connection, cache: IndexCache) -> None:
         self.connection = connection
-        self._chains = chains
+        self._chains = cache.chains
+        self._histories = cache.histories
 
     def transactions(self, ids: Sequence[int]) -> list[Transaction]:
         """Return the transactions of these changes in the order of their commits.
@@ -166,6 +185,23 @@ class QuarantineReader:
             change.base = base if base and base.keys() >= (change.new_row or {}).keys() else None
             change.waits_for = earlier.id if earlier and earlier.state == "kept" else 0
         return changes
+
+    def read_change(self, change_id: int) -> Change:
+        """Return a change in any state, without its base."""
+        if change := self._read([change_id]).get(change_id):
+            return change
+        raise RequestRefused(Sentence("The quarantine has changed meanwhile."), Sentence("Try again."))
+
+    def read_states(self, ids: Collection[int]) -> dict[int, State]:
+        return dict(self.connection.execute(_STATES, (list(ids),)).fetchall()) if ids else {}
+
+    def read_history(self, change: Change, table: SharedTable, columns: Iterable[str]) -> RowHistory:
+        """Return the changes to a table that came into quarantine together with a change."""
+        resync = Resync(change.batch, change.term, change.compared)
+        names = tuple(sorted(columns))
+        if (resync, table.oid, names) not in self._histories:
+            self._histories[resync, table.oid, names] = RowHistory(self.connection, resync, table, names)
+        return self._histories[resync, table.oid, names]
 
     def _read(self, ids: Iterable[int]) -> dict[int, Change]:
         ids = list(ids)

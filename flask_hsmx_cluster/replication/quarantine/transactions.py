@@ -24,13 +24,14 @@ START: Final[Position] = ("-infinity", "0/0", "0")
 
 # This excludes the changes of an unfinished resync, which still needs them and would quarantine them again.
 _RESYNCED: Final = "batch NOT IN (SELECT batch FROM hsmx_cluster.dirty_key)"
+_IS_TOMBSTONE: Final = f"state = 'discarded' AND schema_name = '{SCHEMA}'"
 _SET_DECIDED_AT: Final = f"""
 UPDATE hsmx_cluster.quarantine SET decided_at = CASE WHEN decided_at IS NULL THEN now() END WHERE id IN (
     SELECT id FROM hsmx_cluster.quarantine
     WHERE (decided_at IS NULL) = (state <> 'kept' OR schema_name = '{SCHEMA}') LIMIT {EXPIRE_ROWS})"""
 _EXPIRED: Final = f"""
 SELECT id FROM hsmx_cluster.quarantine WHERE decided_at < now() - interval '{RETENTION_DAYS} days'
-    AND (state <> 'kept' OR schema_name = '{SCHEMA}') AND {_RESYNCED} LIMIT {EXPIRE_ROWS}"""
+    AND (state <> 'kept' OR schema_name = '{SCHEMA}') AND NOT ({_IS_TOMBSTONE}) AND {_RESYNCED} LIMIT {EXPIRE_ROWS}"""
 # Before a change is deleted, its resulting row is stored as the old row of the next change to the same row.
 _PASS_ON_OLD_ROWS: Final = f"""
 UPDATE hsmx_cluster.quarantine AS heir SET old_row = (
@@ -47,6 +48,26 @@ FROM (
     ) AS version (id, stays)
 ) AS change (id, previous, inherits)
 WHERE inherits AND heir.id = change.id AND old_row IS NULL AND operation <> 'insert' AND state <> 'reapplied'"""
+# Other changes may refer to the row of a discarded one, and must not take another row with that key for it.
+# So a tombstone with only the row's keys stays, hidden like the changes to the cluster's own tables.
+_ONLY_KEYS: Final = "(SELECT jsonb_object_agg(name, {0} -> name) FROM unnest(names) AS name WHERE {0} ? name)"
+_LEAVE_TOMBSTONES: Final = f"""
+WITH parent (address, names) AS MATERIALIZED (
+    SELECT (pg_identify_object_as_address('pg_class'::regclass, coalesce(pg_partition_root(confrelid), confrelid), 0))
+        .object_names, array_agg(DISTINCT attname::text)
+    FROM pg_constraint JOIN pg_index ON indrelid = confrelid
+    JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY(indkey)
+    WHERE contype = 'f' AND (indexrelid = conindid OR indisprimary OR indisreplident) GROUP BY 1)
+UPDATE hsmx_cluster.quarantine SET schema_name = '{SCHEMA}', table_name = schema_name || '.' || table_name,
+    key = {_ONLY_KEYS.format("key")}, new_row = {_ONLY_KEYS.format("new_row")}, old_row = {_ONLY_KEYS.format("old_row")}
+FROM parent WHERE id = ANY(%s) AND state || '' = 'discarded' AND new_row IS NOT NULL
+    AND address = ARRAY[schema_name, table_name]"""
+_DELETE: Final = f"DELETE FROM hsmx_cluster.quarantine WHERE id = ANY(%s) AND NOT ({_IS_TOMBSTONE})"
+_DELETE_UNUSED_TOMBSTONES: Final = f"""
+DELETE FROM hsmx_cluster.quarantine WHERE id = ANY(ARRAY(
+    SELECT id FROM hsmx_cluster.quarantine WHERE {_IS_TOMBSTONE} AND term <> ALL(ARRAY(
+        SELECT DISTINCT term FROM hsmx_cluster.quarantine WHERE state <> 'reapplied' AND schema_name <> '{SCHEMA}'))
+    LIMIT {EXPIRE_ROWS}))"""
 
 
 def build_from_clause(condition: str) -> str:
@@ -143,7 +164,8 @@ def expire_changes(own: Connection) -> ExpiredCountReply:
         if own.execute(_SET_DECIDED_AT.encode()).rowcount == EXPIRE_ROWS:
             return {"deleted": 0, "more": True}
         deleted = _delete(own, _EXPIRED)
-    return {"deleted": deleted, "more": deleted == EXPIRE_ROWS}
+        tombstones = own.execute(_DELETE_UNUSED_TOMBSTONES.encode()).rowcount
+    return {"deleted": deleted, "more": EXPIRE_ROWS in (deleted, tombstones)}
 
 
 def _delete(own: Connection, query: str, *parameters: object) -> int:
@@ -152,4 +174,5 @@ def _delete(own: Connection, query: str, *parameters: object) -> int:
         ids = fetch_first_value(own, f"SELECT ARRAY({query})", *parameters)
         own.execute("SET LOCAL enable_seqscan = off")  # Otherwise PostgreSQL may scan the whole table for each row.
         own.execute(_PASS_ON_OLD_ROWS.encode(), {"ids": ids}, prepare=False)
-        return own.execute("DELETE FROM hsmx_cluster.quarantine WHERE id = ANY(%s)", (ids,)).rowcount
+        tombstones = own.execute(_LEAVE_TOMBSTONES.encode(), (ids,), prepare=False).rowcount
+        return tombstones + own.execute(_DELETE.encode(), (ids,)).rowcount

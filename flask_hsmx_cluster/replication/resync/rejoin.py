@@ -51,7 +51,7 @@ from ..postgres.connections import (
     wait_for_peer_wal_flush,
 )
 from ..postgres.names import SCHEMA, SUBSCRIPTION
-from ..postgres.pgoutput import Decoder, Insert, Update, lsn_to_int
+from ..postgres.pgoutput import Begin, Decoder, Delete, Insert, Truncate, Update, lsn_to_int
 from ..postgres.row_sql import Key
 from ..scope.scope import Scope
 from ..storage import migration_state
@@ -65,7 +65,7 @@ from ..storage.quarantine_store import (
     clear_old_values_of_conflicting_rows,
     quarantine_writes,
 )
-from .row_resync import RowReplacement
+from .row_resync import KeyUse, RowReplacement
 
 Strategy = Literal["resume", "replace", "compare"]
 
@@ -77,6 +77,7 @@ OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
 _WORKER: Final = "SELECT w.pid FROM pg_stat_subscription w JOIN pg_stat_activity USING (pid) WHERE w.subname = {}"
 # Selects only the delete, insert, relation, truncate and update messages of a slot.
 _TOUCHED: Final = "COPY ({} WHERE get_byte(data, 0) IN (68, 73, 82, 84, 85)) TO STDOUT (FORMAT binary)"
+_MESSAGES: Final = "COPY ({}) TO STDOUT (FORMAT binary)"
 # Selects the insert and update messages after a given position, and the relation messages needed to decode them.
 _CREATED: Final = (
     "COPY ({} WHERE get_byte(data, 0) IN (73, 85) AND lsn >= {} OR get_byte(data, 0) = 82) TO STDOUT (FORMAT binary)"
@@ -446,6 +447,7 @@ class _Rejoin:
         sent = read_shared_tables(self._peer, branch.publications, self._scope)
         tables = [table for name, table in sent.items() if copied.get(name, True)]
         self._progress(Sentence("Replacing changed rows"))
+        strays = 0
         with (
             _write_under_replication_origin(self._own, branch.subscription),
             owner_rights.transaction(self._own) as owners,
@@ -466,6 +468,8 @@ class _Rejoin:
             replacement.fetch()
             if not compare:  # a comparison cannot tell which rows the active gateway has changed too
                 replacement.store_base_rows()
+                if branch.subscription in self._stalled:
+                    strays = self._quarantine_stray_rows(replacement, branch, position, tables, unsure)
             if keep_differences or unsure:
                 only = None if keep_differences else unsure
                 batch = uuid4()
@@ -479,7 +483,28 @@ class _Rejoin:
             replacement.apply()
             wait_for_peer_wal_flush(self._peer, position)
             self._own.execute("SELECT pg_replication_origin_xact_setup(%s, now())", (position,))
+        self._kept += strays
         self._replaced += replacement.rows
+
+    def _quarantine_stray_rows(
+        self,
+        replacement: RowReplacement,
+        branch: _DivergedStream,
+        position: str,
+        tables: Sequence[SharedTable],
+        unsure: frozenset[Name],
+    ) -> int:
+        """Quarantine the rows that may have stalled a stream by using a key or unique value of the peer's."""
+        names = {
+            (table.schema, table.name)
+            for table in tables
+            if table.schema != SCHEMA and any(relation.indexes for relation in table.relations)
+        }
+        applied = lsn_to_int(self._find_start_position(branch))
+        query = sql.SQL(_MESSAGES).format(build_slot_peek_query(branch.peer_slot, position, branch.publications))
+        with self._read_peer_slot_messages(branch, query) as messages:
+            uses = _list_key_uses(ChangeKeyResolver(tables), messages, applied)
+            return replacement.quarantine_stray_rows(uuid4(), self._source, names - unsure, uses)
 
     def _quarantine_deletions(
         self,
@@ -565,6 +590,30 @@ def _list_keys_of_created_rows(changes: ChangeKeyResolver, messages: Iterable[by
         key = {name: value for name, value in new.items() if name in (table.key or table.columns)}
         if not key.items() <= old.items():
             yield (table.schema, table.name), key
+
+
+def _list_key_uses(changes: ChangeKeyResolver, messages: Iterable[bytes], applied: int) -> Iterator[KeyUse]:
+    """Yield the keys of a stream's changes. This gateway has the commits before the WAL position ``applied``."""
+    is_applied = False
+    for change in Decoder().decode_all(messages):
+        if isinstance(change, Begin):
+            is_applied = change.final_lsn < applied
+        elif isinstance(change, Truncate):
+            yield from (KeyUse(name, None, None) for name, _ in changes.touched(change))
+        elif isinstance(change, Insert | Update | Delete) and (table := changes.table(change.relation)):
+            new = {} if isinstance(change, Delete) else change.relation.name_values(change.new)
+            old = {}
+            if not isinstance(change, Insert):
+                old = change.relation.name_values(change.old) if change.old else new
+            columns = set(table.key or table.columns)
+            is_identified = columns <= {
+                column.name for column in change.relation.columns if column.in_key or not table.key
+            }
+            # With a deferrable key, an update may take a key before its former row has given it up.
+            for row, is_new in ((old, False), (new and old | new, not (old and table.needs_full_identity))):
+                if row:
+                    key = {name: row.get(name) for name in columns} if is_identified else None
+                    yield KeyUse((table.schema, table.name), key, None if is_applied else is_new)
 
 
 @contextmanager

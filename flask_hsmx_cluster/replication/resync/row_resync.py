@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 from uuid import UUID
 
 from psycopg import sql
@@ -62,7 +62,35 @@ _DIRTY_TABLES: Final = b"""
 SELECT schema_name, table_name, bool_or(key IS NULL) FROM hsmx_cluster.dirty_key GROUP BY 1, 2
 """
 _CREATED_KEYS: Final = b"CREATE TEMP TABLE hsmx_created (schema_name text, table_name text, key jsonb) ON COMMIT DROP"
+# A differing row that the peer has not created was on both gateways before. So its key names the same row on both.
+_MARK_COMMON: Final = b"""
+UPDATE hsmx_cluster.quarantine AS q SET was_common = true
+WHERE batch = %s AND schema_name = %s AND table_name = %s AND operation = 'update' AND NOT EXISTS (
+    SELECT FROM pg_temp.hsmx_created AS c
+    WHERE (c.schema_name, c.table_name, c.key) = (q.schema_name, q.table_name, q.key))
+"""
+_USED_KEYS: Final = b"""
+CREATE TEMP TABLE hsmx_used (number bigint, schema_name text, table_name text, key jsonb, is_new boolean) ON COMMIT DROP
+"""
+#: Selects the rows that the peer's changes expect to find here. The first change that is still to be applied decides.
+_EXPECTED_KEYS: Final = f"""
+SELECT schema_name, table_name, key FROM (
+    SELECT DISTINCT ON (schema_name, table_name, key) * FROM pg_temp.hsmx_used
+    ORDER BY schema_name, table_name, key, is_new IS NULL, number
+) AS first WHERE is_new IS NOT TRUE UNION ALL {_DIRTY_KEYS}"""
 _FORGET_DIRTY: Final = b"DELETE FROM hsmx_cluster.dirty_key WHERE schema_name = %s AND table_name = %s"
+
+
+class KeyUse(NamedTuple):
+    """A key that a change of the peer names. In a table without a key, it is the whole row.
+
+    :param key: None if the change may concern any row.
+    :param is_new: whether the peer had no such row before. None if this gateway has already applied the change.
+    """
+
+    table: Name
+    key: Values | None
+    is_new: bool | None
 
 
 @dataclass
@@ -373,6 +401,39 @@ class RowReplacement:
             )
             excepted = f"TABLE pg_temp.hsmx_created UNION ALL {_DIRTY_KEYS}"
             kept += self._quarantine_changes(table, batch, source, changes, excepted)
+            if created is not None:
+                with self._disable_planner_methods(_LOOPING_JOINS):
+                    self._own.execute(_MARK_COMMON, (batch, table.shared.schema, table.shared.name))
+        return kept
+
+    def quarantine_stray_rows(self, batch: UUID, source: Source, only: Collection[Name], uses: Iterable[KeyUse]) -> int:
+        """Quarantine the rows that are about to be overwritten and never came from the peer, as if entered by hand.
+
+        :param only: the tables to handle.
+        :param uses: the keys of the peer's changes, in their order.
+        """
+        names = set(only) - {(schema, name) for schema, name, whole in self._own.execute(_DIRTY_TABLES) if whole}
+        self._own.execute(_USED_KEYS)
+        with self._own.cursor() as cursor, cursor.copy("COPY pg_temp.hsmx_used FROM STDIN") as copy:
+            for number, use in enumerate(uses):
+                if use.key is None:
+                    names.discard(use.table)
+                elif use.table in names:
+                    copy.write_row((number, *use.table, Jsonb(use.key), use.is_new))
+        self._own.execute("ANALYZE pg_temp.hsmx_used")
+        kept = 0
+        for table in self._tables_with_marked_rows(names):
+            changes = table.select(
+                "SELECT text 'insert', {row_key}, {row}, NULL::jsonb FROM ({select} AND {touched}) AS o "
+                "WHERE NOT EXISTS (SELECT FROM {new} AS n WHERE {old_text} = {new_text})",
+                _CHANGE_TYPES,
+                old_text=build_row_text_sql(table.ours.fields("o")),
+                new_text=build_row_text_sql(table.ours.fields("n")),
+                select=table.ours.select(table.shared.columns),
+                row_key=table.as_json("o", table.shared.key),
+                row=table.as_json("o"),
+            )
+            kept += self._quarantine_changes(table, batch, source, changes, _EXPECTED_KEYS)
         return kept
 
     def _quarantine_changes(

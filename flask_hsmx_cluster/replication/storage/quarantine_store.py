@@ -55,10 +55,15 @@ TRANSACTION: Final = "kept_at, end_lsn, (CASE xid WHEN 0 THEN id + 4294967296 EL
 # This upgrade is outside the versioned schema migrations, so that a downgrade stays possible.
 # No hash index is used, because it gets slow when many changes have the same key.
 _UPGRADE: Final = f"""
-ALTER TABLE hsmx_cluster.quarantine ADD COLUMN IF NOT EXISTS decided_at timestamptz;
+ALTER TABLE hsmx_cluster.quarantine ADD COLUMN IF NOT EXISTS decided_at timestamptz,
+    ADD COLUMN IF NOT EXISTS was_common boolean;
 DROP INDEX IF EXISTS hsmx_cluster.quarantine_key;
 CREATE INDEX IF NOT EXISTS quarantine_row ON hsmx_cluster.quarantine (jsonb_hash(key));
-CREATE INDEX quarantine_transaction ON hsmx_cluster.quarantine ({TRANSACTION})
+CREATE INDEX IF NOT EXISTS quarantine_transaction ON hsmx_cluster.quarantine ({TRANSACTION})
+"""
+_IS_UPGRADED: Final = """
+SELECT to_regclass('hsmx_cluster.quarantine_transaction') IS NOT NULL FROM pg_attribute
+WHERE attrelid = 'hsmx_cluster.quarantine'::regclass AND attname = 'was_common'
 """
 #: The key that a row has after a change.
 NEW_KEY: Final = (
@@ -160,8 +165,8 @@ class QuarantinedRow(StoredChange):
 
 
 def upgrade_table(own: Connection) -> None:
-    """Add the columns and indexes of version 0.3 to the quarantine table, unless they exist."""
-    if not fetch_first_value(own, "SELECT to_regclass('hsmx_cluster.quarantine_transaction')"):
+    """Add the columns and indexes of version 0.3 and later to the quarantine table, unless they exist."""
+    if not fetch_first_value(own, _IS_UPGRADED):
         own.execute(_UPGRADE.encode())
 
 
@@ -426,8 +431,8 @@ def read_row(own: Connection, row_id: int, max_length: int) -> QuarantinedRow | 
 
     :param max_length: each value is truncated to this many characters.
     """
-    query = f"SELECT {_select_columns(max_length)} FROM hsmx_cluster.quarantine WHERE id = %s"
-    values = own.execute(query.encode(), (row_id,)).fetchone()
+    query = f"SELECT {_select_columns(max_length)} FROM hsmx_cluster.quarantine WHERE id = %s AND schema_name <> %s"
+    values = own.execute(query.encode(), (row_id, SCHEMA)).fetchone()
     return None if values is None else QuarantinedRow(*values)
 
 

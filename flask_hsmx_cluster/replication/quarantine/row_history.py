@@ -1,0 +1,92 @@
+"""Finds the quarantined changes that wrote a row, by the values with which other rows refer to it."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+from ...errors import Values
+from ..postgres.catalog import SharedTable
+from ..postgres.connections import Connection
+from ..postgres.names import SCHEMA
+
+# One resync stores what it finds by comparison in batches of their own. Such a change has no place in the commit order,
+# and its update of an unknown row may have been an insert. Versions before 0.5 lack the column was_common.
+# The second table name is that of tombstones.
+_VERSIONS: Final = f"""
+SELECT id, CASE xid WHEN 0 THEN 0 ELSE end_lsn - '0/0' END::bigint,
+    ARRAY(SELECT (key || new_row) ->> name FROM unnest(%(columns)s::text[]) AS name),
+    operation = 'insert' OR xid = 0 AND old_row IS NULL AND to_jsonb(q) ->> 'was_common' IS NULL
+        OR EXISTS (SELECT FROM unnest(%(columns)s::text[]) AS name WHERE key -> name <> new_row -> name)
+FROM hsmx_cluster.quarantine AS q
+WHERE (schema_name, table_name) IN ((%(schema)s, %(table)s), ('{SCHEMA}', %(schema)s || '.' || %(table)s))
+    AND new_row IS NOT NULL AND (batch = %(batch)s OR term = %(term)s AND (xid = 0 OR %(compared)s))"""
+_WORD: Final = 1 << 64
+
+
+class Resync(NamedTuple):
+    """Says how a change came into quarantine. After a resync, the same key may name another row."""
+
+    batch: str
+    term: int
+    compared: bool
+
+
+class Version(NamedTuple):
+    """A change that wrote a row. ``position`` is the WAL position of its commit, or 0 if that is unknown."""
+
+    position: int
+    id: int
+
+
+class RowHistory:
+    """An index of one table's quarantined changes by some unique columns. It is read only once, for speed.
+
+    To save memory, each entry is one number of three words: the hash of the values, and a :class:`Version`.
+    """
+
+    def __init__(self, source: Connection, resync: Resync, table: SharedTable, columns: Sequence[str]) -> None:
+        self._types = {name: table.every[name].type.base.rpartition(".")[2] for name in columns}
+        self._writes: list[int] = []
+        self._creations: list[int] = []
+        given = {**resync._asdict(), "schema": table.schema, "table": table.name, "columns": list(columns)}
+        with source.transaction(), source.cursor("hsmx_history") as cursor:
+            cursor.itersize = 10_000
+            for change_id, position, values, creates in cursor.execute(_VERSIONS.encode(), given):
+                entry = (self._hash(values) * _WORD + position) * _WORD + change_id
+                self._writes.append(entry)
+                if creates:
+                    self._creations.append(entry)
+        self._writes.sort()
+        self._creations.sort()
+
+    def find_write(self, row: Values, position: int) -> Version | None:
+        """Return the last change of a row, up to the commit at a position."""
+        return self._find(self._writes, row, position)
+
+    def find_creation(self, row: Values, position: int) -> Version | None:
+        """Return the last insert or change of key that gave a row its key, up to the commit at a position."""
+        return self._find(self._creations, row, position)
+
+    def _find(self, entries: list[int], row: Values, position: int) -> Version | None:
+        wanted = self._hash(map(row.get, self._types))
+        if place := bisect_left(entries, (wanted * _WORD + position + 1) * _WORD):
+            found, version = divmod(entries[place - 1], _WORD * _WORD)
+            if found == wanted:
+                return Version(*divmod(version, _WORD))
+        return None
+
+    def _hash(self, values: Iterable[str | None]) -> int:
+        return hash(tuple(map(_normalise, self._types.values(), values)))
+
+
+def _normalise(kind: str, value: str | None) -> str | None:
+    """Return one spelling for all that a type takes as equal."""
+    if value and kind == "citext":
+        return value.lower()
+    if value and kind == "bpchar":
+        return value.rstrip(" ")
+    if value and kind == "numeric" and "." in value:
+        return value.rstrip("0").removesuffix(".")
+    return value
