@@ -250,7 +250,7 @@ def run(
     log.info("Agent is stopping")
     notify_stopping()
     if not leaving.is_set():
-        loop.deliver_writes(agent.newest_data.has_peer_files)
+        loop.deliver_writes(agent.newest_data.are_files_under_way)
     jobs.begin_shutdown()
     if leaving.is_set():
         loop.end()

@@ -273,7 +273,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
                 return
             for message in self._worker.receive() or ():
                 if message.get("event") == "changed":
-                    self._state.record_change(message["trees"])
+                    self._state.record_change(message["trees"], boot_time_s())
                     self._changes.append(
                         PullChanges(
                             incarnation=message["incarnation"], revision=message["revision"], trees=message["trees"]
@@ -308,7 +308,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         trees = request.trees
         last_change = self._last_change
         self._last_change = (request.incarnation, request.revision)
-        self._state.record_change(trees)
+        self._state.record_change(trees, boot_time_s())
         if self._cluster.role() == "passive" and self._peer_credentials:
             missed = (
                 last_change is None or last_change[0] != request.incarnation or request.revision > last_change[1] + 1
@@ -513,10 +513,13 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
 
     def await_delivery(self) -> bool:
         """On the active gateway: wait a moment for the peer to have the latest changes, and return whether it has."""
-        return wait_until(self.has_peer_files, DELIVERY_TIMEOUT_S, DELIVERY_POLL_INTERVAL_S)
+        names = self._list_tree_names()
+        return wait_until(
+            lambda: self._state.synchronised.issuperset(names), DELIVERY_TIMEOUT_S, DELIVERY_POLL_INTERVAL_S
+        )
 
-    def has_peer_files(self) -> bool:
-        return self._state.synchronised.issuperset(self._list_tree_names())
+    def are_files_under_way(self, since: float) -> bool:
+        return any(self._state.is_under_way(name, since, boot_time_s()) for name in self._list_tree_names())
 
     @handles(api.SyncFiles)
     def sync_files(self) -> api.SyncResult:

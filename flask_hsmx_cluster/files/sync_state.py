@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
 from ..core.i18n.sentence import Sentence
@@ -15,6 +15,9 @@ SHARING_TIMEOUT_S = 3.0
 ACCESS_REMEDY = Sentence(
     "Give the agent's user read and write access, and add the directory to ReadWritePaths of the agent's systemd unit."
 )
+#: A change is usually noticed within the first of these times, in seconds. One after the second is a new change.
+NOTICE_S = 0.1
+BUSY_AFTER_S = 0.5
 
 
 @dataclass
@@ -36,6 +39,7 @@ class SyncState:
     questions: Mapping[str, int] = field(default_factory=dict)
     synchronised: set[str] = field(default_factory=set)
     synchronised_at: dict[str, str] = field(default_factory=dict)
+    _changed_at: dict[str, float] = field(default_factory=dict)
     _unreadable_since: dict[str, float] = field(default_factory=dict)
 
     def record_comparison(self, equal: dict[str, bool], now: float, wall: str) -> None:
@@ -60,9 +64,15 @@ class SyncState:
             return False
         return name not in self.details or self.details[name].modes == summary.modes
 
-    def record_change(self, names: Iterable[str]) -> None:
+    def record_change(self, names: Collection[str], now: float) -> None:
         """Record a change on one gateway. The trees count as different until the next comparison."""
         self.synchronised.difference_update(names)
+        self._changed_at |= dict.fromkeys(names, now)
+
+    def is_under_way(self, name: str, since: float, now: float) -> bool:
+        """Return whether a tree's changes up to a moment are worth waiting for. A busy tree never becomes equal."""
+        is_busy = self._changed_at.get(name, since) > since + BUSY_AFTER_S
+        return now < since + NOTICE_S or not (is_busy or name in self.synchronised or self.peer_declares_no_files)
 
 
 def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, now: float) -> TreeStatus:

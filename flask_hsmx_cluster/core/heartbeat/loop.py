@@ -76,8 +76,6 @@ REFERENCE_CHECK_INTERVAL_S = 10.0
 CLOCK_STEP_S = 0.5
 #: An agent that stops after a drain waits this many seconds for its last hooks.
 LAST_STAGE_TIMEOUT_S = 0.5
-#: A stop waits only this many seconds for files: a busy directory is never equal, and the portal may be down already.
-FILES_DELIVERY_TIMEOUT_S = 1.0
 DELIVERY_POLL_INTERVAL_S = 0.05
 _ROLE_NAMES: dict[Role | None, str] = {None: "standalone", **{role: role.name.lower() for role in Role}}
 
@@ -281,12 +279,12 @@ class HeartbeatLoop:
     def listen_to_workers(self) -> None:
         self.call(self._listen_to_workers)
 
-    def deliver_writes(self, has_peer_files: Callable[[], bool]) -> None:
+    def deliver_writes(self, are_files_under_way: Callable[[float], bool]) -> None:
         """Before a stop, give a peer that can catch up some seconds for it. This gateway goes on serving meanwhile."""
-        files_until = boot_time_s() + FILES_DELIVERY_TIMEOUT_S
+        began_at = boot_time_s()
 
         def is_over() -> bool:
-            has_files = has_peer_files() or boot_time_s() > files_until
+            has_files = not are_files_under_way(began_at)
             return self._runtime is None or not self._runtime.core.newest.delays_stop(has_files)
 
         with contextlib.suppress(ClusterError, TimeoutError):

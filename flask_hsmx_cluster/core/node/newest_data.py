@@ -40,8 +40,8 @@ class NewestDataManager(AgentPart, Manager):
         self.compare_rows: Callable[[], Rows] = lambda: Rows.SAME
         #: Is told whether the rows are newer, and returns whether the files are; None if that is not known yet.
         self.compare_files: Callable[[bool], bool | None] = lambda _has_newer_rows: False
-        #: Returns at once whether the peer has this gateway's latest files.
-        self.has_peer_files: Callable[[], bool] = lambda: True
+        #: Returns at once whether the peer still copies files that were saved up to a time on the boot clock.
+        self.are_files_under_way: Callable[[float], bool] = lambda _since: False
         #: the jobs that wait for :meth:`may_follow`
         self.waiting_jobs: list[str] = []
         self._follows_after: int | None = None  # this gateway's last term, once its writes need no protection

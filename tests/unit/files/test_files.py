@@ -433,7 +433,10 @@ def test_directory_counts_as_synchronised_only_if_both_gateways_digests_are_equa
     assert state() == "behind", "nobody has compared them yet"
     sync_state.record_comparison({"a": True}, 1.0, "today")
     assert state() == "synchronised"
-    sync_state.record_change(["a"])
+    assert not sync_state.is_under_way("a", since=10.0, now=11.0)
+    sync_state.record_change(["a"], 10.0)
+    assert sync_state.is_under_way("a", since=10.0, now=11.0)
+    assert not sync_state.is_under_way("a", since=9.0, now=11.0), "a stop does not wait for a busy directory"
     assert state() == "behind"
     sync_state.record_comparison({"a": False}, 2.0, "today")
     assert state() == "behind"
