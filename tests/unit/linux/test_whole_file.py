@@ -61,4 +61,5 @@ def test_no_module_writes_a_file_in_another_way() -> None:
     assert {name for name, text in sources.items() if writes.search(text)} == {
         "core.linux.ports",  # sysctls
         "files.modes",  # it flushes and renames by descriptors, because the web app may replace each directory
+        "replication.backup.cli",  # a named pipe, which cannot be replaced
     }
