@@ -314,9 +314,9 @@ class Core:
         else:
             self.phase = Phase.LISTENING
             self.passive.listen_until = max(self.passive.listen_until, now + 3 * timing.pace_s)
-        self.newest.on_stall()
         self.passive.peer_passive_since = None
         self._next_beat = self.passive.next_probe = now
+        self.newest.on_stall()
         return self._drain()
 
     def is_lease_expired(self, at: float) -> bool:

@@ -162,8 +162,10 @@ class NewestData:
             self._on_active_peer(beat)
         if not self.is_strict():
             return
-        if core.role is Role.PASSIVE and (beat.synchronous or beat.role is Role.ACTIVE):
-            self._may_lack = core.behind = not (beat.synchronous or self._is_newer)
+        if core.role is Role.PASSIVE and beat.role is Role.ACTIVE:
+            self._may_lack = core.behind
+        elif core.role is Role.PASSIVE and beat.synchronous:  # a handover has delivered the rest
+            self._may_lack = core.behind = False
         if beat.synchronous or beat.role is Role.ACTIVE:
             self._forgotten = Position.BEHIND
         elif before and core.contact_since == core.now and _has_forgotten_term(before, beat):
