@@ -172,6 +172,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
         self._failure: ClusterError | None = None
         self._retry_at = 0.0
         self._starts = Backoff(FOLLOW_INTERVAL_S)  # of copies and resyncs
+        # Subscriptions resume by themselves after a boot. Only a resync checks the tables, and shortens a backlog.
+        self._has_begun_resync = False
         self._situation: object = None
         self._creating = False
         # The clean-up request that was already sent to the replicator while outside of a cluster.
@@ -474,7 +476,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
         report = self._report
         if report.get("following", {}).get("under_way"):
             return str(report["following"]["step"])
-        if report.get("follows") and not report["following"]["error"]:
+        if self._has_begun_resync and report.get("follows") and not report["following"]["error"]:
             self._starts.reset()
             return Sentence("replicating")
         if not (fetches or self._may_follow()):
@@ -492,6 +494,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
             system=fork["system"],
         )
         self._worker.send(worker_api.Follow(fork=point))
+        self._has_begun_resync = True
         self._report = self._worker.send(worker_api.GetReport())
         return Sentence("starting replication")
 

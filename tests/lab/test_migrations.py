@@ -186,9 +186,6 @@ def test_gateway_with_an_old_schema_does_not_replicate_and_reports_the_reason(
         sold = {sell(connection) for _ in range(5)}
     lab.faults.power_on(passive)
     passive.wait_until_ready()
-    # This calls for a resync. A stream that simply resumes reports the missing column as apply_stopped instead.
-    with passive.postgres_in_place().connect() as connection:
-        connection.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
     remedy = f"migration on {passive.node_name}"
     wait_until(partial(advises, passive, "not_following", remedy), described(lab))
     assert "no column shape" in alarms(passive)["not_following"]["text"]
