@@ -63,6 +63,7 @@ class Internet:
         self.partly_blocked: set[str] = set()  #: guests miss something, although some connections are answered
         self.misleading: set[str] = set()  #: guests are served, and the test packet fails
         self.forging = False  #: the guests sleep, but for one who fakes bad news
+        self.asleep = False  #: nobody tries anything
         guests = world.lan.guests
         for index in range(len(guests), GUESTS):
             guests.append(Guest(world, index))
@@ -116,7 +117,8 @@ class Internet:
     def _connect(self, browser: Browser) -> None:
         world = self.world
         reached = (machine for machine in world.machines.values() if machine.mac == browser.device.cache)
-        gateway = next(filter(world.lan.can_receive, reached), None) if browser.forged == self.forging else None
+        is_awake = browser.forged == self.forging and not self.asleep
+        gateway = next(filter(world.lan.can_receive, reached), None) if is_awake else None
         if gateway is not browser.gateway:
             browser.gateway = gateway
             browser.failing_since = None

@@ -73,18 +73,28 @@ def test_invisible_fault_is_named_and_counted_apart() -> None:
     assert find([blow(harms.INVISIBLE, "a", 0, 50)], (0, 90)) == ["offline"]
 
 
-def test_only_a_recent_trial_damps_the_next() -> None:
-    second = blow(harms.SILENT, "b", 50, 900)
-    assert find([blow(harms.SILENT, "a", 0, 20), second], (50, 600), moves=(8,)) == ["(a trial is damped)"]
-    assert find([blow(harms.SILENT, "a", 0, 20), second], (50, 900), moves=(8,)) == ["offline"]
-    assert find([blow(harms.FACT, "a", 0, 20), second], (50, 600), moves=(0.1,)) == ["offline"]
+def test_neither_a_trial_nor_a_return_excuses_a_later_outage() -> None:
+    first = blow(harms.SILENT, None, 0, 20)
+    assert find([first, blow(harms.SILENT, "b", 50, 90)], (50, 90), moves=(8,)) == ["offline"]
+    assert find([first, blow(harms.SILENT, "a", 50, 90)], (50, 90), moves=(8, 16)) == ["offline"]
 
 
-def test_return_bars_trials_until_the_role_moves_again() -> None:
-    blows = [blow(harms.SILENT, "b", 0, 50), blow(harms.REQUEST, "a", 10, 10), blow(harms.SILENT, "a", 900, 999)]
-    assert find(blows, (900, 999), moves=(10, 20)) == ["(a trial is barred after a return)"]
-    requests = [blow(harms.REQUEST, "a", 100, 100), blow(harms.REQUEST, "b", 200, 200)]
-    assert find(blows + requests, (900, 999), moves=(10, 20, 100, 200)) == ["offline"]
+@pytest.mark.parametrize(
+    ("harm", "traits", "offline_s", "expected"),
+    [
+        (harms.SILENT, Trait.NONE, 40, "(maintenance does not yield to traffic)"),
+        (harms.SILENT, Trait.NONE, 80, "offline"),
+        (harms.FACT, Trait.ONE_NETWORK, 40, "(maintenance does not yield to a partial fault)"),
+        (harms.FACT, Trait.NONE, 3, "offline"),
+        (harms.DEATH, Trait.NONE, 6.5, "(maintenance yields late to a death)"),
+        (harms.DEATH, Trait.NONE, 7.5, "offline"),
+    ],
+)
+def test_maintenance_must_yield_to_what_surely_cuts_all_guests_off(
+    harm: Harm, traits: Trait, offline_s: float, expected: str
+) -> None:
+    blows = [blow(harms.REQUEST, "b", 0, 50, Trait.MAINTENANCE), blow(harm, "a", 10, 100, traits)]
+    assert find(blows, (10, 10 + offline_s)) == [expected]
 
 
 @pytest.mark.parametrize(
@@ -171,15 +181,16 @@ def test_pause_beyond_the_repair_is_worse_than_one_gateway_and_is_named_as_grown
     assert not list(compare_with_control(old))
     assert [each.name for each in compare_with_control(new)] == ["worse than one gateway"]
     results = [[{"episode": 1, "cell": "cell", "findings": [], "figures": measure(each)}] for each in (new, old)]
-    assert format_table(*results).endswith("\n- cell: 11.0 -> 20.0 s")
+    assert format_table(*results).endswith("\n- cell: pause of sales, s: 11.0 -> 20.0")
 
 
-def test_lab_has_every_cell_and_the_simulator_lacks_only_the_unused_port() -> None:
+def test_lab_has_every_cell_and_the_simulator_lacks_only_what_the_cores_do_not_decide() -> None:
     in_lab, in_simulator = (
         {episode.cell for episode in list_cells(1, stage.TABLE_SITE, stage.PACE)} for stage in (lab, simulated)
     )
     assert in_lab >= {f"{state}/{event}/active" for state in STATES for event in EVENTS}
-    assert {cell.split("/")[0] for cell in in_lab - in_simulator} == {"unused_port_unplugged"}
+    lacking = {cell.split("/")[0] for cell in in_lab - in_simulator}
+    assert lacking == {"unused_port_unplugged", "names_at_gateway", "names_outside", "udp_only", "dead_server"}
 
 
 def test_critical_alarm_of_a_healthy_site_is_a_violation() -> None:
@@ -228,11 +239,34 @@ def test_interrupted_run_goes_on_with_the_missing_episodes(tmp_path: Path) -> No
         ("none", harms.SILENT, "offline", "unknown", []),
         ("none", harms.SILENT, "unknown", "partly_offline", ["wrong headline"] * 2),
         ("some", harms.INVISIBLE, "partly_offline", "protected", ["no headline shows fault"]),
+        (None, harms.HARMLESS, "protected", "protected", []),
+        (None, harms.HARMLESS, "unknown", "unknown", ["wrong headline"] * 2),
+        (None, harms.SILENT, "offline", "protected", ["wrong headline"]),
+        (None, harms.FACT, "offline", "protected", ["wrong headline"]),
     ],
 )
 def test_headline_must_say_what_guests_get(
     served: Served, harm: Harm | None, holder_says: str, other_says: str, expected: list[str]
 ) -> None:
-    sight = Sight(served, {"a": holder_says, "b": other_says})
+    sight = Sight(served, {"a": holder_says, "b": other_says}, formerly_served=3)
     faults = [blow(harm, "b", 0, 100)] if harm else []
+    assert [finding.name for finding in list_wrong_headlines(sight, faults, "a", 30)] == expected
+
+
+@pytest.mark.parametrize(
+    ("traits", "formerly_served", "state", "reason", "expected"),
+    [
+        (Trait.SILENCES, 3, "unknown", "", []),
+        (Trait.SILENCES, 3, "unprotected", "", ["wrong headline"]),
+        (Trait.UPSTREAM, 1, "unknown", "", []),
+        (Trait.UPSTREAM, 3, "unknown", "", ["wrong headline"]),
+        (Trait.UPSTREAM, 3, "offline", "Ask the provider.", []),
+        (Trait.UPSTREAM, 3, "offline", "Check the cable.", ["provider not named"]),
+    ],
+)
+def test_headline_of_an_outage_says_what_could_be_seen(
+    traits: Trait, formerly_served: int, state: str, reason: str, expected: list[str]
+) -> None:
+    sight = Sight("none", {"a": state}, reasons={"a": reason}, formerly_served=formerly_served)
+    faults = [blow(harms.SILENT, None, 0, 100, traits)]
     assert [finding.name for finding in list_wrong_headlines(sight, faults, "a", 30)] == expected

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.bench.results import REPOSITORY, describe_commit
 
-from .report import format_table
+from .report import format_scenario, format_table
 from .run import Result, list_violations, play_episode, play_episodes, read_results, summarise
 from .schedule import SCENARIOS, Episode, draw_episode, try_kinds
 from .table import list_cells
@@ -58,6 +58,8 @@ def main(arguments: Sequence[str]) -> int:
         print("\ninterrupted; call it again to go on from here", file=sys.stderr)
     if options.table:
         print(f"\n{format_table(results, earlier)}\n")
+    elif options.scenario:
+        print(*(format_scenario(result) for result in results if "error" not in result), sep="\n")
     print(f"{summarise(results)}\nThe results are in {path}.")
     return int(any(map(list_violations, results)))
 
@@ -73,7 +75,11 @@ def _play(options: argparse.Namespace, number: int) -> Result:
         sys.exit(f"No such site. There are {', '.join(site.name for site in stage.SITES)}.")
     episode = draw_episode(options.seed, number, sites, stage.PACE)
     if options.scenario:
-        episode = Episode(options.seed, number, episode.site, SCENARIOS[options.scenario])
+        steps = SCENARIOS[options.scenario]
+        fits = all(fault.kind in episode.site.kinds for step in steps for fault in step.faults)
+        if options.sites and not fits:
+            sys.exit(f"Only the table's site has the scenario {options.scenario}. Leave --sites out.")
+        episode = Episode(options.seed, number, episode.site if fits else stage.TABLE_SITE, steps)
     if options.kinds:
         if unknown := set(options.kinds) - episode.site.kinds.keys():
             sys.exit(f"The site {episode.site.name} has no {', '.join(unknown)}, but {', '.join(episode.site.kinds)}.")

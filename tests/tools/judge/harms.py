@@ -12,6 +12,8 @@ SERVICES: tuple[Service, ...] = ("browse", "buy")
 FACT_S = 2.0
 DEATH_S = 5.0
 SILENT_S = 30.0
+#: A gateway in maintenance waits three leases before it takes over from a dead one.
+DEATH_IN_MAINTENANCE_S = 7.0
 #: A database may be away this long, for an upgrade, before its absence is a fact.
 DATABASE_GRACE_S = 10.0
 #: A gateway whose programs have started or resumed counts as able to serve this much later.
@@ -22,7 +24,7 @@ CLEAN_STOP_WAIT_S = 10 * STALE_WAIT_S
 
 
 class Trait(Flag):
-    """What a kind of fault means for the data, beyond its harm."""
+    """What a kind of fault means beyond its harm."""
 
     NONE = 0
     HOLDS_COPY = auto()  #: the standby may fall behind
@@ -32,6 +34,11 @@ class Trait(Flag):
     CUTS_LINKS = auto()  #: the gateways hear each other only on the guests' network
     CUTS_LAN = auto()  #: they hear each other only on their own links
     SPLITS = auto()  #: they hear each other nowhere, and guests reach both
+    MAINTENANCE = auto()
+    ONE_NETWORK = auto()  #: the guests of the other networks are still served
+    SILENCES = auto()  #: the guests' attempts do not reach the gateway
+    UPSTREAM = auto()  #: the provider fails both gateways alike
+    FORGES = auto()  #: one guest looks like several who get nothing
 
 
 @dataclass(frozen=True)
@@ -41,7 +48,7 @@ class Harm:
     :param browse_s: how long guests may be offline while one gateway could serve.
     :param buy_s: the same for logins and sales.
     :param stops: what the gateway cannot do while the fault lasts, and for ``recovery_s`` after it.
-    :param moves: whether the role may leave the gateway: not at all, as a damped trial, or at once.
+    :param moves: whether the role may leave the gateway: not at all, as a trial, or at once.
     :param visible: some rule of the product can see it.
     """
 

@@ -11,6 +11,8 @@ from .record import FOREVER, Absence, Blow, Record, Write, other
 from .schedule import Episode, Fault, Step
 
 POLL_S = 1.0
+#: While a fault lasts, the headlines are counted this often.
+LOOK_S = 5.0
 #: After the last repair, a pair gets this long to be whole: without a critical alarm, and with every write in service.
 RECOVERY_S = 120.0
 #: It must stay so for this many polls.
@@ -84,8 +86,9 @@ class Player:
         gateway = self._record.holder
         before = 0.0
         for at, event, number in sorted(events):
-            self._wait(at - before)  # a slow deed, such as a boot, delays all that follow
-            if at - before >= QUICK_S and not self._episode.cell:  # a cell's faults last equally long in each run
+            self._watch(at - before)  # a slow deed, such as a boot, delays all that follow
+            # A cell's faults last equally long in each run, so it never waits for a headline.
+            if at - before >= (HEADLINE_S if self._episode.cell else QUICK_S):
                 self._check_headlines()
             before = at
             if event == 0:
@@ -105,6 +108,15 @@ class Player:
             self._deed_at = self._pair.now()
         last = dealt.get(len(step.faults) - 1)
         self._record.event = last[0] if last else None
+
+    def _watch(self, seconds: float) -> None:
+        """Wait, and count the headlines once they have had their time."""
+        end = self._pair.now() + seconds
+        self._wait(min(seconds, HEADLINE_S))
+        while end - self._pair.now() > LOOK_S and (sight := self._pair.look()):
+            self._record.looks.update(map(sight.describe, sight.states))
+            self._wait(LOOK_S)
+        self._wait(end - self._pair.now())
 
     def _check_headlines(self) -> None:
         """Let the present state last until each gateway's verdict is right, or its time is over."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
@@ -107,6 +108,8 @@ class Record:
     :param audits: when the judge looked for the absences, after each step.
     :param alarms: the critical alarms of a healthy site, and when each was first seen.
     :param headlines: how many of the gateways' verdicts were compared with what guests got.
+    :param looks: how often each verdict was seen while a fault lasted.
+    :param messages: the subjects that the operator got, each with its time.
     :param broken: the safety invariants that the stage found broken, with a text for each.
     :param stalls: when the machine that runs the judge stood still.
     """
@@ -122,6 +125,8 @@ class Record:
     alarms: dict[str, float] = field(default_factory=dict)
     headlines: int = 0
     wrong_headlines: list[Finding] = field(default_factory=list)
+    looks: Counter[str] = field(default_factory=Counter)
+    messages: list[str] = field(default_factory=list)
     broken: dict[str, str] = field(default_factory=dict)
     stalls: list[Span] = field(default_factory=list)
     logs: list[str] = field(default_factory=list)

@@ -1,11 +1,11 @@
-"""Prints the table's results as Markdown, alone or beside those of another run."""
+"""Prints the table's results as Markdown, alone or beside those of another run, and what happened in a scenario."""
 
 from __future__ import annotations
 
 from .run import Result
 
-#: A pause has grown if it is this much longer. Guests try to buy only a few times a second.
-GROWN_S = 1.0
+#: A cell is worse if a figure has grown by more than this. Guests try only a few times a second.
+_TOLERANCES = {"outage_s": 1.0, "pause_s": 1.0, "out_of_service": 0, "given_twice": 0}
 _COLUMNS = {
     "out_of_service": "sales out of service",
     "given_twice": "numbers given twice",
@@ -16,7 +16,7 @@ _COLUMNS = {
 
 
 def format_table(results: list[Result], earlier: list[Result]) -> str:
-    """Return a row for each cell, the sums, and the cells whose pause grew. A changed figure reads ``old -> new``."""
+    """Return a row for each cell, the sums, and the cells that got worse. A changed figure reads ``old -> new``."""
     cells = sorted((result for result in results if "figures" in result), key=lambda result: result["episode"])
     by_name = {result["cell"]: result for result in earlier}
     pairs = [(by_name.get(cell["cell"], cell), cell) for cell in cells]
@@ -29,12 +29,29 @@ def format_table(results: list[Result], earlier: list[Result]) -> str:
     rows.append([f"all {len(cells)} cells", *(_format_sum(pairs, key) for key in _COLUMNS), "", ""])
     lines = [f"| {' | '.join(row)} |" for row in rows]
     if earlier:
-        grown = [(old, new) for old, new in pairs if new["figures"]["pause_s"] > old["figures"]["pause_s"] + GROWN_S]
-        lines.append(
-            f"\nThe pause grew in {len(grown)} of the {sum(old is not new for old, new in pairs)} compared cells."
-        )
-        lines += [f"- {new['cell']}: {_format_sum([(old, new)], 'pause_s')} s" for old, new in grown]
+        worse = [f"- {new['cell']}: {text}" for old, new in pairs if (text := _describe_growth(old, new))]
+        lines += [
+            f"\n{len(worse)} of the {sum(old is not new for old, new in pairs)} compared cells are worse.",
+            *worse,
+        ]
     return "\n".join(lines)
+
+
+def format_scenario(result: Result) -> str:
+    """Return an episode's faults, failovers, messages and headlines."""
+    lines = []
+    for title, key in (("faults", "faults"), ("failovers", "moves"), ("messages", "messages")):
+        lines += [f"{title}: {len(result[key])}", *(f"    {line}" for line in result[key])]
+    lines.append(f"headlines: {sum(result['looks'].values())}")
+    lines += [f"{count:8}  {text}" for text, count in sorted(result["looks"].items())]
+    return "\n".join(lines)
+
+
+def _describe_growth(old: Result, new: Result) -> str:
+    keys = [key for key, tolerance in _TOLERANCES.items() if new["figures"][key] > old["figures"][key] + tolerance]
+    if "pause_s" in keys and new["figures"]["wait_s"]:
+        keys.insert(keys.index("pause_s") + 1, "wait_s")
+    return "; ".join(f"{_COLUMNS[key]}: {_format_sum([(old, new)], key)}" for key in keys)
 
 
 def _format_sum(pairs: list[tuple[Result, Result]], key: str) -> str:

@@ -54,6 +54,8 @@ def _sum_up(record: Record) -> Result:
         "findings": [asdict(finding) for finding in judge(record)],
         "worst_s": worst,
         "headlines": record.headlines,
+        "looks": dict(record.looks),
+        "messages": record.messages,
         "faults": [str(blow) for blow in record.blows],
         "moves": [f"to {move.target} at {move.at:.1f} s" for move in record.moves],
     }

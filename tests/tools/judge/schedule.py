@@ -14,6 +14,8 @@ Target = Literal["active", "passive", "other"]
 ROLES: tuple[Target, ...] = ("active", "passive")
 #: A fault that guests do not notice lasts about this long, so that the product can.
 NOTICE_S = 10.0
+#: A restarting modem has no carrier for this long. Its line stays down until the repair.
+MODEM_BOOT_S = 5.0
 
 
 @dataclass(frozen=True)
@@ -230,4 +232,6 @@ SCENARIOS: dict[str, tuple[Step, ...]] = {
         for number in range(10)
     ),
     "forged_guest": (Step((Fault("forged_guest", "active", 0.0, 600.0),)),),
+    "provider_outage": (Step((Fault("provider_down", "active", 0.0, 600.0),), rest_s=30.0),),
+    "empty_hotel": (Step((Fault("empty_night", "active", 0.0, 600.0),)),),
 }

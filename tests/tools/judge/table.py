@@ -32,6 +32,14 @@ STATES: dict[str, tuple[Fault, ...]] = {
     "slow_portal": (Fault("slow_portal", "active", -10.0, FOREVER),),
     "after_provider_outage": (Fault("provider_down", "active", -50.0, 40.0),),
     "unused_port_unplugged": (Fault("pull_unused_port", "passive", -7.0, FOREVER),),
+    "after_modem_restart": (Fault("modem_restart", "active", -25.0, 15.0),),
+    "after_hung_switch": (Fault("hung_switch", "active", -30.0, 20.0),),
+    "names_at_gateway": (Fault("names_at_gateway", "active", -10.0, FOREVER),),
+    "names_outside": (Fault("names_outside", "active", -10.0, FOREVER),),
+    "udp_only": (Fault("udp_only", "active", -10.0, FOREVER),),
+    "dead_server": (Fault("dead_server", "active", -20.0, FOREVER),),
+    # The guests wake 5 s after the event.
+    "empty_night": (Fault("empty_night", "active", -65.0, 70.0),),
 }
 #: Each event's kind of fault, and the seconds until its repair. None: as long as the stage can afford.
 EVENTS: dict[str, tuple[str, float | None]] = {
@@ -48,6 +56,9 @@ EVENTS: dict[str, tuple[str, float | None]] = {
     "database_restart": ("stop_database", BRIEFLY_S),
     "disk_full": ("disk_full", 30.0),
     "failover": ("failover", 1.0),
+    "provider_outage": ("provider_down", 40.0),
+    "modem_restart": ("modem_restart", 15.0),
+    "hung_switch": ("hung_switch", 40.0),
 }
 
 

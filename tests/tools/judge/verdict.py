@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 from .books import audit
-from .harms import HARMLESS, MISLEADING, SERVICES, Harm, Service
+from .harms import DEATH, DEATH_IN_MAINTENANCE_S, DEATH_S, HARMLESS, MISLEADING, SERVICES, Harm, Service, Trait
 from .record import FOREVER, GATEWAYS, Blow, Finding, Move, Record, Span, merge
 from .waits import list_waits
 
@@ -16,10 +15,8 @@ COMMIT_S = 0.005
 #: A fault explains an outage that begins this long after its repair, and a move this long after it.
 OUTAGE_AFTERMATH_S = 1.0
 MOVE_AFTERMATH_S = 10.0
-#: A move back within this time is a return: 15 s, and the time to notice that guests get nothing.
-RETURN_S = 20.0
-#: One guest must not cause more than a trial and a return in this time. So a trial may hold up the next for as long.
-DAMPING_S = 600.0
+#: One fault, or one guest, must not cause more than a trial and a return in this time.
+SWING_S = 600.0
 
 
 @dataclass(frozen=True)
@@ -97,22 +94,22 @@ def _list_reasons(record: Record, outage: Outage) -> Iterator[tuple[str, Span]]:
         yield "the judge's machine stood still", stall
     if outage.service == "buy":
         yield from list_waits(record)
-    if stopping and all(blow.harm.moves == "trial" for blow in stopping):
-        yield from _list_bars_to_trials(record, outage)
+    if stopping:
+        yield from _list_bars(outage, stopping)
 
 
-def _list_bars_to_trials(record: Record, outage: Outage) -> Iterator[tuple[str, Span]]:
-    for blow in outage.blows:
-        if blow.harm is MISLEADING and blow.strikes(outage.able):
+def _list_bars(outage: Outage, stopping: list[Blow]) -> Iterator[tuple[str, Span]]:
+    """Yield the times in which these faults are too little to give the role to the gateway that could serve."""
+    facts = [blow for blow in stopping if blow.harm.moves != "trial"]
+    cuts_all_off = any("browse" in blow.harm.stops and Trait.ONE_NETWORK not in blow.traits for blow in facts)
+    for blow in (blow for blow in outage.blows if blow.strikes(outage.able)):
+        if blow.harm is MISLEADING and not facts:
             yield "the passive gateway fails the same test", blow.span
-    for before, move in itertools.pairwise([None, *record.moves]):
-        if {blow.harm.moves for blow in _list_causes(record, move)} == {"at once"} or move.at >= outage.span.end:
-            continue
-        if before is None or move.at - before.at > RETURN_S + record.own_s:
-            yield "a trial is damped", Span(move.at, move.at + DAMPING_S)
-        elif move.source == outage.able:
-            worked_at = min((later.at for later in record.moves if later.at > move.at), default=FOREVER)
-            yield "a trial is barred after a return", Span(move.at, worked_at)
+        elif Trait.MAINTENANCE in blow.traits and not cuts_all_off:
+            yield f"maintenance does not yield to {'a partial fault' if facts else 'traffic'}", blow.span
+        elif Trait.MAINTENANCE in blow.traits:
+            for at in (fact.start for fact in facts if fact.harm is DEATH):
+                yield "maintenance yields late to a death", Span(at, at + DEATH_IN_MAINTENANCE_S - DEATH_S)
 
 
 def _list_causes(record: Record, move: Move) -> list[Blow]:
@@ -147,7 +144,7 @@ def _judge_swings(record: Record) -> Iterator[Finding]:
     reported_until = -FOREVER
     for first, third in zip(record.moves, record.moves[2:], strict=False):
         undisturbed = not any(first.at < at <= third.at for at in deeds)
-        if undisturbed and third.at - first.at < DAMPING_S and first.at > reported_until:
-            reported_until = first.at + DAMPING_S
+        if undisturbed and third.at - first.at < SWING_S and first.at > reported_until:
+            reported_until = first.at + SWING_S
             faults = ", ".join(str(blow) for blow in record.blows if blow.span.overlaps(Span(first.at, third.at)))
             yield Finding("swings", f"three moves from {first.at:.1f} to {third.at:.1f} s; {faults or 'no fault'}")

@@ -1,21 +1,26 @@
-"""Guests who browse, log in and buy over HTTP, and enter what they got in the record. One thread runs them all."""
+"""Guests who browse, call, log in and buy, and enter what they got in the record. One thread runs them all."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import itertools
+import socket
+import struct
 import threading
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from enum import Enum, auto
 from functools import partial
 
 from sample_app.lab import Lab
+from sample_app.lab.internet import SITE
 
 from ..harms import Service
 from ..headlines import Served
 from ..record import Record, Span, Write, WriteKind
 from .hotel import DEAD_HOST, Hotel
+from .servers import ECHO_PORT
 
 #: A guest tries this often, whether or not its earlier attempts have ended. That is the precision of an outage.
 INTERVAL_S = 0.4
@@ -37,6 +42,18 @@ SLOW_PATIENCE_S = 12.0
 #: A timer that is this late shows that this machine stood still, s.
 STALL_S = 0.5
 _KINDS: dict[str, WriteKind] = {"sale": "sale", "voucher": "sale", "metering": "bulk", "uploads": "file"}
+_RECURSION_DESIRED = 0x0100
+_ADDRESS_QUESTION = struct.pack("!2H", 1, 1)
+
+
+class Habit(Enum):
+    """How the guests use the internet."""
+
+    BY_ADDRESS = auto()
+    NAMES_AT_GATEWAY = auto()  #: they connect only after the gateway's resolver has answered
+    NAMES_OUTSIDE = auto()  #: the same, with the provider's resolver
+    UDP_ONLY = auto()  #: on devices that have never used TCP
+    ASLEEP = auto()  #: and nobody buys
 
 
 @dataclass(frozen=True)
@@ -51,19 +68,26 @@ class Wish:
 
     def __init__(self, record: Record, service: Service, now: Callable[[], float]) -> None:
         self.service = service
+        self.was_fulfilled = False  #: since the guest began to feel it
         self._outages = record.outages[service]
         self._now = now
         self._fulfilled_at: float | None = None
+
+    @property
+    def is_felt(self) -> bool:
+        return self._fulfilled_at is not None
 
     def feel(self, wanted: bool) -> None:
         if not wanted:
             self.fulfil()
             self._fulfilled_at = None
+            self.was_fulfilled = False
         elif self._fulfilled_at is None:
             self._fulfilled_at = self._now()
 
     def fulfil(self) -> None:
         if self._fulfilled_at is not None:
+            self.was_fulfilled = True
             if self.waited_s() > 1.5 * INTERVAL_S:
                 self._outages.append(Span(self._fulfilled_at + INTERVAL_S, self._now()))
             self._fulfilled_at = self._now()
@@ -77,6 +101,8 @@ class Guests:
 
     def __init__(self, hotel: Hotel, record: Record, now: Callable[[], float]) -> None:
         self.selling = True
+        self.habit = Habit.BY_ADDRESS
+        self.televisions_on = False  #: in a network of their own, they call a dead server
         self.forging = False  #: the rooms' guests sleep, but for one who fakes bad news
         self.crowded = False  #: the slow buyers are there
         #: Held while an administrator moves the files, so that the move itself loses no upload.
@@ -86,6 +112,7 @@ class Guests:
         self._record = record
         self._now = now
         self._numbers = itertools.count(1)
+        self._names = itertools.count(1)
         self._tables = itertools.count(100)
         self._wishes: list[Wish] = []
         self._logging_in: set[Device] = set()
@@ -107,29 +134,43 @@ class Guests:
 
     def find_served(self) -> Served:
         """Return which guests get what they try. A single lost attempt does not count."""
-        denied = [wish for wish in self._wishes if wish.waited_s() >= PATIENCE_S]
-        if all(wish in denied for wish in self._wishes if wish.service == "browse"):
+        trying = [wish for wish in self._wishes if wish.service == "browse" and wish.is_felt]
+        if not trying:
+            return None
+        denied = self._list_denied()
+        if all(wish in denied for wish in trying):
             return "none"
         return "some" if denied else "all"
+
+    def count_formerly_served(self) -> int:
+        """Count the guests who were served since they woke, and get nothing now."""
+        return sum(wish.service == "browse" and wish.was_fulfilled for wish in self._list_denied())
+
+    def _list_denied(self) -> list[Wish]:
+        return [wish for wish in self._wishes if wish.waited_s() >= PATIENCE_S]
 
     def _run(self) -> None:
         with self._lab.client.entered():
             asyncio.run(self._live())
 
     async def _live(self) -> None:
-        habits: list[Callable[[], Awaitable[None]]] = []
+        routines: list[Callable[[], Awaitable[None]]] = []
         wishes = []
         ports = list(self._layout.routers)
         for port in ports[:-1] if self._layout.has("table") else ports:
             for number in range(CROWD if port in ("lan0", "lan1") else 1):
                 wishes.append(Wish(self._record, "browse", self._now))
-                habits.append(partial(self._browse, self._add_device(port, 60 + number), wishes[-1]))
+                routines.append(partial(self._browse, self._add_device(port, 60 + number), wishes[-1]))
+        for host in range(80, 80 + CROWD) if self._layout.has("table") else ():
+            wishes.append(Wish(self._record, "browse", self._now))
+            routines.append(partial(self._call, self._add_device("lan1", host), wishes[-1]))
+            routines.append(partial(self._call_dead_server, self._add_device(ports[-1], host)))
         wishes.append(Wish(self._record, "buy", self._now))
         buyer = self._add_device("lan0", 65)
-        habits.append(partial(self._buy, buyer, wishes[-1]))
-        habits += [partial(self._forge, self._add_device("lan1", 65 + number)) for number in range(FORGED_ADDRESSES)]
+        routines.append(partial(self._buy, buyer, wishes[-1]))
+        routines += [partial(self._forge, self._add_device("lan1", 65 + number)) for number in range(FORGED_ADDRESSES)]
         if not self._layout.has("none"):  # a phone whose owner never logs in
-            habits.append(partial(self._try_without_login, self._add_device("lan0", 70)))
+            routines.append(partial(self._try_without_login, self._add_device("lan0", 70)))
         async with asyncio.TaskGroup() as attempts:
             for _ in range(SLOW_BUYERS if self._layout.has("table") else 0):
                 attempts.create_task(self._buy_slowly(buyer, wishes[-1]))
@@ -138,9 +179,9 @@ class Guests:
                 attempts.create_task(self._arrive(self._add_device("lan0", 71), wishes[-1]))
             self._wishes = wishes
             due = self._now()
-            for habit in itertools.takewhile(lambda _: not self._closing, itertools.cycle(habits)):
-                attempts.create_task(habit())
-                due += INTERVAL_S / len(habits)
+            for routine in itertools.takewhile(lambda _: not self._closing, itertools.cycle(routines)):
+                attempts.create_task(routine())
+                due += INTERVAL_S / len(routines)
                 await asyncio.sleep(due - self._now())
                 if self._now() - due > STALL_S:
                     self._record.stalls.append(Span(due, self._now()))
@@ -161,10 +202,25 @@ class Guests:
         return device
 
     async def _browse(self, device: Device, wish: Wish) -> None:
-        awake = not (self.forging and device.name.startswith("lan1-"))
+        awake = self.habit not in (Habit.UDP_ONLY, Habit.ASLEEP) and not (
+            self.forging and device.name.startswith("lan1-")
+        )
         wish.feel(awake)
-        if awake and await self._load_page(device):
+        if awake and await self._find_address(device) and await self._load_page(device):
             wish.fulfil()
+
+    async def _find_address(self, device: Device) -> bool:
+        resolver = {Habit.NAMES_AT_GATEWAY: device.router, Habit.NAMES_OUTSIDE: Lab.outside}.get(self.habit)
+        return resolver is None or await _resolve(device, resolver, next(self._names))
+
+    async def _call(self, device: Device, wish: Wish) -> None:
+        wish.feel(self.habit is Habit.UDP_ONLY)
+        if wish.is_felt and await _exchange(device, Lab.outside, ECHO_PORT, b"hello"):
+            wish.fulfil()
+
+    async def _call_dead_server(self, device: Device) -> None:
+        if self.televisions_on:
+            await _request(device, DEAD_HOST, "/")
 
     async def _load_page(self, device: Device) -> bool:
         """Return whether a page from outside arrives. A guest who meets the portal instead logs in."""
@@ -191,9 +247,9 @@ class Guests:
             await asyncio.sleep(INTERVAL_S / 8)
 
     async def _buy(self, device: Device, wish: Wish) -> None:
-        wish.feel(self.selling)
+        wish.feel(self.selling and self.habit is not Habit.ASLEEP)
         number = next(self._numbers)
-        if not self.selling or not await self._write(device, f"sale/{number}"):
+        if not wish.is_felt or not await self._write(device, f"sale/{number}"):
             return
         wish.fulfil()
         if number % 5 == 0:
@@ -242,3 +298,22 @@ async def _request(
                 answer = await reader.read()
         return int(answer.split(maxsplit=2)[1]), answer.partition(b"\r\n\r\n")[2]
     return 0, b""
+
+
+async def _resolve(device: Device, resolver: str, number: int) -> bool:
+    """Return whether a name resolves that no cache has."""
+    name = b"".join(bytes([len(label)]) + label.encode() for label in f"{number}.{SITE}.".split("."))
+    query = struct.pack("!6H", number % 65536, _RECURSION_DESIRED, 1, 0, 0, 0) + name + _ADDRESS_QUESTION
+    return socket.inet_aton(Lab.outside) in await _exchange(device, resolver, 53, query)
+
+
+async def _exchange(device: Device, host: str, port: int, datagram: bytes) -> bytes:
+    """Return the answer to a new UDP flow; nothing if there is none in time."""
+    with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as line:
+        line.setblocking(False)
+        line.bind((device.address, 0))
+        line.connect((host, port))
+        line.send(datagram)
+        async with asyncio.timeout(PATIENCE_S):
+            return await asyncio.get_running_loop().sock_recv(line, 512)
+    return b""

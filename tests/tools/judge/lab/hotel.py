@@ -24,7 +24,7 @@ from tests.bench import former
 from tests.etcd import LabArbiter
 from tests.lab.provider import Provider
 
-from . import clocks, firmware
+from . import clocks, firmware, servers
 from .disks import Disk
 from .layouts import GUESTS, ROOMS, SECOND_PROVIDER, Layout
 
@@ -55,13 +55,13 @@ class Hotel:
         self._machines: Machines | None = None
         self._disks: dict[Gateway, list[Disk]] = {}
 
-    def build(self) -> None:
+    def build(self, monitor: Target = MONITOR) -> None:
         self.install()
         lab = self.lab
         form(lab, ipv6=self.layout.has("ipv6"), uplink=self.layout.has("shared"))
         rooms = [{"address": f"{router}/16", "port": port} for port, router in self.layout.routers.items()][1:]
         dialled = [_PPPOE] if self.layout.has("pppoe") else []
-        change_settings(lab.a, networks=rooms, notify=[MONITOR.as_dict()], pppoe=dialled)
+        change_settings(lab.a, networks=rooms, notify=[monitor.as_dict()], pppoe=dialled)
         wait_for_roles(lab)
 
     def install(self) -> None:
@@ -142,6 +142,8 @@ class Hotel:
         # The outside answers only what a gateway has translated.
         lab.router.ip(f"rule add from {lab.outside} to {GUESTS} blackhole", f"route add blackhole {DEAD_HOST}")
         lab.wan = self.layout.has("static")  # else the settings get no WAN address
+        if self.layout.has("table"):
+            self._stack.enter_context(servers.run_echo(lab))
         if self.layout.has("dhcp"):
             self._stack.enter_context(contextlib.closing(Provider(lab))).start()
         if self.layout.has("pppoe"):
@@ -198,6 +200,8 @@ class Hotel:
     def _configure_network(self, gateway: Gateway) -> None:
         """Do what the firmware does at each boot."""
         gateway.namespace.run("nft", "-f", "-", stdin=self.layout.firewall)
+        if self.layout.has("table"):
+            self._stack.enter_context(servers.run_resolver(gateway))
         if self.layout.has("two_providers"):
             gateway.namespace.ip(f"route replace default via {SECOND_PROVIDER} table 200")
 

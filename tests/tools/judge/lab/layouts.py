@@ -41,7 +41,7 @@ class Layout:
     :param portal: none, the sample firmware's, or a firewall that drops by default.
     :param ports: how many guest ports it has.
     :param extras: what else it has: ``shaping``, ``two_providers``, ``arbiter``, ``ipv6``, ``clocks``, ``direct``.
-        The ``table``'s site has a portal check, no backup cable, and no guests on its last port.
+        The ``table``'s site has a portal check, resolvers, no backup cable, and only televisions on its last port.
     :param own_s: see :class:`..schedule.Site`.
     """
 

@@ -24,7 +24,7 @@ from ..headlines import Sight
 from ..play import NotJudged, Repair
 from ..record import Record, Write
 from ..schedule import Episode, Fault, Pace, Site
-from . import ledger
+from . import ledger, servers
 from .faults import FAULTS
 from .guests import PATIENCE_S, Guests
 from .hotel import Hotel, open_hotel, portal_of
@@ -52,8 +52,8 @@ def open_pair(episode: Episode, record: Record) -> Iterator[LabPair]:
     """
     with open_hotel(_LAYOUTS[episode.site.name]) as hotel:
         try:
-            hotel.build()
-            with contextlib.closing(LabPair(hotel, record)) as pair:
+            hotel.build(servers.WEBHOOK)
+            with contextlib.closing(LabPair(hotel, record)) as pair, servers.run_webhook(hotel.lab, pair.note_message):
                 pair.start()
                 yield pair
                 pair.check_invoices()
@@ -96,6 +96,9 @@ class LabPair:
         until(self.is_serving, "the guests are not served to begin with")
         self._hotel.flush_disks()
         self._record.forget_outages()
+
+    def note_message(self, subject: str) -> None:
+        self._record.messages.append(f"at {self.now():.1f} s: {subject}")
 
     def check_invoices(self) -> None:
         if gaps := ledger.list_gaps(self._gateways[self._record.holder]):
@@ -160,7 +163,7 @@ class LabPair:
             with contextlib.suppress(ClusterError):
                 if gateway not in self._hotel.dark:
                     statuses[name] = ControlClient(gateway.state / "agent.sock", _STATUS_TIMEOUT_S).call("status")
-        states = {name: status["verdict"]["state"] for name, status in statuses.items() if status.get("verdict")}
+        verdicts = {name: status["verdict"] for name, status in statuses.items() if status.get("verdict")}
         evidence = {
             name: {key: status.get(key) for key in ("verdict", "guest_path", "alarms")}
             for name, status in statuses.items()
@@ -168,7 +171,13 @@ class LabPair:
         served = self._guests.find_served()
         if served == "all" and not self.selling and not ledger.would_sell(self._gateways[self._record.holder]):
             served = "some"  # nobody tries to buy, but nobody could
-        return Sight(served, states, f"===== at {self.now():.1f} s\n{json.dumps(evidence, indent=1)}")
+        return Sight(
+            served,
+            states={name: verdict["state"] for name, verdict in verdicts.items()},
+            evidence=f"===== at {self.now():.1f} s\n{json.dumps(evidence, indent=1)}",
+            reasons={name: f"{verdict['cause']} {verdict['remedy']}" for name, verdict in verdicts.items()},
+            formerly_served=self._guests.count_formerly_served(),
+        )
 
     def find_absent(self, writes: Collection[Write]) -> dict[Write, bool]:
         in_service = ledger.list_in_service(self._gateways[self._record.holder], self._modes)

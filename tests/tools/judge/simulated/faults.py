@@ -12,6 +12,7 @@ from tests.simulation.machine import Machine
 from tests.simulation.traffic import UPLINK, Internet
 from tests.simulation.world import DIRECT_PORTS, World
 
+from ..schedule import MODEM_BOOT_S
 from .shop import Shop
 
 #: systemd kills an agent that has not stopped after this time.
@@ -84,6 +85,27 @@ def provider_down(scene: Scene) -> Iterator[None]:
 
 
 @fault
+def modem_restart(scene: Scene) -> Iterator[None]:
+    world = scene.world
+    for name in world.machines:
+        world.set_carrier(name, UPLINK, False)
+    world.run(MODEM_BOOT_S)
+    for name in world.machines:
+        world.at(0.0, world.set_carrier, name, UPLINK, True)
+    yield from provider_down(scene)
+
+
+@fault
+def empty_night(scene: Scene) -> Iterator[None]:
+    scene.internet.asleep = True
+    scene.world.strangers = False
+    yield
+    scene.internet.asleep = False
+    scene.world.strangers = True
+    scene.world.watch()
+
+
+@fault
 def forged_guest(scene: Scene) -> Iterator[None]:
     scene.internet.forging = True
     yield
@@ -103,6 +125,16 @@ def reboot(scene: Scene) -> Iterator[None]:
     world.power_off(scene.machine.name)
     yield
     world.power_on(scene.machine.name)
+
+
+@fault
+def hung_switch(scene: Scene) -> Iterator[None]:
+    world = scene.world
+    world.lan_up.update(dict.fromkeys(world.machines, False))
+    world.watch()
+    yield
+    world.lan_up.update(dict.fromkeys(world.machines, True))
+    world.watch()
 
 
 @fault

@@ -107,11 +107,13 @@ TABLE_SITE = Site(
         "pull_wan": Kind(harms.FACT),
         "cut_lan": Kind(harms.SILENT, traits=Trait.CUTS_LAN),
         "cut_wan": Kind(harms.SILENT),
-        "provider_down": Kind(harms.SILENT, whole=True),
+        **_kinds(Kind(harms.SILENT, ("active",), whole=True), "provider_down modem_restart"),
+        "hung_switch": Kind(harms.SILENT, ("active",), whole=True, traits=Trait.CUTS_LAN),
+        "empty_night": Kind(harms.HARMLESS, whole=True),
         "restart_agent": Kind(harms.NUISANCE),
         **_kinds(Kind(harms.DEAD_DATABASE), "stop_database disk_full"),
         "failover": Kind(harms.REQUEST, ("active",)),
-        "maintenance": Kind(harms.REQUEST),
+        "maintenance": Kind(harms.REQUEST, traits=Trait.MAINTENANCE),
         "pull_links": Kind(harms.NUISANCE, whole=True, traits=Trait.HOLDS_COPY | Trait.CUTS_LINKS),
         **_kinds(Kind(harms.NUISANCE, traits=Trait.HOLDS_COPY), "tariffs_locked large_write migrated_alone"),
         "join_without_copy": Kind(harms.NUISANCE, traits=Trait.HOLDS_COPY | Trait.NO_COPY),
@@ -236,7 +238,7 @@ class SimulatedPair:
             self.world.at(0.001, self._watch)
 
     def _note(self, service: Service, served: bool) -> None:
-        if not served:
+        if not served and not self._internet.asleep:
             self._offline_since.setdefault(service, self.now())
         elif service in self._offline_since:
             self._record.outages[service].append(Span(self._offline_since.pop(service), self.now()))

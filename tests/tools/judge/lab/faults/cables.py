@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import sys
+import time
 
 from ...harms import FACT, IMPAIRMENT, MISLEADING, NUISANCE, SILENT, Trait
+from ...schedule import MODEM_BOOT_S
 from .. import delay_line
 from .. import hostile_guest as attacker
 from ..layouts import SECOND_PROVIDER
 from ..machine import Machine, fault
 
 
-@fault(FACT)
+@fault(FACT, traits=Trait.ONE_NETWORK)
 def pull_lan(machine: Machine) -> None:
     _pull(machine, "lan")
 
@@ -21,7 +23,7 @@ def pull_wan(machine: Machine) -> None:
     _pull(machine, "wan")
 
 
-@fault(FACT)
+@fault(FACT, traits=Trait.ONE_NETWORK)
 def pull_last_guest_port(machine: Machine) -> None:
     _pull(machine, f"lan{machine.hotel.layout.ports - 1}")
 
@@ -36,17 +38,17 @@ def pull_backup(machine: Machine) -> None:
     _pull(machine, "backup")
 
 
-@fault(SILENT)
+@fault(SILENT, traits=Trait.SILENCES)
 def cut_lan(machine: Machine) -> None:
     machine.cut("lan")
 
 
-@fault(SILENT)
+@fault(SILENT, traits=Trait.SILENCES)
 def cut_lan_out(machine: Machine) -> None:
     machine.cut("lan", directions=["out"])
 
 
-@fault(SILENT)
+@fault(SILENT, traits=Trait.SILENCES)
 def cut_lan_in(machine: Machine) -> None:
     machine.cut("lan", directions=["in"])
 
@@ -84,7 +86,7 @@ def partition(machine: Machine) -> None:
     isolated(machine)
 
 
-@fault(SILENT)
+@fault(SILENT, traits=Trait.SILENCES)
 def wrong_vlan(machine: Machine) -> None:
     """A host is heard there too, which looks for one that is not there."""
     machine.lab.switch.ip("addr replace 10.0.0.77/24 dev br-wrong")
@@ -93,7 +95,7 @@ def wrong_vlan(machine: Machine) -> None:
     machine.on_undo(machine.lab.faults.wrong_vlan, machine.gateway, False)
 
 
-@fault(SILENT)
+@fault(SILENT, traits=Trait.SILENCES)
 def spanning_tree(machine: Machine) -> None:
     machine.lab.faults.spanning_tree(machine.gateway)
     machine.on_undo(machine.lab.faults.spanning_tree, machine.gateway, False)
@@ -129,7 +131,7 @@ def hostile_guest(machine: Machine) -> None:
     machine.start(sys.executable, "-m", attacker.__name__, *names, lab.virtual_ip, says_ready=True)
 
 
-@fault(IMPAIRMENT, whole=True, alone=True)
+@fault(IMPAIRMENT, whole=True, alone=True, traits=Trait.FORGES)
 def forged_guest(machine: Machine) -> None:
     machine.guests.forging = True
     machine.on_undo(setattr, machine.guests, "forging", False)
@@ -142,6 +144,35 @@ def first_provider_down(machine: Machine) -> None:
         each.add("route", f"{machine.lab.outside}/32 via {SECOND_PROVIDER}")
     machine.lab.switch.ip("link set wan-router down")
     machine.on_undo(machine.lab.switch.ip, "link set wan-router up")
+
+
+@fault(SILENT, role="active", needs="table", whole=True, traits=Trait.UPSTREAM)
+def provider_down(machine: Machine) -> None:
+    """The line behind the provider's router fails. The router still answers."""
+    router = machine.lab.router
+    rule = f"type filter hook input priority 0; ip daddr {machine.lab.outside} drop"
+    router.run("nft", f"table ip line {{ chain down {{ {rule}; }}; }}")
+    machine.on_undo(router.run, "nft", "delete table ip line")
+
+
+@fault(SILENT, role="active", needs="table", whole=True, traits=Trait.UPSTREAM)
+def modem_restart(machine: Machine) -> None:
+    """Both gateways are plugged into the modem. Its ports are back before its line."""
+    lab = machine.lab
+    provider_down(machine)
+    for gateway in lab.gateways:
+        lab.faults.pull(gateway, "wan")
+    time.sleep(MODEM_BOOT_S)
+    lab.router.ip("neigh flush dev wan0")
+    for gateway in lab.gateways:
+        lab.faults.plug(gateway, "wan")
+
+
+@fault(SILENT, role="active", needs="table", whole=True, traits=Trait.CUTS_LAN | Trait.SILENCES)
+def hung_switch(machine: Machine) -> None:
+    """The switch of all guest networks keeps its carriers, and passes nothing."""
+    for each in (machine.peer(), machine):
+        each.cut(*machine.lab.lans)
 
 
 def _pull(machine: Machine, cable: str) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sample_app.lab import join
 
-from ...harms import HARMLESS, NUISANCE, REQUEST
+from ...harms import HARMLESS, NUISANCE, REQUEST, Trait
 from ..hotel import change_settings
 from ..machine import Machine, fault
 
@@ -14,7 +14,7 @@ def failover(machine: Machine) -> None:
     machine.gateway.call("failover")
 
 
-@fault(REQUEST, alone=True)
+@fault(REQUEST, alone=True, traits=Trait.MAINTENANCE)
 def maintenance(machine: Machine) -> None:
     machine.gateway.call("maintenance", on=True, duration_s=600)
     machine.on_undo(lambda: machine.gateway.call("maintenance", on=False))

@@ -10,9 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 from sample_app.lab import Gateway, LabError, join
 from sample_app.lab.privileges import NO_CAPABILITIES, WEB_UID
 
-from ...harms import IMPAIRMENT, NUISANCE, SILENT, Trait
+from ...harms import HARMLESS, IMPAIRMENT, NUISANCE, Trait
 from ...record import Write
 from .. import firmware
+from ..guests import Habit
 from ..hotel import connect
 from ..machine import Machine, fault
 from .cables import pull_last_guest_port, pull_sync
@@ -72,18 +73,40 @@ def slow_portal(machine: Machine) -> None:
     machine.on_undo(setattr, machine.guests, "crowded", False)
 
 
-@fault(SILENT, needs="table", whole=True)
-def provider_down(machine: Machine) -> None:
-    """The line behind the provider's router fails. The router still answers."""
-    router = machine.lab.router
-    rule = f"type filter hook input priority 0; ip daddr {machine.lab.outside} drop"
-    router.run("nft", f"table ip line {{ chain down {{ {rule}; }}; }}")
-    machine.on_undo(router.run, "nft", "delete table ip line")
+@fault(HARMLESS, needs="table", whole=True)
+def names_at_gateway(machine: Machine) -> None:
+    _change_habit(machine, Habit.NAMES_AT_GATEWAY)
+
+
+@fault(HARMLESS, needs="table", whole=True)
+def names_outside(machine: Machine) -> None:
+    _change_habit(machine, Habit.NAMES_OUTSIDE)
+
+
+@fault(HARMLESS, needs="table", whole=True)
+def udp_only(machine: Machine) -> None:
+    _change_habit(machine, Habit.UDP_ONLY)
+
+
+@fault(HARMLESS, needs="table", whole=True)
+def empty_night(machine: Machine) -> None:
+    _change_habit(machine, Habit.ASLEEP)
+
+
+@fault(HARMLESS, needs="table", whole=True)
+def dead_server(machine: Machine) -> None:
+    machine.guests.televisions_on = True
+    machine.on_undo(setattr, machine.guests, "televisions_on", False)
 
 
 @fault(IMPAIRMENT, needs="table")
 def pull_unused_port(machine: Machine) -> None:
     pull_last_guest_port(machine)
+
+
+def _change_habit(machine: Machine, habit: Habit) -> None:
+    machine.on_undo(setattr, machine.guests, "habit", machine.guests.habit)
+    machine.guests.habit = habit
 
 
 def _import_prices(machine: Machine, rows: int) -> None:

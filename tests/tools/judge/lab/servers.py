@@ -1,0 +1,63 @@
+"""The servers that the lab lacks: one for UDP outside, a resolver on each gateway, and the operator's webhook."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import threading
+from collections.abc import Callable, Iterator
+from http.server import BaseHTTPRequestHandler
+from socketserver import BaseServer, DatagramRequestHandler, ThreadingTCPServer, UDPServer
+
+from flask_hsmx_cluster.core.settings.notify import Target
+from sample_app.lab import Gateway, Lab
+
+#: The port of QUIC.
+ECHO_PORT = 443
+_WEBHOOK_ADDRESS = ("10.0.0.50", 8080)
+#: A webhook with default options, on the lab's client.
+WEBHOOK = Target("night", "webhook", "http://{}:{}/".format(*_WEBHOOK_ADDRESS))
+_DNSMASQ = "dnsmasq --keep-in-foreground --conf-file=/dev/null --pid-file= --log-facility=- --no-resolv"
+
+
+class _Echo(DatagramRequestHandler):
+    def handle(self) -> None:
+        self.wfile.write(self.rfile.read())
+
+
+def run_echo(lab: Lab) -> contextlib.AbstractContextManager[None]:
+    with lab.router.entered():
+        return _serve(UDPServer((lab.outside, ECHO_PORT), _Echo))
+
+
+def run_webhook(lab: Lab, on_subject: Callable[[str], None]) -> contextlib.AbstractContextManager[None]:
+    class Receiver(BaseHTTPRequestHandler):
+        timeout = 5  # a gateway may die while it sends
+
+        def do_POST(self) -> None:
+            on_subject(json.loads(self.rfile.read(int(self.headers["Content-Length"])))["title"])
+            self.send_response_only(204)
+            self.end_headers()
+
+    with lab.client.entered():
+        return _serve(ThreadingTCPServer(_WEBHOOK_ADDRESS, Receiver))
+
+
+@contextlib.contextmanager
+def run_resolver(gateway: Gateway) -> Iterator[None]:
+    """Pass the guests' questions on to the provider's resolver."""
+    with gateway.namespace.popen(*_DNSMASQ.split(), f"--server={Lab.outside}", "--dns-forward-max=1000") as resolver:
+        try:
+            yield
+        finally:
+            resolver.kill()
+
+
+@contextlib.contextmanager
+def _serve(server: BaseServer) -> Iterator[None]:
+    with server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield
+        finally:
+            server.shutdown()
