@@ -35,8 +35,10 @@ from ..core.node.agent import Agent
 from ..core.node.api import RestartAgent
 from ..core.node.control_server import ControlServer
 from ..core.node.health_checks import DISK_JOB
+from ..core.node.readiness import ReadinessManager
 from ..core.node.recovery_mode import RecoveryDispatcher
 from ..core.node.scheduler import Jobs, Periodic
+from ..core.node.web_app import Probe, WebAppMonitor, probe_web_app
 from ..core.rpc.direct_channel import DirectChannel
 from ..core.rpc.http_client import Post, post
 from ..core.store.background_writer import StoreWriter
@@ -130,6 +132,7 @@ def run(
     launch: Launch | None = None,
     *,
     post_to_peer: Post | None = None,
+    probe_app: Probe = probe_web_app,
     traces_uplink: bool = True,
     waits_when_behind: bool = True,
     register: Callable[[Agent], None] | None = None,
@@ -193,6 +196,7 @@ def run(
         exit_process=leave,
         post=post_to_peer or partial(post, stalled=set()),
     )
+    agent.add(WebAppMonitor(agent, agent.get(ReadinessManager), probe_app))
     if post_to_peer is None:
         agent.rpc.direct = DirectChannel(loop.send_direct_datagrams, agent.rpc.answer)
         loop.on_direct_datagram = agent.rpc.direct.receive

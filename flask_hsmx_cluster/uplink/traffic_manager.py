@@ -55,6 +55,7 @@ class TrafficManager(AgentPart, Manager):
         self._is_peer_told = True
         self._formerly_served: frozenset[Guest] = frozenset()
         self._sample_expires_at = 0.0
+        self._awaits_repair = False
 
     def periodic_jobs(self) -> Periodic:
         return {
@@ -63,7 +64,8 @@ class TrafficManager(AgentPart, Manager):
         }
 
     def _get_interval_s(self) -> float:
-        return OBSERVATION_S if self._site.role == "active" and self._site.watches else MAINTAIN_INTERVAL_S
+        is_needed = any(watch.active for watch in self._site.watches)
+        return OBSERVATION_S if is_needed or self._awaits_repair else MAINTAIN_INTERVAL_S
 
     def on_role_change(self) -> None:
         self._wake(TRAFFIC_JOB)
@@ -82,6 +84,10 @@ class TrafficManager(AgentPart, Manager):
                 self._sample = []
                 if was_active:  # the peer's sample is from its previous term
                     self._formerly_served = frozenset()
+                if was_active or self._awaits_repair:
+                    self._awaits_repair = any(watch.awaits_repair for watch in site.watches)
+                    if not self._awaits_repair:
+                        self._heartbeat.report_guests(GuestsChecked(TEST_NAME, CheckResult.PASSES))
                 return "only the active gateway has guests"
             now = boot_time_s()
             dialling = self._is_dialling(site, now)
@@ -110,7 +116,8 @@ class TrafficManager(AgentPart, Manager):
         for watch in site.watches:
             watch.note_outage(now, watch.path.port in inherited)
         results = {watch.judge(now) for watch in site.watches}
-        failures = (result for result in (CheckResult.FAILS_HERE, CheckResult.FAILS_ON_BOTH) if result in results)
+        worst_first = (CheckResult.PASSES_ON_PEER, CheckResult.FAILS_HERE, CheckResult.FAILS_ON_BOTH)
+        failures = (result for result in worst_first if result in results)
         self._heartbeat.report_guests(GuestsChecked(TEST_NAME, next(failures, CheckResult.PASSES)))
         networks = tuple(watch.describe_traffic(now) for watch in site.watches)
         self._heartbeat.report_guests(TrafficObserved(networks, dialling))

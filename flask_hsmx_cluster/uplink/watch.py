@@ -41,6 +41,7 @@ class PathWatch:
         #: When the passive gateway stopped reaching the active one in a network that had guests.
         self.separated_at: float = former.separated_at if former else -math.inf
         self._began_at = now
+        self._failed_as_active: set[Step] = former.fails_only_here if former and former.active else set()
         #: The failed steps that may pass once this passive gateway is active.
         self.untestable: set[Step] = set()
         #: Whether the firmware has rules that only the active gateway's test meets; None until that is looked up.
@@ -66,6 +67,11 @@ class PathWatch:
         return {step for step in self.failures if self._compared.get(step)}
 
     @property
+    def awaits_repair(self) -> bool:
+        """Whether this passive gateway still fails a step that it alone failed while it was active."""
+        return bool(self._failed_as_active & self.trace.failed if self.is_traced else self._failed_as_active)
+
+    @property
     def is_disputed(self) -> bool:
         """Whether it matters how the peer does now: it did better, or guests are waiting."""
         failures = self.failures
@@ -74,7 +80,7 @@ class PathWatch:
     @property
     def is_undecided(self) -> bool:
         """Whether the path should be tested again soon."""
-        if not self.is_traced:
+        if not self.is_traced or self.awaits_repair:
             return True
         disputed = self.failures & self.passed_on_peer
         suspected = disputed | self._find_faults_of_any_site()
@@ -139,7 +145,7 @@ class PathWatch:
         traffic = self.traffic.latest
         on_peer = [self._compared[step] for step in self.failures if step in self._compared]
         if traffic.trying and any(on_peer):
-            return CheckResult.FAILS_HERE
+            return CheckResult.PASSES_ON_PEER
         if not traffic.unanswered or not on_peer:
             return CheckResult.PASSES
         # The peer would ask the same router, with the same lease.
@@ -153,7 +159,7 @@ class PathWatch:
             and self.traffic.served_at - OBSERVATION_LAG_S < self.separated_at
             and max(self.separated_at, self._began_at) + PATIENCE_S <= now < self.separated_at + ANSWER_MEMORY_S
         )
-        return self.traffic.latest._replace(is_silent=is_silent)
+        return self.traffic.latest._replace(is_silent=is_silent, guests=len(self.traffic.sample))
 
     def note_outage(self, now: float, is_inherited: bool) -> None:
         """Note whether guests are not served.

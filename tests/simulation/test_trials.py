@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.core.decision.events import HealthReport
+from flask_hsmx_cluster.core.decision.events import AppChecked, HealthReport, MaintenanceSet
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind
 from flask_hsmx_cluster.core.heartbeat.status import alarms
 
@@ -106,6 +106,74 @@ def test_trial_that_does_not_help_comes_back_and_is_not_repeated() -> None:
     world.run(700)
     assert active(world) == ["a"], world.log
     assert len(world.terms) == 3, world.log
+    assert not list_warned(world), "guests got nothing through either gateway"
+
+
+@pytest.mark.parametrize("fault", ["blocked", "unanswered"])
+@pytest.mark.parametrize("outage_s", [9, 14, 40])
+def test_outage_of_the_provider_does_not_disarm_the_pair(fault: str, outage_s: int) -> None:
+    world, internet = form_hotel(data=True)
+    internet.unanswered.update("ab")
+    world.run(outage_s)
+    internet.unanswered.clear()
+    world.run(10)
+    assert not list_warned(world)
+    getattr(internet, fault).update(active(world))
+    world.run(15)
+    assert internet.serves_everybody(), world.log
+
+
+def test_outage_of_the_provider_right_after_a_failover_blames_nobody() -> None:
+    world, internet = form_hotel()
+    world.fail_over("a")
+    internet.unanswered.update("ab")
+    world.run(120)
+    assert len(world.terms) == 3, world.log
+    assert not list_warned(world)
+
+
+def test_port_that_dies_during_an_outage_of_the_provider_loses_the_role_for_good() -> None:
+    world, internet = form_hotel()
+    internet.unanswered.update("ab")
+    world.run(40)
+    internet.blocked.add("a")
+    world.run(120)
+    assert (active(world), len(world.terms)) == (["b"], 4), world.log
+
+
+def test_flapping_line_causes_two_trials_in_ten_minutes() -> None:
+    world, internet = form_hotel()
+    for _ in range(10):
+        internet.unanswered.update("ab")
+        world.run(30)
+        internet.unanswered.clear()
+        world.run(30)
+    assert len(world.terms) == 5, world.log
+
+
+@pytest.mark.parametrize("fault", ["blocked", "unanswered"])
+def test_gateway_that_alone_failed_guests_gets_a_trial_when_the_other_fails_them(fault: str) -> None:
+    world, internet = form_hotel()
+    internet.blocked.add("b")
+    world.fail_over("a")
+    world.run(40)
+    internet.blocked.clear()
+    assert list_warned(world) == ["a", "b"]
+    getattr(internet, fault).add("a")
+    world.run(15)
+    assert internet.serves_everybody(), world.log
+
+
+@pytest.mark.parametrize("port", ["lan0", UPLINK])
+@pytest.mark.parametrize(("app_works", "holder"), [(True, "b"), (False, "a")])
+def test_maintenance_yields_to_a_pulled_cable_if_the_app_works(port: str, app_works: bool, holder: str) -> None:
+    world, _internet = form_hotel(data=True)
+    world.machines["b"].send_event(MaintenanceSet(True))
+    world.machines["b"].send_event(AppChecked(app_works))
+    world.run(1)
+    world.set_carrier("a", port, False)
+    world.run(1)
+    assert active(world) == [holder], world.log
 
 
 def test_role_returns_once_and_both_pages_warn_until_a_failover_has_worked() -> None:

@@ -31,6 +31,8 @@ FORGER_PERIOD_S = 30.0
 FORGER_ANSWERED_S = 8.0
 #: Version 0.3.0 has no observer of traffic. Its failed test packet is a health fault.
 OBSERVES_TRAFFIC = hasattr(events, "TrafficObserved")
+#: Version 0.4.0 knows neither destinations nor the web app, and takes every failed test for a guess.
+COMPARES = hasattr(events, "AppChecked")
 NEVER = float("-inf")
 
 
@@ -103,6 +105,8 @@ class Internet:
     def _tell_uplink(self, machine: Machine) -> None:
         machine.send_event(events.UplinksFound(frozenset({UPLINK})))
         machine.send_event(events.Carrier(UPLINK, machine.carrier[UPLINK]))
+        if COMPARES:
+            machine.send_event(events.AppChecked(True))
 
     def _browse(self) -> None:
         world = self.world
@@ -153,7 +157,8 @@ class Internet:
             for each in unanswered
             if each.answered_by is machine.peer and each.answered_at > machine.began_at - TRYING_S
         ]
-        return model.Traffic("lan0", False, len(trying), len(unanswered), len(formerly_served))
+        traffic = model.Traffic("lan0", False, len(trying), len(unanswered), len(formerly_served))
+        return traffic._replace(cut_off=sum(not each.forged for each in unanswered)) if COMPARES else traffic
 
     def _send_test_packet(self, machine: Machine) -> None:
         self.world.at(TEST_S, self._send_test_packet, machine)
@@ -161,8 +166,9 @@ class Internet:
         peer_fails = machine.peer.runtime is not None and not self._passes_test(machine.peer)
         if not OBSERVES_TRAFFIC:
             machine.send_event(events.HealthReport(model.Cause(model.CauseKind.NO_UPLINK), fails and not peer_fails))
-        elif _is_active(machine):
-            result = model.CheckResult.FAILS_ON_BOTH if peer_fails else model.CheckResult.FAILS_HERE
+        elif _is_active(machine) or (COMPARES and not fails):
+            only_here = model.CheckResult.PASSES_ON_PEER if COMPARES else model.CheckResult.FAILS_HERE
+            result = model.CheckResult.FAILS_ON_BOTH if peer_fails else only_here
             passes = not fails or self._is_serving(machine)
             machine.send_event(events.GuestsChecked("uplink", model.CheckResult.PASSES if passes else result))
 

@@ -218,6 +218,8 @@ class FakeHeartbeat:
     def may_fetch_peer_data(self) -> bool:
         return False
 
+    def report_app(self, works: bool) -> None: ...
+
     def block_failback(self, why: str) -> None: ...
 
     def restore_maintenance(self, left_s: float) -> None:

@@ -63,6 +63,9 @@ class Active:
         """Return when the next renewal or announcement is due, in seconds on the boot clock."""
         return min(self.next_renew, self.announce_at[0] if self.announce_at else NEVER)
 
+    def is_returning(self) -> bool:
+        return self.handover is not None and self.handover.move is Move.RETURN
+
     def on_heartbeat(self, beat: Heartbeat) -> None:
         core = self.core
         handover = self.handover
@@ -262,7 +265,6 @@ class Active:
             and core.is_peer_fresh()
             and core.peer.role is Role.PASSIVE
             and not core.peer.listening
-            and not core.peer.maintenance
             and (move := core.faults.choose_move())
         ):
             self.begin_handover(HandoverReason.HEALTH, move=move)

@@ -67,6 +67,7 @@ class Core:
     since: float = 0.0
     why: str = JUST_STARTED
     maintenance: bool = False
+    app_works: bool = False  #: the web app answers, and its database needs no migration
     health: Health = field(default_factory=Health)
     paths: dict[str, PathEvidence] = field(default_factory=dict)
     ports: dict[str, PortEvidence] = field(default_factory=dict)
@@ -196,6 +197,8 @@ class Core:
                 self.active.on_failover_requested(event)
             case events.TakeOverRequested():
                 self.passive.take_over(event)
+            case events.AppChecked():
+                self.app_works = event.works
             case events.FailbackBlocked():
                 self.preference.blocked = event.why
             case events.SettingsExpected():
@@ -352,7 +355,7 @@ class Core:
             ports=tuple(
                 [self._build_port_report(port, port_info.get(name), holds) for name, port in self.ports.items()]
             ),
-            failed_takeover=self.faults.failed_takeover,
+            failed_takeover=self.active.is_returning() if kind is MessageType.GRANT else self.faults.failed_takeover,
         )
 
     def _build_port_report(self, port: PortEvidence, info: PortInfo | None, holds: bool) -> PortReport:

@@ -30,8 +30,10 @@ FIRST_GUEST_S = 10.0
 class Doubt(Enum):
     """Why the active gateway may not be serving a network."""
 
-    TRAFFIC = auto()  #: several guests get no answer
-    FAILED_TEST = auto()  #: a guest gets no answer and a test fails, or the kernel refuses an address
+    TRAFFIC = auto()  #: several guests get no answer, which one guest can fake
+    OUTAGE = auto()  #: several guests have lost destinations that used to answer, or one has and a test fails
+    OWN_FAULT = auto()  #: a guest gets no answer, and a test fails that the peer passes
+    COMMON_OUTAGE = auto()  #: the guests got no answer from the peer either, and none since
     GUESTS_DROPPED = auto()  #: a guest whom the peer served gets no answer since the failover
     ADDRESS_SILENT = auto()  #: the peer has not reached the virtual IP in this term, and no guest is heard
     GUESTS_VANISHED = auto()  #: the peer no longer reaches the virtual IP, and the guests are gone too
@@ -49,6 +51,8 @@ class Doubts:
         self._traffic: tuple[Traffic, ...] = ()
         self._observed_at = -NEVER
         self._served_at: dict[str, float] = {}
+        self._served_networks: set[int] = set()
+        self.guests: dict[str, int] = {}  #: how many guests each port had when it was last served
         self._last_doubted: set[str] = set()  #: the ports in doubt when this gateway was last active
         self._checks: dict[str, CheckResult] = {}
         self.reached: set[str] = set()  #: the ports on which the peer has reached the virtual IP
@@ -57,7 +61,11 @@ class Doubts:
     def on_traffic(self, event: TrafficObserved) -> None:
         now = self._observed_at = self.core.now
         self._traffic = event.networks
-        self._served_at |= {network.port: now for network in event.networks if network.served}
+        for number, network in sorted(enumerate(event.networks), key=lambda each: each[1].guests):
+            if network.served:
+                self._served_at[network.port] = now
+                self._served_networks.add(number)
+                self.guests[network.port] = network.guests
         if event.dialling:
             self.serving_since = now
 
@@ -81,7 +89,9 @@ class Doubts:
         core = self.core
         if core.role is Role.PASSIVE and (core.active.handover or not self.current):
             return
-        found = {}
+        # Guests have confirmed a failed test, so the fault lasts until that test passes.
+        is_faulty = core.role is Role.PASSIVE and CheckResult.PASSES_ON_PEER in self._checks.values()
+        found = {cause: Doubt.OWN_FAULT for cause in self.current if is_faulty and cause.kind is CauseKind.UNREACHABLE}
         if core.role is Role.ACTIVE and core.renewed_at is not None:
             uplink_is_silent = False
             for index, doubt in self._find_silent_addresses():
@@ -92,7 +102,7 @@ class Doubts:
             found.update(self._find_unanswered_guests(uplink_is_silent))
             self._last_doubted = {core.plan.port_name(cause.port) for cause in found}
             if REFUSED in core.health.causes and REFUSED in core.health.lasting(core.now):
-                found[REFUSED] = Doubt.FAILED_TEST
+                found[REFUSED] = Doubt.OUTAGE
         for cause in (found.keys() | self.current.keys()) - {REFUSED}:
             core.health.report(cause, cause in found, core.now)
         self.current = found
@@ -143,18 +153,31 @@ class Doubts:
         if core.now - self._observed_at > MAX_TRAFFIC_AGE_S or self.serving_since >= self._observed_at:
             return
         ports = core.plan.ports + core.plan.further_ports
-        results = self._checks.values()
-        for network in sorted(self._traffic, key=lambda network: network.formerly_served):  # the last of a port counts
+        inherited = core.faults.unanswered_by_peer
+        # The last network of a port counts.
+        for number, network in sorted(enumerate(self._traffic), key=lambda each: each[1].formerly_served):
             if not (network.trying or network.is_silent) or network.port not in ports:
                 continue
             cause = Cause(CauseKind.UNREACHABLE, min(ports.index(network.port), MAX_PORT_INDEX))
-            if network.formerly_served and core.faults.is_on_probation():
-                yield cause, Doubt.GUESTS_DROPPED
-            elif network.is_silent:
-                yield cause, Doubt.ADDRESS_SILENT
-            elif CheckResult.FAILS_ON_BOTH in results:
-                continue
-            elif CheckResult.FAILS_HERE in results or uplink_is_silent:
-                yield cause, Doubt.FAILED_TEST
-            elif network.unanswered >= SEVERAL_GUESTS:
-                yield cause, Doubt.TRAFFIC
+            doubt = self._judge_traffic(network, uplink_is_silent)
+            if inherited and not self._served_at:  # the outage reaches one network after the other
+                inherited.add(network.port)
+            is_common = network.port in inherited and number not in self._served_networks
+            if is_common and doubt is not Doubt.OWN_FAULT and (doubt or network.unanswered):
+                yield cause, Doubt.COMMON_OUTAGE
+            elif doubt:
+                yield cause, doubt
+
+    def _judge_traffic(self, network: Traffic, uplink_is_silent: bool) -> Doubt | None:
+        results = self._checks.values()
+        if network.formerly_served and self.core.faults.is_on_probation():
+            return Doubt.GUESTS_DROPPED
+        if network.is_silent:
+            return Doubt.ADDRESS_SILENT
+        if CheckResult.FAILS_ON_BOTH in results:
+            return None
+        if CheckResult.PASSES_ON_PEER in results:
+            return Doubt.OWN_FAULT
+        if CheckResult.FAILS_HERE in results or uplink_is_silent or network.cut_off >= SEVERAL_GUESTS:
+            return Doubt.OUTAGE
+        return Doubt.TRAFFIC if network.unanswered >= SEVERAL_GUESTS else None

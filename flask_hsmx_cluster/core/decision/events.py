@@ -155,6 +155,13 @@ class RestartRequested:
 
 
 @dataclass(slots=True)
+class AppChecked:
+    """Whether this gateway's web app answers, and its database needs no migration."""
+
+    works: bool
+
+
+@dataclass(slots=True)
 class FailbackBlocked:
     """An external reason that blocks failback; "" if there is none."""
 
@@ -288,6 +295,7 @@ Event = (
     | FailoverRequested
     | TakeOverRequested
     | RestartRequested
+    | AppChecked
     | FailbackBlocked
     | SettingsExpected
     | MaintenanceSet

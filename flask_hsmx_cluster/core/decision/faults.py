@@ -1,9 +1,6 @@
-"""Whether a fault moves the role. The active gateway asks these rules in order, with each heartbeat.
+"""Whether a fault moves the role. With each heartbeat, the active gateway asks who would serve more guests.
 
-1. A *fact* moves it at once, every time. A gateway knows a fact of itself in either role.
-2. A gateway that has just become active *returns* the role if guests get nothing from it.
-3. In doubt, the peer gets a *trial*. Real traffic outranks every guess (:mod:`.doubts`).
-4. A failed check may follow the role to the peer, so its failovers are damped.
+It weighs its facts against the peer's faults first, then its doubts (:mod:`.doubts`), then its failed checks.
 """
 
 from __future__ import annotations
@@ -18,9 +15,11 @@ from .events import RecordFailedTakeover
 from .evidence import QUIET_S
 from .health import FailoverDamping
 from .model import (
+    CHECKS,
     DATABASE_DOWN,
     DOUBTS,
     FACTS,
+    NEVER,
     NOT_FORWARDING,
     REFUSED,
     UPLINK_DOWN,
@@ -38,10 +37,13 @@ if TYPE_CHECKING:
 PROBATION_S = 20.0
 #: The wait after a trial, in seconds. It doubles until the fault is repaired.
 MIN_TRIAL_INTERVAL_S = 15.0
-#: One guest can fake bad traffic, so a failover for it bars a trial for traffic alone for this many seconds.
-TRAFFIC_TRIAL_INTERVAL_S = 600.0
+#: A flapping line or a forging guest must cause no row of trials. Each gateway guesses twice in this many seconds.
+GUESS_INTERVAL_S = 600.0
 #: A network counts as in use if a guest was served there within this many seconds.
 IN_USE_S = 60.0
+#: These doubts compare the two gateways. The others are guesses.
+_COMPARED = frozenset({Doubt.OWN_FAULT, Doubt.GUESTS_UNHEARD})
+_DEAD_PORT = (CauseKind.NO_CARRIER, CauseKind.ENSLAVED)
 
 
 class Move(Enum):
@@ -58,14 +60,17 @@ class FaultRules:
 
     def __init__(self, core: Core) -> None:
         self.core = core
-        #: this gateway has returned the role, and no failover to it has worked since
+        #: this gateway alone has failed guests after a failover, and no failover to it has worked since
         self.failed_takeover = core.start.failed_takeover
         self.check_damping = FailoverDamping()
         self.trial_damping = FailoverDamping(MIN_TRIAL_INTERVAL_S)
-        self._may_return = False
         self.began_by: Move | None = None
-        self.unanswered_by_peer: set[str] = set()  #: the peer handed over because these ports' guests got no answers
-        self._accepted: frozenset[Cause] = frozenset()  #: a refusal that the peer had too, at a planned failover
+        self.unanswered_by_peer: set[str] = set()  #: these ports' guests got no answers when the peer handed over
+        self._grant: Heartbeat | None = None
+        self._may_return = False
+        self._guessed_at = (-NEVER, -NEVER)
+        self._accepted: frozenset[Cause] = frozenset()  #: the role came to this gateway despite these faults
+        self._blamed_for: set[str] = set()  #: the ports behind a new ``failed_takeover``
 
     def choose_move(self) -> Move | None:
         """Return the rule by which the active gateway hands over now; None if it keeps the role."""
@@ -73,95 +78,113 @@ class FaultRules:
         peer = core.peer
         if not core.health.causes or peer is None:  # the usual case, checked with each message
             return None
-        mine = core.health.lasting(core.now)
-        cut_off = self._ports_cut_off_by(mine)
-        unreached = core.lan.ports_without_peer() - cut_off
-        stops_forwarding = NOT_FORWARDING in peer.causes - mine
-        lost = (self.guest_ports() if stops_forwarding else self._ports_cut_off_by(peer.causes)) - cut_off
-        is_new = core.now - core.since < QUIET_S  # it has not seen yet which networks are served
-        in_use = self.guest_ports() if is_new else core.doubts.served_ports(IN_USE_S)
+        mine = core.health.lasting(core.now) - self._accepted
+        dead = self._find_dead_ports(mine)
         # A peer that lacks writes would sell as little as one without a database.
         sells_alone = core.plan.waits_when_behind and DATABASE_DOWN not in mine and not self._has_peer_writes()
         theirs = peer.causes | {DATABASE_DOWN} if sells_alone else peer.causes
-        peer_does_better = self._weigh_facts(theirs, unreached) < self._weigh_facts(mine, set())
-        if peer_does_better and not (lost | unreached) & in_use:
-            return Move.FACT
-        doubted = {core.plan.port_name(cause.port) for cause in core.doubts.current if cause != REFUSED}
-        if lost or (unreached - doubted) & in_use:
+        lost = self._find_ports_lost_with(peer, core.lan.ports_without_peer()) - dead
+        is_new = core.now - core.since < QUIET_S  # it has not seen yet which networks are in use
+        if is_new and lost:
             return None
-        is_explained = bool(doubted) and doubted <= cut_off  # by a fact, in which the peer does no better
-        if not is_explained and (move := self._choose_move_in_doubt(peer)):
+        peer_loss = self._weigh(theirs, lost)
+        if peer_loss < self._weigh(_select(mine, FACTS) | (mine & theirs), set()):
+            in_use = core.doubts.served_ports(IN_USE_S) or self.guest_ports()
+            cuts_all_off = (dead and dead >= in_use) or (NOT_FORWARDING in mine and not core.doubts.served_ports())
+            return Move.FACT if cuts_all_off or not peer.maintenance else None
+        if peer.maintenance:
+            return None
+        if move := self._choose_move_in_doubt(peer, dead):
             return move
-        if is_new or peer.failed_takeover or core.doubts.served_ports():  # the reference addresses are a guess too
-            mine -= {Cause(CauseKind.NO_REFERENCE)}
-        # A peer that has just caught up may fall behind again. A full disk may keep commits from waiting for it.
+        if is_new or self.began_by is Move.RETURN or peer.failed_takeover or core.doubts.served_ports():
+            mine -= {Cause(CauseKind.NO_REFERENCE)}  # the reference addresses are a guess too
+        # A check may follow the role, and a peer that has just caught up may fall behind again.
         is_unconfirmed = core.newest.is_strict() and core.data.writable and not core.data.is_peer_in_step()
-        if sells_alone or (is_unconfirmed and mine.isdisjoint({Cause(CauseKind.DISK), DATABASE_DOWN})):
-            return None
-        is_fit = not unreached and _facts(peer.causes) <= core.health.causes
-        is_healthier = tables.is_healthier(frozenset(cause for cause in mine if cause.kind not in DOUBTS), peer.causes)
-        return Move.CHECK if is_fit and is_healthier and self.check_damping.allows(core.now) else None
+        if not self.check_damping.allows(core.now) or (is_unconfirmed and DATABASE_DOWN not in mine):
+            mine &= theirs | _select(mine, {CauseKind.DISK})
+        return Move.CHECK if peer_loss < self._weigh(mine, set()) else None
 
-    def _has_peer_writes(self) -> bool:
+    def _choose_move_in_doubt(self, peer: Heartbeat, dead: set[str]) -> Move | None:
         core = self.core
-        return not core.plan.data or core.data.caught_up or core.newest.writes_wait()
+        doubted = self._name_ports(core.doubts.current) - dead
+        suspect = core.lan.ports_without_peer() | (self.unanswered_by_peer if peer.failed_takeover else set())
+        lost = self._find_ports_lost_with(peer, suspect - doubted) - dead
+        is_refused = REFUSED in core.doubts.current.keys() - self._accepted
+        if self._count_guests(lost) >= self._count_guests(doubted) + is_refused or lost & core.doubts.served_ports():
+            return None
+        doubts = {doubt for cause, doubt in core.doubts.current.items() if cause not in self._accepted}
+        served = core.doubts.served_ports(NEVER)
+        if not self._has_peer_writes():  # a guess must not stop sales
+            doubts &= _COMPARED if core.newest.is_strict() and doubted & served else {Doubt.GUESTS_UNHEARD}
+        elif self.is_on_probation() or (self._may_return and self.unanswered_by_peer and not served):
+            if served & self.unanswered_by_peer:  # the failover has helped
+                doubts.discard(Doubt.COMMON_OUTAGE)
+            by_failover = doubts & {Doubt.ADDRESS_SILENT, Doubt.GUESTS_DROPPED, Doubt.GUESTS_UNHEARD}
+            if by_failover or (doubts - {Doubt.GUESTS_VANISHED} and self.began_by is Move.TRIAL):
+                return Move.RETURN
+        doubts.discard(Doubt.COMMON_OUTAGE)
+        if self.unanswered_by_peer and self.began_by is Move.RETURN and not core.doubts.reached:
+            doubts.discard(Doubt.GUESTS_UNHEARD)  # the peer has failed them during this same fault
+        if self.unanswered_by_peer and core.now - core.since < GUESS_INTERVAL_S:
+            doubts.discard(Doubt.TRAFFIC)
+        if core.now - self._guessed_at[0] < GUESS_INTERVAL_S:
+            doubts &= _COMPARED
+        return Move.TRIAL if doubts and self.trial_damping.allows(core.now) else None
 
     def would_peer_sell(self, peer: Heartbeat) -> bool:
         """Return whether guests are better off with the peer than with this gateway, whose writes wait."""
-        core = self.core
-        mine = frozenset(core.health.causes)
+        mine = frozenset(self.core.health.causes)
         if (peer.causes - mine) & {REFUSED, Cause(CauseKind.NO_REFERENCE)} or DATABASE_DOWN in peer.causes:
             return False
-        theirs = self._weigh_facts(peer.causes, core.lan.ports_without_peer())
-        return theirs < self._weigh_facts(mine | {DATABASE_DOWN}, set())
+        lost = self._find_ports_lost_with(peer, self.core.lan.ports_without_peer())
+        return self._weigh(peer.causes, lost) < self._weigh(mine | {DATABASE_DOWN}, set())
 
-    def guest_ports(self) -> set[str]:
-        return {*self.core.plan.ports, *self.core.plan.further_ports} - self.core.lan.uplinks
-
-    def _ports_cut_off_by(self, causes: Collection[Cause]) -> set[str]:
-        """Return the guest ports that a gateway with these faults cannot serve. Forwarding may be off only in part."""
-        if UPLINK_DOWN in causes:
-            return self.guest_ports()
-        dead = (cause.port for cause in causes if cause.kind in (CauseKind.NO_CARRIER, CauseKind.ENSLAVED))
-        return self.guest_ports().intersection(map(self.core.plan.port_name, dead))
-
-    def _weigh_facts(self, causes: frozenset[Cause], unreached: set[str]) -> tuple[int, ...]:
-        """Return what a gateway's facts cost guests, the worst first. One order for both lets the role come to rest."""
+    def _weigh(self, causes: frozenset[Cause], lost: set[str]) -> tuple[int, ...]:
+        """Return what a gateway's faults cost guests, the worst first. One order for both lets the role rest."""
         core = self.core
-        dead = self._ports_cut_off_by(causes) | unreached
+        dead = self._find_dead_ports(causes) | lost
         with_hosts = {
             name
             for (name, port), report in zip(core.ports.items(), core.peer_ports(), strict=False)
             if report.strangers or port.hears_other_hosts(core.now)
         }
         return (
-            len(dead & core.doubts.served_ports(IN_USE_S)),
+            self._count_guests(dead & (core.doubts.served_ports(IN_USE_S) | self.unanswered_by_peer & lost)),
             bool(dead) and dead >= self.guest_ports(),
             NOT_FORWARDING in causes,
             len(dead & with_hosts),
             DATABASE_DOWN in causes,
+            tables.total_weight(_select(causes, CHECKS)),
             len(dead),
-            tables.total_weight(_facts(causes)),
+            tables.total_weight(_select(causes, FACTS)),
         )
 
-    def _choose_move_in_doubt(self, peer: Heartbeat) -> Move | None:
+    def _count_guests(self, ports: set[str]) -> int:
+        doubts = self.core.doubts
+        in_use = doubts.served_ports(IN_USE_S) | self._name_ports(doubts.current) | self.unanswered_by_peer
+        return sum(doubts.guests.get(port) or 1 for port in ports & in_use)
+
+    def guest_ports(self) -> set[str]:
+        return {*self.core.plan.ports, *self.core.plan.further_ports} - self.core.lan.uplinks
+
+    def _name_ports(
+        self, causes: Collection[Cause], kinds: Collection[CauseKind] = DOUBTS - {REFUSED.kind}
+    ) -> set[str]:
+        return {self.core.plan.port_name(cause.port) for cause in causes if cause.kind in kinds}
+
+    def _find_dead_ports(self, causes: Collection[Cause]) -> set[str]:
+        """Return the guest ports that a gateway with these facts cannot serve. Forwarding may be off only in part."""
+        ports = self.guest_ports()
+        return ports if UPLINK_DOWN in causes else ports & self._name_ports(causes, _DEAD_PORT)
+
+    def _find_ports_lost_with(self, peer: Heartbeat, suspect: set[str]) -> set[str]:
+        if NOT_FORWARDING in peer.causes - self.core.health.causes:
+            return self.guest_ports()
+        return self._find_dead_ports(peer.causes) | self._name_ports(peer.causes) | suspect
+
+    def _has_peer_writes(self) -> bool:
         core = self.core
-        doubts = {doubt for cause, doubt in core.doubts.current.items() if cause not in self._accepted}
-        # A guess must not stop sales. After a migration, the peer lacks them until it is migrated too.
-        has_writes = self._has_peer_writes()
-        if has_writes and self.is_on_probation():
-            by_failover = doubts & {Doubt.ADDRESS_SILENT, Doubt.GUESTS_DROPPED, Doubt.GUESTS_UNHEARD}
-            if by_failover or (doubts - {Doubt.GUESTS_VANISHED} and self.began_by is Move.TRIAL):
-                return Move.RETURN
-        if not self.trial_damping.allows(core.now):
-            return None
-        # Guests whom only the peer hears have nothing to lose, unless the peer has failed them during this same fault.
-        was_tried = peer.failed_takeover and self.unanswered_by_peer and not core.doubts.reached
-        if Doubt.GUESTS_UNHEARD in doubts and not was_tried:
-            return Move.TRIAL
-        if self.unanswered_by_peer and core.now - core.since < TRAFFIC_TRIAL_INTERVAL_S:
-            doubts.discard(Doubt.TRAFFIC)
-        return Move.TRIAL if doubts and has_writes and not peer.failed_takeover else None
+        return not core.plan.data or core.data.caught_up or core.newest.writes_wait()
 
     def is_on_probation(self) -> bool:
         """Return whether this gateway has just taken the role from its peer, and may still return it."""
@@ -176,30 +199,44 @@ class FaultRules:
         return self.began_by in (Move.TRIAL, Move.RETURN)
 
     def step(self) -> None:
-        """Conclude that a failover has worked, and that a fault is repaired."""
+        """End each mark and each wait with its cause."""
         core = self.core
+        if self._blamed_for and core.peer and core.now - core.since < PROBATION_S and self._fails_too(core.peer):
+            self._set_failed_takeover(False)
         if core.role is not Role.ACTIVE or core.doubts.current:
             return
         is_settled = core.now - core.doubts.serving_since >= PROBATION_S
         if self.failed_takeover and (is_settled or core.doubts.served_ports() >= self.guest_ports()):
             self._set_failed_takeover(False)
-        if is_settled and core.is_peer_fresh() and not core.lan.ports_without_peer():
+        if is_settled and core.peer and core.is_peer_fresh() and not core.lan.ports_without_peer():
             self.trial_damping.release()
+            # A peer that still names its fault will also tell of its repair.
+            self._accepted &= set() if self._name_ports(core.peer.causes) else core.health.causes
+
+    def _fails_too(self, peer: Heartbeat) -> bool:
+        return not self._blamed_for.isdisjoint(self._name_ports(peer.causes))
 
     def on_role_granted(self, move: Move | None, motive: HandoverReason) -> None:
-        """Record a handover by this gateway."""
-        if move is Move.RETURN:
-            self._set_failed_takeover(True)
+        """Record a handover by this gateway. If guests got nothing through either gateway, neither is to blame."""
+        doubts = self.core.doubts.current
+        if move is Move.TRIAL and _COMPARED.isdisjoint(doubts.values()):
+            self._guessed_at = (self._guessed_at[1], self.core.now)
+        elif move is Move.RETURN and not self.failed_takeover and Doubt.COMMON_OUTAGE not in doubts.values():
+            self._blamed_for = self._name_ports(doubts)
+            self._set_failed_takeover(not (self._grant and self._fails_too(self._grant)))
         self._record(move, motive)
 
     def on_term_started(self, grant: Heartbeat | None, resumed: bool) -> None:
         """Record that this gateway has become active, by the peer's grant or by itself."""
+        self._grant = grant
+        self._blamed_for = set()
         self.began_by = _infer_move(grant) if grant else Move.FACT
         self._may_return = self.core.peer_was_active and not resumed and self.began_by is not Move.RETURN
-        peer_faults = grant.causes if grant and grant.motive is HandoverReason.HEALTH else ()
-        unanswered = (cause.port for cause in peer_faults if cause.kind is CauseKind.UNREACHABLE)
-        self.unanswered_by_peer = set(map(self.core.plan.port_name, unanswered))
-        self._accepted = grant.causes & {REFUSED} if grant and self.began_by is None else frozenset()
+        theirs = grant.causes if grant else frozenset()
+        self.unanswered_by_peer = self._name_ports(theirs, {CauseKind.UNREACHABLE}) if self.began_in_doubt() else set()
+        self._accepted = frozenset() if self.began_by is Move.TRIAL else theirs & {REFUSED}
+        if self.unanswered_by_peer:
+            self._accepted |= _select(self.core.health.causes - theirs, _DEAD_PORT)
         if grant:
             self._record(self.began_by, grant.motive)
 
@@ -212,6 +249,7 @@ class FaultRules:
         elif motive in (HandoverReason.REQUEST, HandoverReason.MAINTENANCE):  # the operator may have repaired it
             self.trial_damping.release()
             self.check_damping.release()
+            self._guessed_at = (-NEVER, -NEVER)
 
     def _set_failed_takeover(self, failed: bool) -> None:
         if failed != self.failed_takeover:
@@ -219,14 +257,14 @@ class FaultRules:
             self.core.emit(RecordFailedTakeover(failed))
 
 
-def _facts(causes: Collection[Cause]) -> frozenset[Cause]:
-    return frozenset(cause for cause in causes if cause.kind in FACTS)
+def _select(causes: Collection[Cause], kinds: Collection[CauseKind]) -> frozenset[Cause]:
+    return frozenset(cause for cause in causes if cause.kind in kinds)
 
 
 def _infer_move(grant: Heartbeat) -> Move | None:
     """Return the rule by which the peer handed over. A grant names only the peer's faults."""
     if grant.motive is not HandoverReason.HEALTH:
         return None
-    if any(cause.kind in DOUBTS for cause in grant.causes):
+    if _select(grant.causes, DOUBTS):
         return Move.RETURN if grant.failed_takeover else Move.TRIAL
-    return Move.FACT if _facts(grant.causes) else Move.CHECK
+    return Move.FACT if _select(grant.causes, FACTS) else Move.CHECK

@@ -148,6 +148,8 @@ WEIGHTS = {
 FACTS = frozenset({CauseKind.NO_CARRIER, CauseKind.ENSLAVED, CauseKind.NO_UPLINK, CauseKind.DATABASE})
 #: The faults that only an active gateway shows, and that the peer may show too once it is active.
 DOUBTS = frozenset({CauseKind.UNSEEN, CauseKind.UNREACHABLE, CauseKind.REFUSED})
+#: The faults that cost guests less than an outage, or only may.
+CHECKS = frozenset(CauseKind) - FACTS - DOUBTS
 #: A heartbeat stores the port index of a fault in one byte.
 MAX_PORT_INDEX = 255
 
@@ -161,13 +163,14 @@ class Cause(NamedTuple):
 
 REFUSED = Cause(CauseKind.REFUSED)
 DATABASE_DOWN = Cause(CauseKind.DATABASE)
-# These two are told apart by their index, because earlier versions ignore a new kind and would see a healthy peer.
+# These are told apart by their index, because earlier versions ignore a new kind and would see a healthy peer.
 UPLINK_DOWN = Cause(CauseKind.NO_UPLINK, 1)  #: no uplink has a carrier
 NOT_FORWARDING = Cause(CauseKind.NO_UPLINK, 2)  #: IP forwarding is switched off
+WEB_APP_DOWN = Cause(CauseKind.SERVICE, MAX_PORT_INDEX)
 
 
 class Traffic(NamedTuple):
-    """What the guests of one network get from the active gateway. The counts are 0 while any of them is served.
+    """What the guests of one network get from the active gateway. None counts as trying while any is served.
 
     :param served: a guest's new connection was answered since the last observation.
     :param trying: the guests who have tried for some seconds and got nothing. A portal may stop them on purpose.
@@ -175,6 +178,8 @@ class Traffic(NamedTuple):
     :param formerly_served: those of them whom the other gateway served until this one became active.
     :param is_silent: the passive gateway no longer reaches the shared address, and no guest was served since. This is
         reported only for a port without heartbeats.
+    :param cut_off: the unanswered guests who fail towards a destination that used to answer.
+    :param guests: the guests who were served lately.
     """
 
     port: str
@@ -183,13 +188,16 @@ class Traffic(NamedTuple):
     unanswered: int = 0
     formerly_served: int = 0
     is_silent: bool = False
+    cut_off: int = 0
+    guests: int = 0
 
 
 class CheckResult(Enum):
     """The result of a test packet or a guest check on the active gateway. It is a guess, not a fact."""
 
     PASSES = auto()  #: or says nothing, because guests were served although it failed
-    FAILS_HERE = auto()
+    FAILS_HERE = auto()  #: and the peer may or may not pass
+    PASSES_ON_PEER = auto()  #: and fails here
     FAILS_ON_BOTH = auto()
 
 
@@ -249,7 +257,7 @@ class Heartbeat:
     :param position: a :class:`Position`; a later version may know more.
     :param revision: revision of the cluster settings in force.
     :param arbiter: whether the sender uses an arbiter, and whether the arbiter is required.
-    :param failed_takeover: the sender has returned the role, and no failover to it has worked since.
+    :param failed_takeover: the sender alone has failed guests after a failover. In a grant: it returns the role.
     """
 
     kind: MessageType

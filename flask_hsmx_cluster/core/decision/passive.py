@@ -11,6 +11,7 @@ from .active import HANDOVER_TIMEOUT_S
 from .events import HandoverEnded, Send, TakeOverRequested
 from .evidence import Reading
 from .model import (
+    DATABASE_DOWN,
     JUST_STARTED,
     NEVER,
     REFUSED,
@@ -189,12 +190,14 @@ class Passive:
         if beat.motive is HandoverReason.RESTART:  # a restart offer asks this gateway to wait, not to take over
             core.emit(Send(MessageType.READY, motive=HandoverReason.RESTART))
             return
+        # For its health, the peer asks a gateway in maintenance only if a fact cuts all guests off.
+        steps_in = beat.motive is HandoverReason.HEALTH and core.app_works and DATABASE_DOWN not in core.health.causes
         reason = tables.find_handover_obstacle(
             beat.motive,
             frozenset(core.health.causes),
             beat.causes,
             core.phase is Phase.LISTENING,
-            core.maintenance,
+            core.maintenance and not steps_in,
             core.role,
             any(port.carrier for port in core.ports.values()),
         )

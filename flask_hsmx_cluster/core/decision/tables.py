@@ -13,6 +13,7 @@ from .model import (
     NOT_FORWARDING,
     REFUSED,
     UPLINK_DOWN,
+    WEB_APP_DOWN,
     WEIGHTS,
     ArbiterReply,
     Cause,
@@ -193,7 +194,7 @@ def find_handover_obstacle(
     if listening:
         return Sentence("it is still in its start-up delay")
     # The active gateway compares the health for its own failovers, and a guess bars no forced failover.
-    mine -= {Cause(CauseKind.NO_REFERENCE)}
+    mine = frozenset(cause for cause in mine if cause.kind not in (CauseKind.NO_REFERENCE, CauseKind.UNREACHABLE))
     if motive not in (HandoverReason.HEALTH, HandoverReason.DATA) and is_healthier(mine, theirs):
         return Sentence("it is less healthy: %(causes)s", causes=describe_health_faults(mine - theirs))
     return ""
@@ -226,6 +227,8 @@ def describe_health_faults(causes: Collection[Cause], plan: Plan | None = None) 
             return Sentence("no cable or carrier on the uplink")
         if cause == NOT_FORWARDING:
             return Sentence("IP forwarding switched off")
+        if cause == WEB_APP_DOWN:
+            return Sentence("no answer from the web app")
         checked = cause.kind is CauseKind.SERVICE
         names = () if plan is None else plan.checks if checked else plan.ports + plan.further_ports
         number = f"{cause.port + 1}" if checked else Sentence("interface %(number)s", number=cause.port + 1)

@@ -15,7 +15,7 @@ PLANNED = frozenset({"maintenance", "restart"})
 #: An alarm caused by another alarm is sent only if it lasts this many seconds longer than its cause.
 #: The delay gives a returning gateway time to catch up.
 OUTLIVE_DELAY_S = 30.0
-#: The alarm that a gateway's web app does not answer. Only the other gateway can raise it.
+#: The alarm that a gateway's web app does not answer. The other gateway raises it first.
 WEB_APP = "web_app"
 _SELECTED = float("-inf")
 
@@ -144,7 +144,7 @@ def add_peer_alarms(own: list[AlarmStatus], reported: Iterable[AlarmStatus], nam
             text, remedy = attribute_to_gateway(name, alarm["text"], alarm["remedy"])
             alarms.setdefault(key, {**alarm, "key": key, "text": text, "remedy": remedy})
         elif alarm["key"] == PEER_PREFIX + WEB_APP:
-            alarms[WEB_APP] = {**alarm, "key": WEB_APP}
+            alarms.setdefault(WEB_APP, {**alarm, "key": WEB_APP})
         # Each gateway counts both quarantines, and its alarm must agree with its page.
         elif kind.is_shared and not of_peer and kind.name != "quarantine_*":
             alarms.setdefault(alarm["key"], alarm)

@@ -247,6 +247,10 @@ class HeartbeatLoop:
     def report_guests(self, observation: events.TrafficObserved | events.GuestsChecked) -> None:
         self.call(lambda: self._runtime.dispatch(observation) if self._runtime else None)
 
+    def report_app(self, works: bool) -> None:
+        if (runtime := self._runtime) and runtime.core.app_works != works:
+            self.call(lambda: runtime.dispatch(events.AppChecked(works)))
+
     def report_data_comparison(self, newer: bool | None, delivered: bool = False) -> None:
         self.call(lambda: self._runtime.dispatch(events.DataCompared(newer, delivered)) if self._runtime else None)
 

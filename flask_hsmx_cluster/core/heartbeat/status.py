@@ -8,7 +8,18 @@ from typing import TYPE_CHECKING
 from ..decision import tables
 from ..decision.core import Core
 from ..decision.evidence import PathEvidence, PortEvidence
-from ..decision.model import DATABASE_DOWN, NEVER, REFUSED, ArbiterReply, ArbiterUse, Cause, CauseKind, Phase, Role
+from ..decision.model import (
+    DATABASE_DOWN,
+    NEVER,
+    REFUSED,
+    ArbiterReply,
+    ArbiterUse,
+    Cause,
+    CauseKind,
+    MessageType,
+    Phase,
+    Role,
+)
 from ..health.alarms import Alarm, AlarmRegistry
 from ..health.snapshot import CommitStatus, Snapshot, StaleDataStatus
 from ..health.status import HealthStatus, PathStatus, PeerStatus, PreferenceStatus, RoleName, VirtualIPStatus
@@ -199,7 +210,7 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
 def _list_failed_takeover_alarms(core: Core) -> Iterator[Alarm]:
     if core.plan.peer and core.faults.failed_takeover:
         text = Sentence("Guests got no answer after the last failover to this gateway, so the role went back.")
-    elif core.peer is not None and core.peer.failed_takeover:
+    elif core.peer is not None and core.peer.failed_takeover and core.peer.kind is not MessageType.GRANT:
         text = Sentence(
             "Guests got no answer after the last failover to %(peer)s, so the role came back.", peer=core.plan.peer_name
         )
@@ -207,7 +218,7 @@ def _list_failed_takeover_alarms(core: Core) -> Iterator[Alarm]:
         return
     remedy = Sentence(
         "Check that gateway's switch ports, routes and firewall, then fail over to it. Until that has worked, it gets "
-        "no trial and no failback."
+        "no failback."
     )
     yield Alarm("takeover_failed", "warning", text, remedy)
 

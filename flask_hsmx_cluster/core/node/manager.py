@@ -97,6 +97,10 @@ class Manager:
         """
         return ""
 
+    def is_migrating(self) -> bool:
+        """Return whether a migration is running, or this passive gateway's firmware still needs one."""
+        return False
+
     def declarations(self) -> Iterable[str]:
         """Describe the services, hooks or directories that the firmware declares.
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 from contextlib import suppress
 
 from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s
 from ...core.node.manager import Manager
 from ...core.node.part import AgentCore, AgentPart
 from ...core.rpc.dispatch import UnknownRequest, handles
 from ...errors import ClusterError, RequestRefused
 from ..peer_api import GetPeerForkPoint, PeerDivergencePoint
 from ..process import ReplicatorProcess
-from ..storage.migration_config import Mode
+from ..storage.migration_config import RENEW_TIMEOUT_S, Mode
 from ..worker_api import GetReport, StartChecks
 from . import api, peer_api, worker_api
 
@@ -23,11 +24,20 @@ class MigrationManager(AgentPart, Manager):
         super().__init__(core)
         self._worker = worker
         self.confirmations = 0  #: how often this gateway was found to have all migrated rows
+        self._stepped_at = float("-inf")
+
+    def is_migrating(self) -> bool:
+        return boot_time_s() - self._stepped_at < RENEW_TIMEOUT_S
+
+    def _note_step(self) -> None:
+        self._stepped_at = boot_time_s()
+        self._heartbeat.report_app(works=False)
 
     # -- on the gateway that migrates -------------------------------------------------------------------------
 
     @handles(api.RunMigrationStep)
     def run_migration_step(self, request: api.RunMigrationStep) -> api.StepResult:
+        self._note_step()
         ticket = request.ticket
         if request.step == "begin":
             return self._begin_migration(ticket, request.in_place)
@@ -116,10 +126,12 @@ class MigrationManager(AgentPart, Manager):
 
     @handles(peer_api.PeerPauseWrites)
     def pause_writes(self) -> None:
+        self._note_step()
         self._worker.send(worker_api.PauseWrites())
 
     @handles(peer_api.PeerRenewPause)
     def renew_pause(self) -> None:
+        self._note_step()
         self._worker.send(worker_api.ExtendWritePause())
 
     @handles(peer_api.PeerResumeWrites)

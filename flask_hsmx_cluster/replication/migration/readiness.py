@@ -118,8 +118,11 @@ class TableReadiness(AgentPart, Manager):
             remedy = Sentence("Run its migration, or install the former firmware again.")
             yield Alarm("column_missing", "critical", self._describe_misfit(), remedy)
 
+    def is_migrating(self) -> bool:
+        return bool(self._missing or self._unfilled) and self._cluster.role() == "passive"
+
     def proofs(self) -> Iterator[Proof]:
-        if (self._missing or self._unfilled) and self._cluster.role() == "passive":
+        if self.is_migrating():
             text = self._describe_misfit()
             yield Proof("database_models", Sentence("Tables of the firmware"), False, text, boot_time_s())
         if self._confirmed not in (None, self._get_digest()):

@@ -71,6 +71,7 @@ def main(config: str, machine: Machine, expose: Callable[[Agent], None], waits_w
     run(
         AgentConfig.from_json(config),
         post_to_peer=partial(_post, machine),
+        probe_app=lambda *_: True,  # a simulated gateway's app runs in the test's own process
         traces_uplink=False,
         waits_when_behind=waits_when_behind,
         register=register,

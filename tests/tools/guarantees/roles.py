@@ -217,17 +217,13 @@ MOVES = Table(
             "the fault is",
             {"only here": ((True, False),), "on both, or only there": ((True, True), (False, True))},
         ),
-        Column("its kind", {"a fact": (True,), "a failed check": (False,)}),
+        Column("its kind", {"a fact that cuts all guests off": (True,), "a failed check": (False,)}),
         Column(
             "heard",
             {
                 "a passive gateway": ("passive",),
-                "one that has just started, is in maintenance or active; or nobody": (
-                    "listens",
-                    "maintenance",
-                    "active",
-                    "nobody",
-                ),
+                "one in maintenance": ("maintenance",),
+                "one that has just started or is active; or nobody": ("listens", "active", "nobody"),
             },
         ),
         Column("last failover for a check", {"long ago": (True,), "within 60 s, doubling": (False,)}),
@@ -259,7 +255,7 @@ def decide_on_offer(clone: bool, carrier: bool, motive: HandoverReason, busy: tu
 OFFERED = Table(
     "A passive gateway is offered the role",
     "The active gateway releases the addresses only after the answer *ready*. Then it lets the passive gateway take "
-    "over.",
+    "over. If its peer is unhealthy, a gateway's maintenance counts only while its app or database doesn't work.",
     (
         Column("a clone is heard", YES_NO),
         Column("a carrier on any guests' interface", YES_NO),

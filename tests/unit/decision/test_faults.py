@@ -27,6 +27,7 @@ from tests.tools.guarantees.cores import DATABASE, MAC, NOW, make_plan
 
 LAN0, LAN1 = (Cause(CauseKind.NO_CARRIER, index) for index in range(2))
 REFERENCE = Cause(CauseKind.NO_REFERENCE)
+DISK = Cause(CauseKind.DISK)
 PASSIVE = Heartbeat(MessageType.BEAT, Role.PASSIVE, ports=(PortReport(MAC, carrier=True, answered=True),) * 2)
 
 
@@ -129,6 +130,62 @@ def test_dead_database_moves_the_role_to_an_isolated_peer_but_not_to_a_dead_port
     core.health.causes = {DATABASE}
     report_ports(core, SILENT._replace(unseen=hears_guests), REACHED)
     assert observe(core, Traffic("lan0", served=True)) is move
+
+
+@pytest.mark.parametrize(("guests", "move"), [(1, Move.FACT), (40, None), (90, None)])
+def test_network_with_more_guests_wins_and_a_tie_moves_nothing(guests: int, move) -> None:
+    core = create_gateway()
+    core.peer = replace(PASSIVE, causes=frozenset({LAN1}))
+    core.health.causes = {LAN0}
+    assert observe(core, Traffic("lan0", served=True, guests=40), Traffic("lan1", served=True, guests=guests)) is move
+
+
+@pytest.mark.parametrize("is_used", [False, True])
+def test_only_a_used_port_without_a_cable_bars_a_trial_or_a_failover_for_a_check(is_used: bool) -> None:
+    core = create_gateway()
+    core.peer = replace(PASSIVE, causes=frozenset({LAN1}))
+    other = Traffic("lan1", served=is_used)
+    assert observe(core, Traffic("lan0", False, 3, 3), other) is (None if is_used else Move.TRIAL)
+    core.health.causes = {DISK}
+    assert observe(core, Traffic("lan0", served=True), other) is (None if is_used else Move.CHECK)
+
+
+def test_unused_port_without_a_cable_does_not_undo_a_trial_but_a_new_fact_does() -> None:
+    core = create_gateway()
+    core.health.causes = {LAN1}
+    unanswered = frozenset({Cause(CauseKind.UNREACHABLE)})
+    core.faults.on_term_started(replace(PASSIVE, motive=HandoverReason.HEALTH, causes=unanswered), resumed=False)
+    assert observe(core, Traffic("lan0", served=True)) is None
+    core.health.causes.add(UPLINK_DOWN)
+    assert observe(core) is Move.FACT
+
+
+@pytest.mark.parametrize(("fault", "move"), [(DISK, Move.CHECK), (Cause(CauseKind.SERVICE), None)])
+def test_full_disk_does_not_wait_for_an_earlier_failover(fault: Cause, move) -> None:
+    core = create_gateway()
+    core.faults.check_damping.record_failover(core.now)
+    core.health.causes = {fault}
+    assert observe(core) is move
+
+
+@pytest.mark.parametrize(
+    ("fault", "served", "move"),
+    [(LAN0, "lan0", Move.FACT), (LAN0, "lan0 lan1", None), (UPLINK_DOWN, "", Move.FACT), (DATABASE, "", None)],
+)
+def test_maintenance_yields_only_to_a_fact_that_cuts_all_guests_off(fault: Cause, served: str, move) -> None:
+    core = create_gateway()
+    core.peer = replace(PASSIVE, maintenance=True)
+    assert observe(core, Traffic("lan0", False, 9, 9)) is None
+    core.health.causes = {fault}
+    assert observe(core, *(Traffic(port, served=True) for port in served.split())) is move
+
+
+@pytest.mark.parametrize(("check", "move"), [(CheckResult.FAILS_HERE, None), (CheckResult.PASSES_ON_PEER, Move.TRIAL)])
+def test_peer_that_lacks_writes_gets_a_trial_only_if_it_passes_the_failed_test(check: CheckResult, move) -> None:
+    core = create_gateway(data=True)
+    observe(core, Traffic("lan0", served=True))
+    core.handle(events.GuestsChecked("test", check), core.now)
+    assert observe(core, Traffic("lan0", False, 9, 9)) is move
 
 
 DROPPED = Traffic("lan0", False, 1, 1, 1)

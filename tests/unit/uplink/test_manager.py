@@ -199,7 +199,7 @@ def pair(monkeypatch):
 def test_a_network_is_served_or_unknown(pair):
     assert pair.a.state() == "unknown"
     pair.run(1, served=[1])
-    assert (pair.a.state(), pair.a.observed.networks) == ("served", (Traffic("lan0", served=True),))
+    assert (pair.a.state(), pair.a.observed.networks) == ("served", (Traffic("lan0", served=True, guests=1),))
     pair.run(ANSWER_MEMORY_S)
     assert (pair.a.state(), pair.a.observed.networks) == ("unknown", (NOTHING,))
     assert pair.b.traffic.get_status() == []
@@ -213,7 +213,7 @@ def test_several_unanswered_guests_raise_one_critical_alarm_until_one_is_served(
     assert pair.alarms().startswith("critical: The provider's line seems to be down. Guests on lan0 get no answer")
     assert pair.a.state() == "not_served"
     pair.run(1, left=[1, 2, 3], served=[4])
-    assert (pair.alarms(), pair.a.observed.networks) == ("", (Traffic("lan0", served=True),))
+    assert (pair.alarms(), pair.a.observed.networks) == ("", (Traffic("lan0", served=True, guests=1),))
 
 
 def test_one_served_guest_outweighs_any_number_of_unanswered_ones(pair):
@@ -362,7 +362,7 @@ def test_no_bad_news_is_reported_while_dialling_which_is_bounded(pair, monkeypat
 def test_a_failure_that_the_peer_lacks_comes_with_the_first_bad_news(pair, step):
     pair.a.result = failing(step)
     pair.run(6, stopped=[1])
-    assert pair.verdicts() == {CheckResult.FAILS_HERE}
+    assert pair.verdicts() == {CheckResult.PASSES_ON_PEER}
     assert pair.alarms().startswith("critical: Guests on lan0 are not served")
 
 
@@ -400,7 +400,7 @@ def test_a_guest_whom_the_gateway_itself_ignores_counts_only_with_a_failed_test(
     pair.a.result = UplinkTestResult({Step.LOCAL_ROUTE: True})
     pair.b.result = failing(Step.LOCAL_ROUTE)
     pair.run(asking=[1])
-    assert pair.b.verdict is CheckResult.FAILS_HERE
+    assert pair.b.verdict is CheckResult.PASSES_ON_PEER
 
 
 def test_a_harmless_failure_counts_again_once_the_step_has_passed(pair):
@@ -410,7 +410,7 @@ def test_a_harmless_failure_counts_again_once_the_step_has_passed(pair):
     pair.run()
     pair.a.result = failing(Step.FORWARD)
     pair.run(stopped=[1])
-    assert pair.verdicts() == {CheckResult.FAILS_HERE}
+    assert pair.verdicts() == {CheckResult.PASSES_ON_PEER}
 
 
 def test_a_failure_without_guests_is_only_a_warning(pair):
