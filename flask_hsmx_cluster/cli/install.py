@@ -47,7 +47,7 @@ environment_file_option = click.option(
     "environment_files",
     multiple=True,
     type=click.Path(exists=True, resolve_path=True),
-    help="File with the environment variables that your app needs, for systemd.",
+    help="File with the environment variables that your app needs. It may have export lines and comments.",
 )
 #: ``host_app`` reads this option, before the app is loaded.
 web_unit_option = click.option(

@@ -18,7 +18,7 @@ from ..core.cli.base import Command, HelpSection, Output, command, echo, print_f
 from ..core.i18n.formats import strip_prefix_length
 from ..core.settings.json_form import LinkEndJson, VirtualIPJson
 from ..errors import ChecksFailed, ClusterError, Finding, PairingFailed
-from ..installation import host_app, machine
+from ..installation import environment_file, host_app, machine
 from ..membership.api import JoinPreview
 from ..membership.cli import describe_code, group_addresses_by_kind, print_preview
 from ..settings.cli_options import LINK_END, PEER_ADDRESS, VIRTUAL_IP
@@ -217,9 +217,10 @@ def _build_join_command(options: Options) -> str:
         words += [f"--{kind}", f"ADDRESS/{end['address'].partition('/')[2]}@{end['port']}"]
     words += ["--join", strip_prefix_length(options.ends["sync"]["address"])]
     for file in options.site.environment_files:
-        words += ["--environment-file", file]
+        words += ["--environment-file", environment_file.get_source(file)]
     if click.get_current_context().get_parameter_source("web_unit") is ParameterSource.COMMANDLINE:
         words += ["--web-unit", options.web.service]
     if options.pppoe:
         words.append("--pppoe")
-    return shlex.join(words)
+    needs_directory = options.web.is_directory_chosen and options.web.directory != "/"
+    return (f"cd {shlex.quote(options.web.directory)} && " if needs_directory else "") + shlex.join(words)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import platform
-import sqlite3
 import subprocess
 from contextlib import suppress
 
@@ -20,6 +19,7 @@ LIBRARIES = ("flask", "sqlalchemy", "psycopg", "cryptography", "apscheduler", "p
 
 
 def versions(firmware: str) -> Json:
+    import sqlite3  # imported late: `setup` tells by this library whether a web worker uses SQLite
     from importlib import metadata  # imported late to save memory
 
     libraries = {}

@@ -10,6 +10,7 @@ import os
 import pwd
 import re
 import shutil
+import socket
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
@@ -339,18 +340,40 @@ def check_peer_endpoint(host: Machine, address: str, via: str = "") -> Iterator[
 
 
 def _describe_web_server_lines(host: Machine, address: str) -> str:
-    """Return a server for nginx that passes the other gateway's requests on, and leaves the site's servers alone."""
-    upstream = re.sub(r"^(0\.0\.0\.0|\*|\[::\]):", "127.0.0.1:", host.web.address) or "ADDRESS-OF-THE-APP"
-    if host.web.address and ":" not in upstream:
-        upstream = f"unix:{os.path.join(host.web.directory, upstream)}"
+    """Say how the other gateway's requests reach the app. The server for nginx leaves the site's servers alone."""
     paths = "|".join(map(re.escape, (host.config.pair_path, host.config.peer_path)))
     names = [f"[{each}]" if ":" in each else each for each in host.links() or host.planned_links or [address]]
+    if not (upstream := _find_http_upstream(host)):
+        return (
+            f"On port {host.config.http_port} of {' and '.join(names)}, the web server must pass "
+            f"{host.config.pair_path} and {host.config.peer_path} to the app, in the same way as its other pages."
+        )
     listen = " ".join(f"listen {name}:{host.config.http_port};" for name in names)
     return (
         "For nginx, save this as /etc/nginx/conf.d/cluster.conf, and run `systemctl reload nginx`: "
         f"server {{ {listen} location ~ ^({paths})$ "
         f"{{ include proxy_params; proxy_pass http://{upstream}; }} location / {{ return 404; }} }}"
     )
+
+
+def _find_http_upstream(host: Machine) -> str:
+    """Return the address of the app's server as nginx writes it, if HTTP is answered there."""
+    web = host.web
+    if web.service and not web.address:
+        web = web_app.read_running().get(web.service, web)
+    address = re.sub(r"^(0\.0\.0\.0|\*|\[::\]):", "127.0.0.1:", web.address)
+    name, _, port = address.rpartition(":")
+    if not address or (address != web.address and port == str(host.config.http_port)):
+        return ""  # it is unknown, or has taken the port that nginx would need
+    path = os.path.join(host.web.directory, address)
+    family = socket.AF_INET6 if ":" in name else socket.AF_INET if name else socket.AF_UNIX
+    with suppress(OSError, ValueError), socket.socket(family) as connection:
+        connection.settimeout(_WEB_TIMEOUT_S)
+        connection.connect((name.strip("[]"), int(port)) if name else path)
+        connection.sendall(f"HEAD {host.config.peer_path} HTTP/1.0\r\n\r\n".encode())
+        if connection.recv(_MAX_PAGE_BYTES).startswith(b"HTTP/"):
+            return address if name else f"unix:{path}"
+    return ""
 
 
 def check_database(host: Machine) -> list[Finding] | None:

@@ -1,26 +1,66 @@
-"""Reads a file of environment variables as systemd does. systemd.exec(5) has the syntax, under ``EnvironmentFile``."""
+"""Reads files of environment variables. systemd.exec(5) has the syntax, under ``EnvironmentFile``.
+
+An operator's file may also have a shell's ``export`` lines and trailing comments. systemd would log the former, and
+take the latter for values. So the units name a copy in its syntax. Here, the copy's name stands for its source.
+"""
 
 from __future__ import annotations
 
 import glob
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections import ChainMap
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from ..errors import ConfigError, cause_of
+from . import unit
 
 _QUOTED = r"""'([^']*)'[ \t]*|"((?:\\.|[^"\\])*)"[ \t]*"""
 _ASSIGNMENT = re.compile(
     rf"^[ \t]*(?P<name>[A-Za-z_]\w*)[ \t]*=[ \t]*(?P<quoted>(?:{_QUOTED})*)(?P<plain>(?:\\.|[^\\\n])*)",
     re.ASCII | re.DOTALL | re.MULTILINE,
 )
+_SHELL_PART = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(?:\\.|[^\s;'"\\])++""", re.DOTALL)
+_SHELL_WORD = rf"(?:{_SHELL_PART.pattern})++"
+_STATEMENT = re.compile(
+    rf"^[ \t]*(?:export(?P<exported>(?:(?:[ \t]|\\\n)++(?!#){_SHELL_WORD})++)|(?P<before>\w+={_SHELL_WORD});\s*export )"
+    f"|{_ASSIGNMENT.pattern}",
+    _ASSIGNMENT.flags,
+)
+_EXPORT = re.compile(r"^[ \t]*(?:\w+=.*; *)?export[ \t]", re.MULTILINE)
+#: The ``PATH`` with which systemd starts a service.
+_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+def get_copies_directory() -> Path:
+    return unit.INSTALLED.with_name("hsmx-cluster-environment")
+
+
+def get_source(file: str) -> str:
+    """Return the file that a copy is made from. Any other file is its own source."""
+    return file.removeprefix(str(get_copies_directory()))
+
+
+def choose_for_unit(file: str, is_read_by_systemd: bool) -> str:
+    """Return what a unit names for an operator's file: the file itself if systemd understands it, or else a copy.
+
+    :param is_read_by_systemd: True if the web server's unit names it too. A ``#`` then belongs to the value.
+    """
+    copy = f"{get_copies_directory()}{file}"
+    has_exports = _EXPORT.search(_read_text(Path(file)))
+    return copy if has_exports or not (is_read_by_systemd or read([copy]) == read([file])) else file
+
+
+def render_copies(files: Iterable[str]) -> dict[Path, str]:
+    """Return the text that each copy among some files must have."""
+    return {Path(file): render(read([file])) for file in files if file != get_source(file)}
 
 
 def list_paths(files: Iterable[str]) -> list[Path]:
     """Return the files that values of ``EnvironmentFile`` name. A leading ``-`` marks one that may be missing."""
     return [
         Path(path)
-        for file in files
+        for file in map(get_source, files)
         for path in sorted(glob.glob(file.removeprefix("-"))) or ([] if file.startswith("-") else [file])
     ]
 
@@ -30,10 +70,11 @@ def read(files: Iterable[str]) -> dict[str, str]:
 
     :raises ConfigError: a file cannot be read.
     """
-    try:
-        return dict(pair for path in list_paths(files) for pair in _parse(path.read_text("utf-8", "replace")))
-    except OSError as error:
-        raise ConfigError(f"The app's environment file {error.filename} cannot be read: {cause_of(error)}.") from None
+    variables: dict[str, str] = {}
+    for file in files:
+        for path in list_paths([file]):
+            variables |= _parse(_read_text(path)) if file == get_source(file) else _read_script(path)
+    return variables
 
 
 def render(variables: Mapping[str, str]) -> str:
@@ -42,8 +83,54 @@ def render(variables: Mapping[str, str]) -> str:
     return "".join(f'{name}="{value}"\n' for name, value in escaped.items())
 
 
-def _parse(text: str) -> Iterator[tuple[str, str]]:
-    for match in _ASSIGNMENT.finditer(text.replace("\0", "")):
-        parts = re.findall(_QUOTED, match["quoted"], re.DOTALL)
-        quoted = "".join(single + re.sub(r'\\(?:\n|(["\\`$]))', r"\1", double) for single, double in parts)
-        yield match["name"], quoted + re.sub(r"\\(?:\n|(.))|[ \t]+\Z", r"\1", match["plain"])
+def _read_text(path: Path) -> str:
+    try:
+        return path.read_text("utf-8", "replace").replace("\0", "")
+    except OSError as error:
+        raise ConfigError(f"The app's environment file {path} cannot be read: {cause_of(error)}.") from None
+
+
+def _parse(text: str) -> dict[str, str]:
+    return {match["name"]: _unquote(match["quoted"], match["plain"]) for match in _ASSIGNMENT.finditer(text)}
+
+
+def _unquote(quoted: str, plain: str) -> str:
+    parts = re.findall(_QUOTED, quoted, re.DOTALL)
+    start = "".join(single + re.sub(r'\\(?:\n|(["\\`$]))', r"\1", double) for single, double in parts)
+    return start + re.sub(r"\\(?:\n|(.))|[ \t]+\Z", r"\1", plain)
+
+
+def _read_script(path: Path) -> dict[str, str]:
+    """Read ``export`` lines as a shell does, and other lines as systemd does, but without trailing comments."""
+    variables: dict[str, str] = {}
+    for match in _STATEMENT.finditer(_read_text(path)):
+        if match["name"]:
+            before = match.string[match.start("plain") - 1]  # a comment begins after a space
+            plain = re.split(r"(?<=[ \t])(?<!\\.)#", before + match["plain"])[0][1:]
+            variables[match["name"]] = _unquote(match["quoted"], plain)
+            continue
+        for name, word in re.findall(rf"\b(\w+)=({_SHELL_WORD})?", match["exported"] or match["before"], re.DOTALL):
+            known = ChainMap(variables, {name: "", "PATH": _PATH})  # a line may extend a list, even an empty one
+            try:
+                variables[name] = "".join(_expand(part, known) for part in _SHELL_PART.findall(word))
+            except KeyError:
+                raise ConfigError(
+                    f"Only a shell can tell the value of {name} in {path}.",
+                    "Write the value out in the file that you pass with --environment-file.",
+                ) from None
+    return variables
+
+
+def _expand(part: str, variables: Mapping[str, str]) -> str:
+    """Return the value of a part of a shell's word.
+
+    :raises KeyError: it runs a command, or needs another variable than these.
+    """
+    if part.startswith("'"):
+        return part[1:-1]
+    text, escaped = (part[1:-1], r'["\\`$]') if part.startswith('"') else (part, ".")
+    return re.sub(
+        rf"\\(?:\n|({escaped}))|(\$\w+|\$\{{\w+\}}|\$[({{]|`)",
+        lambda match: variables[match[2].strip("${}")] if match[2] else match[1] or "",
+        text,
+    )

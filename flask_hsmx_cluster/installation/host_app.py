@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-import sysconfig
 import threading
 from argparse import ArgumentParser
 from collections.abc import Callable, Iterator, Sequence
@@ -18,7 +17,7 @@ from typing import NoReturn
 import click
 from click.core import ParameterSource
 from flask import Flask, current_app
-from flask.cli import ScriptInfo
+from flask.cli import NoAppException, ScriptInfo
 
 from .. import extension
 from ..config import DEFAULT_STATE_DIR, ConfigVars
@@ -34,7 +33,8 @@ from ..errors import ClusterError, ConfigError, Finding
 from ..startup.config import LAST_GOOD, AppConfig, read_saved_config
 from ..startup.loader import APP_TIMEOUT_S, Failure
 from ..web.read_only import is_refused_write
-from . import unit, web_app
+from . import environment_file, unit, web_app
+from .footprint import Footprint, find_package
 from .web_app import WebApp
 
 #: The commands that work without the app, each with its subcommands.
@@ -62,10 +62,11 @@ _LOGIN_REMEDY = (
     "The app uses its database as it starts, so it must be loaded as its own user. Start its web server, or run: "
     "flask cluster agent install --web-unit NAME. Or let other users log in as its role, with pg_ident.conf."
 )
-_REMEDY = (
-    "Mend the app. If it only lacks the user, directory or variables that it usually has, give `flask cluster setup` "
-    "or `flask cluster agent install` the option --web-unit NAME or --environment-file FILE."
+_OPTIONS = (
+    "in the app's directory, with `flask --app MODULE`. Pass the variables that its web server gives it with "
+    "--environment-file FILE, and that server's unit, if it is not found, with --web-unit NAME."
 )
+_REMEDY = f"Mend the app. If it works under its web server, run `flask cluster setup` or `agent install` {_OPTIONS}"
 
 
 class AppNotLoaded(ConfigError):
@@ -127,19 +128,9 @@ def describe_failure(error: BaseException) -> Failure:
 
 def _select_hosts_frames(frames: Sequence[FrameSummary]) -> list[FrameSummary]:
     """Return the frames in the host's own files. An installed app is the first package that the loaders call."""
-    owners = [(frame, _find_package(Path(frame.filename))) for frame in frames if os.path.exists(frame.filename)]
+    owners = [(frame, find_package(Path(frame.filename))) for frame in frames if os.path.exists(frame.filename)]
     owners = [(frame, package) for frame, package in owners if package not in (*_LOADERS, "python")]
     return [frame for frame, package in owners if package in ("", owners[0][1])]
-
-
-def _find_package(file: Path) -> str:
-    """Return the installed package that has a file, ``python`` for the standard library, or else nothing."""
-    for parent in file.parents:
-        if parent.name in ("site-packages", "dist-packages"):
-            return file.relative_to(parent).parts[0]
-    if file.is_relative_to(Path(__file__).parents[1]):
-        return "flask_hsmx_cluster"
-    return "python" if file.is_relative_to(sysconfig.get_path("stdlib")) else ""
 
 
 def _walk_exception_causes(error: BaseException | None) -> Iterator[BaseException]:
@@ -173,8 +164,10 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
         with _limit_load_time(args) if optional else nullcontext():
             return _load_as_web_server(info, _choose_circumstances(context, args))
     except (Exception, SystemExit) as error:
+        shown = _ask_for_app(error) if _installs(args) else error
+
         # Remember the error, so that commands that need the app fail without running the host's code again.
-        def fail(cause: BaseException = error) -> NoReturn:
+        def fail(cause: BaseException = shown) -> NoReturn:
             raise cause
 
         info.load_app = fail  # type: ignore[method-assign]
@@ -182,6 +175,18 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
             with suppress(ConfigError):  # Ignore this error, because the app's own load error is more informative.
                 context.with_resource(make_substitute_app(describe_failure(error)).app_context())
         return None
+
+
+def _installs(args: Sequence[str]) -> bool:
+    return list(args[:1]) == ["setup"] or list(args[:2]) == ["agent", "install"]
+
+
+def _ask_for_app(error: BaseException) -> BaseException:
+    """Replace Flask's advice for an app that it cannot find, which lacks the directory and the variables."""
+    if not (isinstance(error, NoAppException) and _has_user_friendly_message(error)):
+        return error
+    cause = error.message.partition(". ")[0].rstrip(".")
+    return ConfigError(f"The app's module is not known: {cause}. Nothing was changed.", f"Run this command {_OPTIONS}")
 
 
 def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp:
@@ -192,9 +197,10 @@ def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp
     parser = ArgumentParser(add_help=False, allow_abbrev=False)  # Click parses these only after the app has loaded
     parser.add_argument("--web-unit", nargs="?")
     parser.add_argument("--environment-file", nargs="?", action="append", default=[])
-    installs = args[0] == "setup" or list(args[:2]) == ["agent", "install"]
+    installs = _installs(args)
     options, _others = parser.parse_known_args(args if installs else [])
-    files = [os.path.realpath(file) for file in options.environment_file if file] or unit.list_environment_files()
+    new_files = [os.path.realpath(file) for file in options.environment_file if file]
+    files = [] if new_files else unit.list_environment_files()
     named = given if context.find_root().get_parameter_source("app") is ParameterSource.COMMANDLINE else ""
     has_run = unit.INSTALLED.exists() and os.path.exists(find_state_dir() / "agent.lock")
     is_settled = has_run and not (args[0] == "setup" and unit.is_provisional())
@@ -206,6 +212,8 @@ def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp
                 web = installed
             elif os.geteuid() == 0:
                 web = web_app.find(named, options.web_unit or "", files)
+        units_own = set(map(os.path.realpath, environment_file.list_paths(web.files))) if web.service else set()
+        web = web.with_files([environment_file.choose_for_unit(file, file in units_own) for file in new_files])
         web.read_environment()
     except ConfigError:
         if os.geteuid() == 0:
@@ -220,11 +228,14 @@ def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp
 def _load_as_web_server(info: ScriptInfo, web: WebApp) -> Flask:
     info.data[WEB_APP_KEY] = web
     if web.uid is None and not web.files:
-        return info.load_app()
+        app = info.load_app()
+        info.data[WEB_APP_KEY] = replace(web, footprint=Footprint.take(app))
+        return app
     info.data[AS_APP_KEY] = web.entered
     with web.entered():
         info.app_import_path = web.app or os.environ.get("FLASK_APP")
         app = load(info.load_app)  # here the secrets that an error must not show are still in the environment
+        info.data[WEB_APP_KEY] = replace(web, footprint=Footprint.take(app))
     if state := app.extensions.get(EXTENSION_KEY):  # the host's function for its version runs in there
         app.extensions[EXTENSION_KEY] = replace(state, agent_config=web.entered()(state.agent_config))
     return app

@@ -24,7 +24,7 @@ from ..core.node.api import GetStatus
 from ..dhcp.config import get_script_path
 from ..errors import AgentUnavailable, ConfigError, RequestRefused
 from ..pppoe import pppd
-from . import unit
+from . import environment_file, unit
 from .processes import find_entry
 from .web_app import WebApp, find_app_path
 
@@ -140,6 +140,8 @@ class Installer:
             owner = ["-o", user or "root", *(["-g", group] if group else [])]
             self._run("install", "-d", "-m", "750", *owner, site.state_dir)
             self._record_change(site.state_dir, "made")
+        for path, variables in site.copies.items():
+            self._write(path, variables, mode=0o600)
         if site.app_service:
             if find_entry(grp.getgrnam, APP_GROUP) is None:
                 self._run("groupadd", "--system", APP_GROUP)
@@ -192,6 +194,7 @@ class Installer:
                 self._record_change(
                     str(path), "removed" + ("; still in effect until the next boot" if path == SYSCTL else "")
                 )
+        shutil.rmtree(environment_file.get_copies_directory(), ignore_errors=True)
         with contextlib.suppress(OSError):  # the directory is missing, or holds the site's own settings
             PPPOE.parent.rmdir()
         self._run("systemctl", "daemon-reload")
@@ -279,7 +282,7 @@ class Installer:
 
     def _write(self, path: Path, text: str, mode: int = 0o644) -> None:
         """Write a root-owned file if its content differs, and keep a backup of the old one."""
-        if unit.read_file(path) == text:
+        if path.exists() and unit.read_file(path) == text:
             return
         if was_there := path.exists():
             unit.write_file(_backup_path(path), path.read_bytes(), path.stat().st_mode & 0o777)
@@ -341,14 +344,16 @@ def build_machine_unit_settings(config: Config, web: WebApp, environment_files: 
     """
     with contextlib.chdir(web.directory or "."):
         app = find_app_path(web.app or None)
+    for_unit = {environment_file.get_source(file): file for file in web.files}
     site = unit.Site(
         app,
         find_flask_command(),
         str(config.state_dir),
-        tuple(environment_files),
+        tuple(for_unit.get(file, file) for file in environment_files),
         tuple(tree.path for tree in config.files.trees),
         unit.read_file(unit.INSTALLED),
         ("CAP_NET_BIND_SERVICE",) if config.dhcp_uplink else (),  # the DHCP client uses port 68
+        copies=environment_file.render_copies(web.files),
     )
     if web.uid is None:
         return replace(site, is_provisional=not web.loaded_by_agent)

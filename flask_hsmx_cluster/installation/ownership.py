@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import os
-import shlex
-import shutil
 import stat
 import sys
 import sysconfig
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,9 +14,9 @@ from flask import current_app
 
 from ..errors import Finding
 from . import environment_file
+from .footprint import Footprint
 from .web_app import WebApp
 
-_SETTINGS_SUFFIXES = (".py", ".cfg", ".conf", ".json", ".toml", ".yaml", ".yml")
 _FILES_NAMED = 3
 
 
@@ -38,49 +36,22 @@ def check(web: WebApp) -> Iterator[Finding]:
             "web_owns_code",
             f"The web app's user {web.account.pw_name} can change {', '.join(map(str, writable[:_FILES_NAMED]))}"
             f"{more}. Root's commands and the agent run what is there, so a flaw in the app would give root access.",
-            _describe_remedy(web, writable),
+            "Let root own the code and settings. That user must still read them, and write its data and logs.",
             blocking=False,
         )
-
-
-def _describe_remedy(web: WebApp, writable: Sequence[Path]) -> str:
-    """Return commands that leave the user only the right to read, and give nobody else a new one.
-
-    They never touch the whole of /opt or /tmp.
-    """
-    if public := [path for path in writable if path.stat().st_mode & stat.S_ISVTX]:
-        return f"Run the app in a directory of its own, not in {public[0]}."
-    trees = [tree for tree in map(Path, (web.directory, sys.prefix)) if len(tree.parents) > 1]
-    trees = [tree for tree in trees if any(path.is_relative_to(tree) for path in writable)]
-    commands = [
-        f"chown {option}root {names} && setfacl {option}-m u:{web.uid}:rX {names} && chmod {option}go-w {names}"
-        for option, paths in (
-            ("-R ", [tree for tree in trees if set(trees).isdisjoint(tree.parents)]),
-            ("", [path for path in writable if not any(map(path.is_relative_to, trees))]),
-        )
-        if (names := shlex.join(map(str, paths)))
-    ]
-    if not shutil.which("setfacl"):
-        commands.insert(0, "apt-get install -y acl")
-    return f"Run: {' && '.join(commands)}. Then give that user back only the folders for its data, such as its logs."
 
 
 def _list_trusted_paths(web: WebApp) -> Iterator[Path]:
     """Yield what decides which code runs, beginning with the app's own files."""
     directory = Path(web.directory)
+    loaded = web.footprint or Footprint.take(current_app)
     yield from (path.absolute() for path in environment_file.list_paths(web.files))
     yield from (directory / name for name in (".env", ".flaskenv"))
-    # Flask reads settings from files that are no modules, and often finds their names in a variable.
-    settings = [*sorted(directory.glob("*.py")), *sorted(Path(current_app.instance_path).glob("*"))]
-    settings += [Path(value) for value in web.read_environment().values() if value.startswith("/")]
-    yield from (path for path in settings if path.suffix in _SETTINGS_SUFFIXES)
+    yield from sorted(directory.glob("*.py"))
+    yield from map(Path, loaded.settings)
     yield from (Path(sys.executable), Path(sys.executable).with_name("flask"), Path(sys.prefix, "pyvenv.cfg"))
     yield from sorted(Path(sysconfig.get_path("purelib")).glob("*.pth"))
-    for module in list(sys.modules.values()):
-        # An attribute could make a lazy module load.
-        attributes = getattr(module, "__dict__", {})
-        yield from (Path(name) for key in ("__file__", "__cached__") if isinstance(name := attributes.get(key), str))
-    yield from (Path(entry).absolute() for entry in sys.path)
+    yield from map(Path, loaded.code)
 
 
 def _can_change(path: Path, unless_mode: int = 0) -> bool:

@@ -1,11 +1,13 @@
-"""Looks up accounts, and lists processes with their user, their groups and their systemd service."""
+"""Looks up accounts, and tells what the kernel knows about running processes."""
 
 from __future__ import annotations
 
+import glob
+import os
 import re
 import sys
 import sysconfig
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -16,6 +18,10 @@ from ..core.linux.nftables import run
 
 PROC = Path("/proc")
 _MAX_PROCESSES = 8192
+_MAX_ARGUMENTS = 256
+_MAX_SETTINGS_BYTES = 65536
+#: PostgreSQL gives each session's process the title "postgres: [CLUSTER: ]USER DATABASE HOST ACTIVITY".
+_SESSION_TITLE = re.compile(r"postgres: (?:.*?: )?\S+ (.+?) (?:\[local\]|\S+\(\d+\))")
 _Key = TypeVar("_Key")
 _Entry = TypeVar("_Entry")
 
@@ -45,13 +51,66 @@ def list_processes(uid: int) -> Iterator[Process]:
 
 
 def list_servers() -> Iterator[tuple[Process, str]]:
-    """Yield the services' processes that listen on a socket and use this Python environment, each with its address."""
+    """Yield the processes that listen on a socket and use this Python environment, each with its address."""
     for line in run("ss", "--no-header", "--listening", "--numeric", "--processes", "--tcp", "--unix").splitlines():
         _kind, state, _queued, _backlog, address, *_ = line.split()
         is_served = state == "LISTEN" and not address.endswith(".ctl")  # that is gunicorn's control socket
         for pid in re.findall(r",pid=(\d+),", line) if is_served else ():
-            if (process := _read_process(PROC / pid)) and process.service and _uses_this_environment(PROC / pid):
+            if (process := _read_process(PROC / pid)) and _uses_this_environment(PROC / pid):
                 yield process, address
+
+
+def read_directory(pid: int) -> str:
+    return _read_link(PROC / str(pid) / "cwd")
+
+
+def read_variables(pid: int) -> dict[str, str]:
+    """Return the variables with which a process was started. A process that sets its title may have erased them."""
+    return dict(re.findall(r"(?:^|\0)(\w+)=([^\0]*)", _read_text(pid, "environ")))
+
+
+def read_named_files(pid: int) -> str:
+    """Return the text of the small files that a process's arguments name, such as its settings."""
+    texts = []
+    for word in re.split("[\0 =]", _read_text(pid, "cmdline"))[1:_MAX_ARGUMENTS]:
+        with suppress(OSError, ValueError):
+            path = PROC / str(pid) / "cwd" / word
+            if path.is_file() and 0 < path.stat().st_size < _MAX_SETTINGS_BYTES:
+                texts.append(path.read_text())
+    return "\n".join(texts)
+
+
+def list_files(pid: int) -> set[str]:
+    """Return the files and libraries that a process has open."""
+    libraries = re.findall(r" (/.*)", _read_text(pid, "maps"))
+    return {*libraries, *map(_read_link, glob.glob(f"{PROC}/{pid}/fd/*"))}
+
+
+def list_databases(pids: Collection[int]) -> set[str]:
+    """Return the databases of this machine's PostgreSQL to which some processes are connected."""
+    owners: dict[str, set[int]] = {}
+    far_ends = []
+    for line in run("ss", "--no-header", "--numeric", "--processes", "--tcp", "--unix").splitlines():
+        sockets, _, users = line.partition("users:")
+        words = sockets.split()
+        near, far = words[-2:] if words[0] == "tcp" else (words[-3], words[-1])  # addresses, or else inodes
+        owners[f"{near} {far}"] = set(map(int, re.findall(r",pid=(\d+),", users)))
+        if not owners[f"{near} {far}"].isdisjoint(pids):
+            far_ends.append(f"{far} {near}")
+    titles = [_read_text(pid, "cmdline") for end in far_ends for pid in owners.get(end, ())]
+    return {match[1] for match in map(_SESSION_TITLE.match, titles) if match}
+
+
+def _read_text(pid: int, name: str) -> str:
+    with suppress(OSError):
+        return os.fsdecode((PROC / str(pid) / name).read_bytes())
+    return ""
+
+
+def _read_link(path: Path | str) -> str:
+    with suppress(OSError):
+        return os.readlink(path)
+    return ""
 
 
 def _read_process(directory: Path) -> Process | None:

@@ -36,7 +36,7 @@ from ..replication.manager import CREDENTIALS
 from ..settings import rules
 from ..settings.api import GetSettings, ListPeerPorts
 from ..settings.client import ClusterMemberSettings, Send, get_peer_id, get_settings_if_clustered
-from . import checks, links, machine, unit
+from . import checks, comparison, environment_file, links, machine, unit
 from .processes import find_entry, list_processes
 from .web_app import NO_USER_SITE, WebApp
 
@@ -128,7 +128,9 @@ class Setup:
         check = Step("Check", ["Check the installation."], self._check)
         if machine.is_member(self._config):
             return [*self._plan_for_member(), check]
-        self.findings = list(self._check_beforehand())
+        self.findings = list(self._compare_with_running_app())
+        _stop_if_blocked(self.findings, "Setup does not see the app as it runs. Nothing was changed.")
+        self.findings += self._check_beforehand()
         link_plans = self._plan_links()
         _stop_if_blocked(self.findings, "This gateway is not ready for the setup. Nothing was changed.")
         self.needs_code = bool(self._options.peer)
@@ -140,6 +142,12 @@ class Setup:
             self._plan_forming(),
             check,
         ]
+
+    def _compare_with_running_app(self) -> Iterator[Finding]:
+        was_told = bool(self._options.site.environment_files or unit.list_environment_files())
+        yield from comparison.check_circumstances(self._options.web, self._agent_config, was_told)
+        if not self._config.unshared_database:
+            yield from comparison.check_replication(self._options.web, self._agent_config)
 
     def _check_beforehand(self) -> Iterator[Finding]:
         """Yield those findings of ``flask cluster check`` that can be known now, and that no step mends."""
@@ -422,7 +430,7 @@ def _describe_loading(web: WebApp) -> list[str]:
     else:
         source = f"as {web.service} does" if web.service else "although no web server of it was found"
         plan = [
-            f"Load the app {unit.hide_arguments(web.app)} {source}:",
+            f"Load the app {unit.hide_arguments(web.app) or 'in wsgi.py or app.py'} {source}:",
             f"  user {web.account.pw_name}, directory {web.directory}",
         ]
         packages = sysconfig.get_path("purelib", "posix_user", {"userbase": f"{web.account.pw_dir}/.local"})
@@ -433,8 +441,10 @@ def _describe_loading(web: WebApp) -> list[str]:
         for name in (*web.variables, *web.private)
         if not name.startswith(("FLASK_SKIP_", "HSMX_AGENT_", NO_USER_SITE))
     ]
-    if sources := [*names, *(file.removeprefix("-") for file in web.files)]:
+    if sources := [*names, *(environment_file.get_source(file).removeprefix("-") for file in web.files)]:
         plan.append(f"  environment {', '.join(sources)}")
+    if web.service and not (web.served or web.files):
+        plan.append("  without variables from the server's own settings: pass those with --environment-file FILE")
     return plan
 
 

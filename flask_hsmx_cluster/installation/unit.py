@@ -63,6 +63,7 @@ class Site:
     :param environment: the directories of the Python environment.
     :param private: the text of that service's own environment file, if it needs one.
     :param is_provisional: True if a web server was searched in vain.
+    :param copies: the text of each environment file that is a copy in systemd's syntax.
     """
 
     app: str
@@ -76,6 +77,7 @@ class Site:
     environment: tuple[Path, ...] = ()
     private: str = field(default="", repr=False)
     is_provisional: bool = False
+    copies: Mapping[Path, str] = field(default_factory=dict, repr=False)
 
     def account(self, key: str) -> str:
         """Return the ``User`` or ``Group`` of the agent's systemd unit, or an empty string if the unit names none."""

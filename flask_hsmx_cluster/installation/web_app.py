@@ -21,7 +21,8 @@ from ..config import WEB_UID_VARIABLE
 from ..core.linux.nftables import run
 from ..errors import ConfigError
 from . import environment_file, unit
-from .processes import find_entry, list_servers
+from .footprint import Footprint
+from .processes import find_entry, list_servers, read_directory
 
 with suppress(ImportError):  # Windows lacks them, and loads this module
     import grp
@@ -64,6 +65,9 @@ class WebApp:
     :param address: where the web server listens, if it runs.
     :param loaded_by_agent: True on a gateway whose agent has been loading the app as its own user. That stays so,
         because its hooks may rely on that user's rights.
+    :param workers: the ids of the web server's processes that listen as the app's user.
+    :param is_directory_chosen: True if the directory comes from the caller, not from the unit.
+    :param footprint: what this command saw when it had loaded the app.
     """
 
     uid: int | None = None
@@ -77,6 +81,13 @@ class WebApp:
     loaded_by_agent: bool = False
     private: Mapping[str, str] = field(default_factory=dict, repr=False)
     served: str = ""
+    workers: tuple[int, ...] = ()
+    is_directory_chosen: bool = False
+    footprint: Footprint | None = field(default=None, repr=False)
+
+    @property
+    def running_directory(self) -> str:
+        return read_directory(self.workers[-1]) if self.workers else ""
 
     @property
     def account(self) -> pwd.struct_passwd:
@@ -87,6 +98,12 @@ class WebApp:
         """Return the circumstances of an app that has no known unit, if it runs as a user in its file's directory."""
         app = find_app_path(self.app or None)
         return replace(self, uid=uid, app=app, directory=os.path.dirname(app.partition(":")[0]) or "/")
+
+    def with_files(self, given: Sequence[str]) -> WebApp:
+        """Return the circumstances with the operator's environment files. A copy replaces its source."""
+        sources = set(map(environment_file.get_source, given)).difference(given)
+        kept = [file for file in self.files if os.path.realpath(file.removeprefix("-")) not in sources]
+        return replace(self, files=tuple(dict.fromkeys((*kept, *given))))
 
     def read_environment(self) -> dict[str, str]:
         """Return the variables with which the app starts.
@@ -164,7 +181,8 @@ class WebApp:
     def is_installed(self, command: Sequence[str]) -> bool:
         """Return whether the installed service loads the app in these circumstances. Only root can tell."""
         is_private_current = self.render_private_file() in ("", unit.read_file(unit.get_private_file()))
-        return self.render_unit(command) == unit.read_file(unit.APP_SERVICE) and is_private_current
+        texts = {unit.APP_SERVICE: self.render_unit(command), **environment_file.render_copies(self.files)}
+        return is_private_current and all(unit.read_file(path) == text for path, text in texts.items())
 
 
 def _replace_environment(variables: Mapping[str, str]) -> None:
@@ -198,6 +216,22 @@ def read_installed() -> WebApp | None:
     )
 
 
+def read_running() -> dict[str, WebApp]:
+    """Return the services that may be the app's web server, by name."""
+    listening = sorted(list_servers(), key=lambda server: (server[0].uid, server[0].pid))
+    # Of a service's processes, a worker overrides its master, which may be root's.
+    running = {process.service: (process.uid, address) for process, address in listening}
+    return {
+        name: replace(
+            _read_unit(name, uid),
+            address=address,
+            workers=tuple(each.pid for each, _address in listening if (each.service, each.uid) == (name, uid)),
+        )
+        for name, (uid, address) in running.items()
+        if name and not name.startswith("hsmx-cluster-")
+    }
+
+
 def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebApp:
     """Return the app as its web server runs it now. The result has no user if no web server is known.
 
@@ -206,16 +240,7 @@ def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebAp
     :param files: more environment files.
     :raises ConfigError: there is no such unit, several ones could be meant, or its user is not known.
     """
-    # Of a service's processes, a worker overrides its master, which may be root's.
-    running = {
-        process.service: (process.uid, address)
-        for process, address in sorted(list_servers(), key=lambda server: server[0].uid)
-    }
-    servers = {
-        name: replace(_read_unit(name, uid), address=address)
-        for name, (uid, address) in running.items()
-        if not name.startswith("hsmx-cluster-")
-    }
+    servers = read_running()
     former = read_installed()
     former = former if former and may_serve(former, named) else WebApp()
     if service := service or former.service:
@@ -230,12 +255,23 @@ def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebAp
         )
     former = former if former.service == web.service else WebApp()
     was_chosen = web.served == former.served != unit.hide_arguments(former.app)
+    directory = _choose_directory(web, former.directory, named) if web.service else web.directory
     return replace(
-        web,
+        web.with_files(files),
         app=(former.app or web.app) if was_chosen else (web.app or former.app),
-        directory=web.directory or former.directory or (os.getcwd() if web.service else ""),
-        files=tuple(dict.fromkeys((*web.files, *files))),
+        directory=directory,
+        is_directory_chosen=directory != web.directory,
     )
+
+
+def _choose_directory(web: WebApp, former: str, named: str) -> str:
+    """Return the unit's directory, or else the caller's. The workers' own counts if the caller has pointed to it."""
+    running, here = web.running_directory, os.getcwd()
+    has_moved = running not in ("", "/", os.path.realpath(web.directory or former or "/"))
+    if has_moved and (running in (here, former) or Path(find_app_path(named)).is_relative_to(running)):
+        return running
+    is_just_logged_in = running == "/" and (named or web.app) and here == os.path.expanduser("~")
+    return web.directory or former or (running if is_just_logged_in else here)
 
 
 def may_serve(web: WebApp, named: str) -> bool:
@@ -243,7 +279,8 @@ def may_serve(web: WebApp, named: str) -> bool:
     app = find_app_path(named)
     if app == web.app or not (app.startswith("/") and web.directory):
         return True
-    return Path(app).is_relative_to(os.path.realpath(web.directory))
+    directories = {os.path.realpath(web.directory), *({web.running_directory} - {"", "/"})}
+    return any(map(Path(app).is_relative_to, directories))
 
 
 def _read_unit(name: str, worker_uid: int | None = 0) -> WebApp:

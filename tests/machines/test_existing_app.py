@@ -122,6 +122,6 @@ def test_a_deployed_app_becomes_a_pair_by_three_lines_and_loses_nothing_in_a_pow
 
     restore_as_root(other)
 
-    remedy = list_findings(other)["web_owns_code"].removeprefix("Run: ").partition(". Then")[0]
-    other.run(f"{remedy} && chown -R hotel /home/hotel/site/logs")
+    assert "web_owns_code" in list_findings(other)
+    other.run("cd /home/hotel; chown -R root .; chmod -R g+rX,go-w .; chown -R hotel site/logs")
     assert not {"web_owns_code", "unit_old", "app_not_loaded"} & set(list_findings(other))

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from socketserver import BaseRequestHandler, UnixStreamServer
 from threading import Thread
 from typing import Any
 from unittest import mock
@@ -375,7 +376,10 @@ def test_web_check_accepts_any_user_that_reaches_the_agent(uids: tuple[int, ...]
 
 
 @pytest.mark.parametrize(("status", "page", "is_named"), [(301, b"", True), (404, b"nginx", True), (404, b"", False)])
-def test_a_web_server_that_keeps_the_peer_out_gets_its_lines(status: int, page: bytes, is_named: bool) -> None:
+@pytest.mark.parametrize("speaks_http", [True, False])
+def test_a_web_server_that_keeps_the_peer_out_gets_its_lines(
+    tmp_path: Path, status: int, page: bytes, is_named: bool, speaks_http: bool
+) -> None:
     """An app that answers 404 itself only waits for its restart."""
 
     class Web(BaseHTTPRequestHandler):
@@ -385,19 +389,26 @@ def test_a_web_server_that_keeps_the_peer_out_gets_its_lines(status: int, page: 
             self.end_headers()
             self.wfile.write(page)
 
-    with HTTPServer(("127.0.0.1", 0), Web) as server:
+    class App(BaseRequestHandler):
+        def handle(self) -> None:
+            self.request.recv(4096)
+            self.request.sendall(b"HTTP/1.0 405" if speaks_http else b"")
+
+    with HTTPServer(("127.0.0.1", 0), Web) as server, UnixStreamServer(f"{tmp_path}/web.sock", App) as app:
+        if is_named:
+            Thread(target=app.handle_request, daemon=True).start()
         Thread(target=server.handle_request, daemon=True).start()
         port = server.server_port
         host = checks.Machine(
             AgentConfig("/none", "/none/agent.sock", "1", http_port=port),
-            web=web_app.WebApp(directory="/srv/site", address="web.sock"),
+            web=web_app.WebApp(directory=str(tmp_path), address="web.sock"),
             planned_links=["192.0.2.1", "2001:db8::1"],
         )
         remedies = [finding.remedy for finding in checks.check_peer_endpoint(host, "192.0.2.1", via="127.0.0.1")]
     assert len(remedies) == is_named
     for remedy in remedies:
-        assert f"server {{ listen 192.0.2.1:{port}; listen [2001:db8::1]:{port}; location" in remedy
-        assert "proxy_pass http://unix:/srv/site/web.sock;" in remedy
+        assert (f"server {{ listen 192.0.2.1:{port}; listen [2001:db8::1]:{port}; location" in remedy) == speaks_http
+        assert (f"proxy_pass http://unix:{tmp_path}/web.sock;" if speaks_http else "/cluster/peer to the app") in remedy
 
 
 @pytest.mark.parametrize(("service", "missing"), [({"unit": "kea.service"}, True), ({"run": ["/bin/dhcpd"]}, False)])

@@ -57,6 +57,41 @@ def test_an_environment_file_is_read_as_systemd_does(tmp_path: Path, text: str, 
         environment_file.read([f"{tmp_path}/missing"])
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "#!/bin/sh\nexport A=p%40ss=w#rd  # it's a comment, B=2\n# export B=3\n  export\tC=\n",
+        "A=1 # one\nB='two # 2' # two\nC= # none\nD=#4\nE=a\\ #b",
+        'A=db\nexport A\nexport B="x://${A}/$A \\$A\\n" C=\'$A D=1\'"\'"s \\\n  E=$E:/x\n',
+        "export A='one\nB=two'\nC=3; export C\n",
+    ],
+)
+def test_an_operators_file_reaches_systemd_with_the_values_that_a_shell_reads(tmp_path: Path, text: str) -> None:
+    (file := tmp_path / "env.sh").write_text(text)
+    printed = subprocess.check_output(["/bin/sh", "-ac", f". {file}; /usr/bin/env -0"], env={}, text=True)
+    expected = {line[0]: line[2:] for line in printed.split("\0") if line[1:2] == "=" and line[0] != "_"}
+    web = WebApp(NOBODY, files=(str(file),)).with_files([environment_file.choose_for_unit(str(file), False)])
+    site = machine.build_machine_unit_settings(Config.load({}, firmware_version="6"), web, [str(file)])
+    [(copy, copied)] = site.copies.items()
+    for rendered in (unit.render(site), site.app_service):
+        assert unit.read(rendered)["EnvironmentFile"] == [str(copy)]
+    (tmp_path / "copy").write_text(copied)
+    assert environment_file.read([f"{tmp_path}/copy"]) == environment_file.read(web.files) == expected
+
+
+@pytest.mark.parametrize(("text", "is_units_own"), [("A=$two words#", False), ("A=pass #word", True)])
+def test_a_file_for_systemd_is_not_copied(tmp_path: Path, text: str, is_units_own: bool) -> None:
+    (file := tmp_path / "env").write_text(text)
+    assert environment_file.choose_for_unit(str(file), is_units_own) == str(file)
+
+
+@pytest.mark.parametrize("value", ["$(cat secret)", '"`cat secret`"', "${B:-secret}", "$secret"])
+def test_a_value_that_needs_a_shell_is_refused(tmp_path: Path, value: str) -> None:
+    (file := tmp_path / "env").write_text(f"export A={value}")
+    with pytest.raises(ConfigError, match="Only a shell can tell the value of A in"):
+        environment_file.read([environment_file.choose_for_unit(str(file), False)])
+
+
 class Systemd:
     """Answers ``systemctl show`` for the units that a test adds."""
 
@@ -67,7 +102,7 @@ class Systemd:
     def add(self, name: str, command: str, *lines: str, worker: int = 0) -> None:
         start = f"ExecStart={{ path=/x ; argv[]={command} ; ignore_errors=no ; start_time=[n/a] }}"
         self.units[name] = "\n".join([f"Id={name}", "LoadState=loaded", start, *lines])
-        self.servers += [(Process(1, "", frozenset(), name, uid), "127.0.0.1:8000") for uid in (worker, 0)]
+        self.servers += [(Process(0, "", frozenset(), name, uid), "127.0.0.1:8000") for uid in (worker, 0)]
 
 
 @pytest.fixture
@@ -107,6 +142,33 @@ def test_a_server_that_drops_its_own_privileges_has_its_workers_user(systemd: Sy
     systemd.add("supervisor.service", "/usr/bin/supervisord -n", worker=NOBODY)
     web = web_app.find()
     assert (web.uid, web.directory, web.app) == (NOBODY, os.getcwd(), "")
+
+
+@pytest.mark.parametrize("lines", [[], ["WorkingDirectory=/srv"]])
+def test_the_workers_directory_counts_only_if_the_caller_points_to_it(
+    systemd: Systemd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lines: list[str]
+) -> None:
+    (tmp_path / "hotel.py").touch()
+    systemd.add("a", "/srv/start.sh", *lines)
+    monkeypatch.setattr(web_app, "read_directory", lambda _pid: str(tmp_path))
+    assert web_app.find().directory != str(tmp_path)
+    assert web_app.find(f"{tmp_path}/hotel.py").directory == str(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    assert web_app.find("hotel").directory == str(tmp_path)
+
+
+@needs_root
+@pytest.mark.own_process
+def test_setup_names_its_options_if_the_unit_names_no_module(
+    systemd: Systemd, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    systemd.add("a", "/srv/start.sh", "User=nobody", f"WorkingDirectory={home}")
+    monkeypatch.setattr(unit, "SYSTEMD", home)
+    for name in ("app", "wsgi"):
+        monkeypatch.setitem(sys.modules, name, None)
+    result = CliRunner().invoke(FlaskGroup(), ["cluster", "setup", "--dry-run"])
+    assert result.exit_code == 1
+    assert all(words in result.output for words in ("module is not known", "--app MODULE", "--environment-file FILE"))
 
 
 def test_a_value_from_an_environment_file_stays_out_of_the_unit(systemd: Systemd, tmp_path: Path) -> None:
@@ -290,7 +352,7 @@ def test_root_is_the_apps_user_only_while_the_app_loads(home: Path) -> None:
 @pytest.mark.parametrize("path", ["site/wsgi.py", "site/.env", "site/instance/keys.cfg", "variables", "site", ""])
 @pytest.mark.parametrize("how", ["owner", "group"])
 @pytest.mark.own_process
-def test_what_the_apps_user_can_change_is_named_with_a_remedy_that_works(home: Path, path: str, how: str) -> None:
+def test_what_the_apps_user_can_change_is_named_in_three_lines(home: Path, path: str, how: str) -> None:
     (home / "site/instance").mkdir()
     for name in ("site/wsgi.py", "site/.env", "site/instance/keys.cfg", "variables"):
         (home / name).touch()
@@ -301,24 +363,8 @@ def test_what_the_apps_user_can_change_is_named_with_a_remedy_that_works(home: P
         (home / path).chmod(0o500 if how == "owner" else 0o770)
         [finding] = ownership.check(web)
         assert f"can change {home / path}." in finding.text
-        subprocess.run(["sh", "-c", finding.remedy.removeprefix("Run: ").partition(". Then")[0]], check=True)
-        assert not list(ownership.check(web))
-
-
-@needs_root
-@pytest.mark.own_process
-def test_the_remedy_shows_a_private_file_to_the_apps_user_and_not_to_its_group(home: Path) -> None:
-    def can_read(uid: int) -> bool:
-        with WebApp(uid, (NOBODY,)).act_as_user():
-            return os.access(secret, os.R_OK)
-
-    secret = home / "site/.env"
-    secret.touch(0o600)
-    os.chown(secret, NOBODY, NOBODY)
-    with Flask("site").app_context():
-        [finding] = ownership.check(WebApp(NOBODY, (NOBODY,), str(home / "site")))
-    subprocess.run(["sh", "-c", finding.remedy.removeprefix("Run: ").partition(". Then")[0]], check=True)
-    assert (can_read(NOBODY), can_read(NOBODY - 1)) == (True, False)
+        assert len(finding.text + finding.remedy) < 3 * 120
+        assert "chown" not in finding.remedy
 
 
 @needs_root
