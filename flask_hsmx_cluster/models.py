@@ -437,6 +437,13 @@ EVENT_SENTENCES = Table(
     Column("event", Integer, ForeignKey(Event.__table__.c.id, ondelete="CASCADE"), primary_key=True),
     Column("sentences", String, nullable=False),
 )
+#: The codes and numbers of an event, as JSON.
+EVENT_FACTS = Table(
+    "event_facts",
+    MetaData(),
+    Column("event", Integer, ForeignKey(Event.__table__.c.id, ondelete="CASCADE"), primary_key=True),
+    Column("facts", String, nullable=False),
+)
 #: The user who caused an event.
 EVENT_USERS = Table(
     "event_users",

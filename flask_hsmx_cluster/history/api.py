@@ -19,19 +19,24 @@ class OutageJson(TypedDict):
     """The time in which guests were not served.
 
     ``until`` names the end of the measurement: the gateway ``node`` saw that the outage had ended, could no longer
-    tell, announced the addresses, or decided to take over.
+    tell, announced the addresses, or decided to take over. In the first two cases, ``began_at`` and ``ended_at`` are
+    its limits in seconds since the epoch.
     """
 
     ms: int
     until: Literal["served", "unknown", "announcement", "decision"]
     node: str
+    began_at: NotRequired[float]
+    ended_at: NotRequired[float]
 
 
 @named("Incident")
 class IncidentSummary(TypedDict):
     """An incident, described by its main event.
 
-    ``more`` counts the nearby incidents that share this incident's marker on the timeline.
+    ``more`` counts the nearby incidents that share this incident's marker on the timeline. An outage counts only in
+    the incident in which it began; ``during_outage`` is true there, and for each later failover in it. ``drained``
+    says that the former active gateway forwarded guests' traffic throughout the failover.
     """
 
     id: str
@@ -43,6 +48,8 @@ class IncidentSummary(TypedDict):
     node: str
     text: str
     outage: OutageJson | None
+    during_outage: NotRequired[bool]
+    drained: NotRequired[bool]
     rehearsal: bool
     user: str
     more: NotRequired[int]

@@ -14,10 +14,11 @@ import sqlite3
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
+from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
 
-from ..core.health.events import EventJson
+from ..core.health.events import MAX_TIME, EventFacts, EventJson
 from ..core.i18n.sentence import Sentence, collect_translation_keys, restore_translatable_texts
 from ..core.logs import sanitise_line
 from ..core.values import between, max_length
@@ -39,8 +40,6 @@ MAX_ROWS: dict[Table, int] = {"event": MAX_EVENTS, "sample": 32 * 1440}
 MAX_GATEWAYS = 3
 #: The measured values of a sample.
 METRICS = ("rtt_ms", "loss_percent", "lag_bytes", "kept_bytes")
-#: The latest accepted Unix timestamp, which is in the year 3000.
-MAX_TIME = 32_503_680_000
 _SCHEMA = """
 BEGIN;
 CREATE TABLE gateway (number INTEGER PRIMARY KEY AUTOINCREMENT, node TEXT NOT NULL UNIQUE);
@@ -76,12 +75,13 @@ class ArchivedEvent(TypedDict):
     evidence: Annotated[list[_Line], max_length(20)]
     node: _Name
     user: NotRequired[_Line | None]
+    facts: NotRequired[EventFacts]
     offset_ms: NotRequired[int]
 
 
 def to_event_json(event: ArchivedEvent) -> EventJson:
     """Convert a stored event to the current JSON format. Events of version 0.1 have no user."""
-    return {
+    converted: EventJson = {
         "id": event["id"],
         "at": event["at"],
         "kind": event["kind"],
@@ -91,6 +91,17 @@ def to_event_json(event: ArchivedEvent) -> EventJson:
         "node": event["node"],
         "user": event.get("user") or "",
     }
+    if "facts" in event:
+        converted["facts"] = event["facts"]
+    return converted
+
+
+def parse_time(at: str) -> float:
+    """Return an event's time in seconds since the epoch; 0 if it cannot be read."""
+    try:
+        return min(max(datetime.fromisoformat(at).timestamp(), 0.0), MAX_TIME)
+    except (ValueError, OverflowError):
+        return 0.0
 
 
 class Sample(NamedTuple):

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from ..core.decision import reasons
 from .api import NoActiveGatewayPeriodJson
 from .archive import ArchivedEvent, EventHeader
+from .facts import get_facts
 from .timeline import MAX_HANDOVER_S, Point, find_outage, iso
 
 #: Minimum duration of a listed gap, in seconds. Shorter gaps are normal failovers or clock errors.
@@ -76,9 +77,7 @@ def trim_gaps_to_actual_outage(
     """Yield the periods without an active gateway, minus the time in which the virtual IPs still answered."""
     for gap in gaps:
         if any(
-            reasons.role_change_has_reason(bodies[event]["text"], reasons.RESUMED)
-            for event in gap.ending
-            if event in bodies
+            get_facts(bodies[event]).get("reason") == reasons.RESUMED.code for event in gap.ending if event in bodies
         ):
             continue
         outage = find_outage([event for event in gap.ending if event.kind == "announced"], bodies)

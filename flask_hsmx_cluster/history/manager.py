@@ -17,7 +17,7 @@ from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
 from ..errors import ClusterError, RequestRefused
-from . import api, gaps, timeline
+from . import api, gaps, pair_outages, timeline
 from .archive import MAX_ROWS, METRICS, Archive, EventHeader, to_event_json
 from .config import SPANS
 from .gaps import GatewayTimeline, NoActiveGatewayPeriod
@@ -165,7 +165,7 @@ class HistoryManager(AgentPart, Manager):
         lanes = self._build_gateway_timelines([node for node, _ in members], headers, until)
         candidates = [gap for gap in gaps.find_gaps(list(lanes.values()), events) if gap.until > since][-MAX_GAPS:]
         bodies = self.archive.bodies(event for gap in candidates for event in gap.ending)
-        incidents = [incident for incident in timeline.group_incidents(events) if since <= incident.lead.at < until]
+        incidents = [incident for incident in self._group_incidents(events) if since <= incident.lead.at < until]
         return _Timeline(
             {
                 (node, name): timeline.clip_state_changes_to_range(lanes[node].points, since, until)
@@ -174,6 +174,10 @@ class HistoryManager(AgentPart, Manager):
             list(gaps.trim_gaps_to_actual_outage(candidates, bodies)),
             self._list_incidents(incidents, until - since, limit, before),
         )
+
+    def _group_incidents(self, events: Sequence[EventHeader]) -> list[Incident]:
+        bodies = self.archive.bodies(event for event in events if event.kind in pair_outages.KINDS)
+        return timeline.group_incidents(events, pair_outages.list_outages(events, bodies))
 
     def _build_gateway_timelines(
         self, members: Sequence[str], headers: Sequence[EventHeader], until: float
@@ -227,7 +231,7 @@ class HistoryManager(AgentPart, Manager):
         problem = self.refresh(wait=True)
         with self._read_lock:
             events = timeline.sort_events(self.archive.headers())
-            incidents = timeline.group_incidents(events)
+            incidents = self._group_incidents(events)
         link = f"{self._cluster.node_id[:8]}-{request.id}" if request.id.isdigit() else request.id
         incident = _find_incident(link, events, incidents)
         around = timeline.find_events_around_incident(incident, events)

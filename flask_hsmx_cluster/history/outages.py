@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import math
-import re
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from datetime import datetime
 
-from ..core.decision.faults import IN_USE_S, PROBATION_S
+from ..core.decision import reasons
+from ..core.health.events import EventFacts
 from ..core.health.status import Status
 from ..core.health.verdict import OUTAGES, get_guest_path, is_cause_upstream, judge
 from ..core.heartbeat.interface import HeartbeatService
@@ -20,6 +19,9 @@ from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
 from ..core.store.store import NodeStore
 from ..errors import ClusterError
+from .archive import parse_time
+from .facts import get_facts
+from .pair_outages import KINDS, MAX_NOTICE_S
 
 JOB = "outages"
 #: Seconds between two looks at the verdict: while guests are served, and during an outage.
@@ -29,7 +31,8 @@ OUTAGE_INTERVAL_S = 1.0
 MAX_PAUSE_S = 300.0
 #: A new agent searches this many events for an outage that has not ended.
 _RECENT_EVENTS = 200
-_KINDS = ("guests_offline", "guests_served", "guests_unknown")
+#: A network counts as idle if its last answer came more than this many seconds before the fault was noticed.
+MAX_SILENCE_S = 60.0
 
 
 @dataclass
@@ -69,21 +72,21 @@ class OutageRecorder(Manager):
         self._wake = wake
         self._get_last_sample_time = get_last_sample_time
         self._resumed_at = -math.inf
+        self._ended_at = -math.inf
         self._was_active = False
         self._outage: _Outage | None = None
 
     def start(self) -> None:
         """Continue the outage that the previous agent has left open. Only the wall clock outlasts a reboot."""
-        with suppress(ClusterError, ValueError):  # a failing disk has its own alarm
-            last = next((each for each in self._store.events(_RECENT_EVENTS) if each["kind"] in _KINDS), None)
+        with suppress(ClusterError):  # a failing disk has its own alarm
+            last = next((each for each in self._store.events(_RECENT_EVENTS) if each["kind"] in KINDS), None)
             if last and last["kind"] == "guests_offline" and not self._outage:
-                noticed = datetime.fromisoformat(last["at"]).timestamp()
+                noticed = parse_time(last["at"])
                 seen = max(noticed, self._get_last_sample_time())
-                earlier_s = sum(map(int, re.findall("[0-9]+", " ".join(last["evidence"]))))
                 pause_s = max(0.0, time.time() - seen)
                 self._resumed_at = boot_time_s()
                 seen_at = self._resumed_at - pause_s
-                self._outage = _Outage(seen_at - (seen - noticed) - earlier_s, seen_at)
+                self._outage = _Outage(seen_at - (seen - get_facts(last).get("began_at", noticed)), seen_at)
                 if pause_s > MAX_PAUSE_S:
                     self._end(self._outage)
 
@@ -96,11 +99,8 @@ class OutageRecorder(Manager):
     def observe(self) -> str:
         was_active = self._was_active
         is_active = self._was_active = self._heartbeat.role == "active"
-        if was_active and not is_active and (ports := set(self._heartbeat.snapshot()["unanswered_s"])):
-            # A trial can cure a silent fault before any verdict has named it.
-            outage = self._outage or self._begin(Sentence("Guests seemed to get no answer from this gateway."), 0.0)
-            outage.seen_at = boot_time_s()
-            outage.awaited = ports
+        if was_active and not is_active:
+            self._follow_handover()
         if not (is_active or self._outage):
             return "the active gateway records them"
         status = self._get_status(not is_active)
@@ -113,14 +113,24 @@ class OutageRecorder(Manager):
             self._end_if_over(self._outage, status, is_known=verdict["state"] != "unknown")
         return "an outage" if self._outage else "no outage"
 
+    def _follow_handover(self) -> None:
+        """Wait for the guests who got no answer here. A trial can cure a silent fault before any verdict names it."""
+        snapshot = self._heartbeat.snapshot()
+        if snapshot["unanswered_s"] and (self._outage or reasons.get_code(snapshot["node"]["why"]) == reasons.FAULT):
+            outage = self._outage or self._begin(Sentence("Guests seemed to get no answer from this gateway."), 0.0)
+            outage.seen_at = boot_time_s()
+            outage.awaited = set(snapshot["unanswered_s"])
+
     def _begin(self, text: str, noticed_s: float) -> _Outage:
         """Date an outage from the guests' last answer. In a network that was idle, that says nothing of the fault."""
         ages = self._heartbeat.snapshot()["unanswered_s"].values()
-        age_s = max([noticed_s, *(age_s for age_s in ages if age_s < noticed_s + IN_USE_S)])
+        age_s = max([noticed_s, *(age_s for age_s in ages if age_s < noticed_s + MAX_SILENCE_S)])
         now = boot_time_s()
+        # An alarm can outlast the previous outage. Guests were then served for at least one look.
+        age_s = max(0.0, min(age_s, now - self._ended_at - OUTAGE_INTERVAL_S))
         self._outage = _Outage(now - age_s, now)
         evidence = Sentence("It began about %(seconds)s s earlier.", seconds=round(age_s))
-        self._store.record("guests_offline", "critical", text, [evidence])
+        self._store.record("guests_offline", "critical", text, [evidence], {"began_at": _to_wall_time(now - age_s)})
         return self._outage
 
     def _end_if_over(self, outage: _Outage, status: Status, is_known: bool) -> None:
@@ -130,17 +140,23 @@ class OutageRecorder(Manager):
         if is_served and outage.served_at < outage.seen_at:
             outage.served_at = now
         # A new agent needs a moment to find the fault again. After a failover, the news takes a moment too.
-        if now - self._resumed_at >= PROBATION_S and (is_served or now - outage.seen_at >= PROBATION_S):
+        if now - self._resumed_at >= MAX_NOTICE_S and (is_served or now - outage.seen_at >= MAX_NOTICE_S):
             self._end(outage)
 
     def _end(self, outage: _Outage) -> None:
         is_served = outage.served_at >= outage.seen_at
-        seconds = f"{max(1, round(max(outage.served_at, outage.seen_at) - outage.began_at))}"
+        self._ended_at = max(outage.served_at, outage.seen_at)
+        seconds = max(1, round(self._ended_at - outage.began_at))
         if is_served:
             text = Sentence("The outage lasted about %(seconds)s s.", seconds=seconds)
         else:
             text = Sentence(
                 "The outage lasted at least %(seconds)s s. This gateway did not see its end.", seconds=seconds
             )
-        self._store.record("guests_served" if is_served else "guests_unknown", "info", text)
+        facts = EventFacts(began_at=_to_wall_time(outage.began_at), ended_at=_to_wall_time(self._ended_at))
+        self._store.record("guests_served" if is_served else "guests_unknown", "info", text, facts=facts)
         self._outage = None
+
+
+def _to_wall_time(at: float) -> float:
+    return round(time.time() - (boot_time_s() - at), 3)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated, TypedDict
 
+from ..core.health.events import MAX_TIME
 from ..core.rpc.request import PeerRequest
 from ..core.values import between, max_length
 from .api import SupportPart
-from .archive import MAX_ROWS, MAX_TIME, ArchivedEvent, RowId
+from .archive import MAX_ROWS, ArchivedEvent, RowId
 
 MAX_PAGE_SAMPLES = 1000
 

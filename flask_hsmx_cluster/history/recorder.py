@@ -7,15 +7,15 @@ import threading
 import time
 from collections import deque
 from contextlib import suppress
-from datetime import datetime
 
+from ..core.health.events import MAX_TIME
 from ..core.health.snapshot import Snapshot
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.node.part import AgentCore, AgentPart
 from ..core.rpc.dispatch import handles
 from ..errors import ClusterError
-from .archive import MAX_ROWS, MAX_TIME, Archive, RecordedCluster, Sample
+from .archive import MAX_ROWS, Archive, RecordedCluster, Sample, parse_time
 from .peer_api import MAX_PAGE_SAMPLES, GetHistoryPage, HistoryPage
 
 SAMPLE_INTERVAL_S = 60.0
@@ -101,7 +101,7 @@ class Recorder(AgentPart):
         number, at = self._archive.newest("sample", self._cluster.node_id)
         if not number:
             return 0, None
-        times = (_parse_time(event["at"]) for event in self._store.events(20))
+        times = (parse_time(event["at"]) for event in self._store.events(20))
         at = max([at, *(when for when in times if when < self._started_at)])
         if self._cluster.revision_state() is not None:
             booted = boot_time_s() < time.time() - at
@@ -131,7 +131,7 @@ class Recorder(AgentPart):
             events = self._store.events(
                 min(STORE_PAGE_EVENTS, newest - start), min(start + STORE_PAGE_EVENTS, newest) + 1
             )
-            self._archive.add(node, [(_parse_time(event["at"]), event) for event in events])
+            self._archive.add(node, [(parse_time(event["at"]), event) for event in events])
         if newest > after + pages * STORE_PAGE_EVENTS:
             return False
         self._copied_at_counts = recorded, self._archive.changes
@@ -193,7 +193,7 @@ class Recorder(AgentPart):
         self._archive.add(
             node,
             [
-                (to_own_clock(_parse_time(event["at"])), {**event, "offset_ms": round(offset * 1000)})
+                (to_own_clock(parse_time(event["at"])), {**event, "offset_ms": round(offset * 1000)})
                 for event in page["events"]
             ],
             [
@@ -237,11 +237,3 @@ def _read_metrics(snapshot: Snapshot) -> tuple[float | None, float | None, int |
 
 def _clamp_to_zero(size: int | None) -> int | None:
     return None if size is None else max(0, size)
-
-
-def _parse_time(at: str) -> float:
-    """Return an event's time in seconds since the epoch; 0 if it cannot be read."""
-    try:
-        return min(max(datetime.fromisoformat(at).timestamp(), 0.0), MAX_TIME)
-    except (ValueError, OverflowError):
-        return 0.0

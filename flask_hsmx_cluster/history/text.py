@@ -80,6 +80,10 @@ def describe_outage_method(incident: IncidentSummary) -> str:
             "it could no longer tell.",
             name=measured["node"],
         )
+    if incident.get("during_outage"):
+        return _("Guests were offline. Once an outage has ended, its first incident shows its length.")
+    if incident.get("drained"):
+        return _("No outage: the former active gateway forwarded the guests' traffic until the other one took over.")
     if is_simulated():
         return _("No time is measured.")
     if measured is None:

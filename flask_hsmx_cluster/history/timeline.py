@@ -5,16 +5,17 @@ from __future__ import annotations
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import pairwise
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
 from ..core.decision import reasons
-from ..core.i18n.sentence import Sentence
 from .api import IncidentSummary, OutageJson, RolePeriodJson
 from .archive import ArchivedEvent, EventHeader, Sample
+from .facts import get_facts
+from .pair_outages import Outage
 
 #: Notable events belong to one incident if they are at most this far apart, in seconds.
 MAX_INCIDENT_GAP_S = 120.0
@@ -47,13 +48,6 @@ _PEER_ROLE = {
 }
 #: Maps a gateway's role to the state that the timeline shows. Any other role is shown as ``unknown``.
 _STATES = {"active": "active", "passive": "passive", "unknown": "off"}
-#: Patterns that extract the outage duration from an event's text, the most precise first.
-#: Events of version 0.1.0 report only the time until the takeover decision.
-_OUTAGE_PATTERNS = (
-    ("announced", re.compile(r"(\d{1,12}) ms")),
-    ("active", re.compile(r"on all paths for (\d{1,12}) ms")),
-)
-_OUTAGE_SECONDS = re.compile(r"(\d{1,9}) s")
 #: How long a stopped rehearsal tries to fail back, in seconds.
 MAX_REHEARSAL_FAILBACK_S = 60.0
 #: For each kind of rehearsal event: how many seconds later the rehearsal may still cause a failover.
@@ -64,6 +58,7 @@ _REHEARSAL_TAIL_S = {
     "rehearsal_passed": 0.0,
 }
 _AT = attrgetter("at")
+_ENDED_AT = attrgetter("ended_at")
 Point = tuple[float, str]
 
 
@@ -185,17 +180,17 @@ def _drop_points_overlapped_by_clock_reset(points: Iterable[Point]) -> list[Poin
 
 @dataclass
 class Incident:
-    """A group of notable events in close succession, with at most one failover.
+    """A group of notable events in close succession, with at most one failover and one outage.
 
     :param moves: the events that show the failover.
     :param during_rehearsal: whether a rehearsal was running during the failover. The cause may still be a real fault.
-    :param outage_ends: the ends of the outages that began in the incident, or that lasted until its failover.
+    :param outage: the outage that began in the incident, or that went on during its failover.
     """
 
     events: list[EventHeader]
     moves: list[EventHeader]
     during_rehearsal: bool = False
-    outage_ends: list[EventHeader] = field(default_factory=list)
+    outage: Outage | None = None
 
     @property
     def at(self) -> float:
@@ -215,14 +210,17 @@ class Incident:
     @property
     def summary_events(self) -> list[EventHeader]:
         """The events whose texts :meth:`summarize` needs."""
-        return [self.lead, *self.moves, *self.outage_ends]
+        return [self.lead, *self.moves]
 
     def summarize(self, bodies: Mapping[EventHeader, ArchivedEvent]) -> IncidentSummary:
         lead = bodies.get(self.lead)
-        text = lead["text"] if lead else ""
+        is_requested = lead is not None and get_facts(lead).get("reason") == reasons.REQUESTED.code
         users = (bodies[event].get("user") for event in self.moves if event in bodies)
-        # While guests are still offline, the failover's own milliseconds say nothing of what they lose.
-        measured = [] if any(event.kind == "guests_offline" for event in self.events) else self.moves
+        is_drained = _is_drained(self.moves, bodies)
+        if self.outage:  # the failover's own milliseconds say nothing of what guests lose then
+            outage = self.outage.as_dict() if self.outage.start in self.events else None
+        else:
+            outage = None if is_drained else find_outage(self.moves, bodies)
         return {
             "id": self.events[0].link,
             "at": iso(self.lead.at),
@@ -231,44 +229,32 @@ class Incident:
             "severity": self.severity,
             "kind": self.lead.kind,
             "node": lead["node"] if lead else "",
-            "text": text,
-            "outage": _find_guests_outage(self.outage_ends, bodies) or find_outage(measured, bodies),
-            "rehearsal": self.during_rehearsal and reasons.role_change_has_reason(text, reasons.REQUESTED),
+            "text": lead["text"] if lead else "",
+            "outage": outage,
+            "during_outage": self.outage is not None,
+            "drained": is_drained,
+            "rehearsal": self.during_rehearsal and is_requested,
             "user": next(filter(None, users), ""),
         }
 
 
-def _find_guests_outage(ends: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> OutageJson | None:
-    """Return the longest outage that these events report."""
-    outages: list[OutageJson] = [
-        {
-            "ms": 1000 * int(match[1]),
-            "until": "served" if event.kind == "guests_served" else "unknown",
-            "node": bodies[event]["node"],
-        }
-        for event in ends
-        if event in bodies and (match := _OUTAGE_SECONDS.search(bodies[event]["text"]))
-    ]
-    return max(outages, key=itemgetter("ms"), default=None)
+def _is_drained(moves: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> bool:
+    """Return whether the new gateway was in time for a drain, and the former one does not report that it failed."""
+    drained = {event.kind: get_facts(bodies[event]).get("drained") for event in moves if event in bodies}
+    return bool(drained.get("announced")) and drained.get("passive") is not False
 
 
 def find_outage(moves: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> OutageJson | None:
     """Return the outage that a failover's events report; None if it was not measured."""
-    for kind, pattern in _OUTAGE_PATTERNS:
+    for kind in ("announced", "active"):  # version 0.1 reports only the time until its decision
         for event in moves:
-            if event.kind == kind and event in bodies and (ms := _extract_milliseconds(bodies[event]["text"], pattern)):
+            if event.kind == kind and event in bodies and "gap_ms" in (facts := get_facts(bodies[event])):
                 return {
-                    "ms": int(ms),
+                    "ms": facts["gap_ms"],
                     "until": "announcement" if kind == "announced" else "decision",
                     "node": bodies[event]["node"],
                 }
     return None
-
-
-def _extract_milliseconds(text: str, pattern: re.Pattern[str]) -> str:
-    if isinstance(text, Sentence) and re.fullmatch("[0-9]{1,12}", ms := text.values.get("ms", "")):
-        return ms
-    return match[1] if (match := pattern.search(text)) else ""
 
 
 def _rank_severity(event: EventHeader) -> int:
@@ -292,7 +278,7 @@ def sort_events(headers: Iterable[EventHeader]) -> list[EventHeader]:
     return events
 
 
-def group_incidents(events: Sequence[EventHeader]) -> list[Incident]:
+def group_incidents(events: Sequence[EventHeader], outages: Sequence[Outage] = ()) -> list[Incident]:
     """Group sorted events into incidents, oldest first."""
     grouped: list[Incident] = []
     moves = _find_failover_events(events)
@@ -303,7 +289,11 @@ def group_incidents(events: Sequence[EventHeader]) -> list[Incident]:
         moved = event in moves
         if not moved and (event.severity == "info" or event in expected):
             continue
-        if closed or _has_incident_ended_before_event(grouped[-1], event):
+        if (
+            closed
+            or _has_incident_ended_before_event(grouped[-1], event)
+            or _follows_outage(grouped[-1], event, outages)
+        ):
             grouped.append(Incident([], []))
             closed = False
         elif _is_event_unrelated_to_incident(grouped[-1], event, moved):
@@ -312,21 +302,29 @@ def group_incidents(events: Sequence[EventHeader]) -> list[Incident]:
         if moved:
             grouped[-1].moves.append(event)
     _flag_rehearsal_incidents(grouped, events)
-    _attach_outages(grouped, events)
+    _attach_outages(grouped, outages)
     return grouped
 
 
-def _attach_outages(grouped: Sequence[Incident], events: Sequence[EventHeader]) -> None:
-    """Give the end of each outage to the incident in which it began, and to the failovers during it."""
-    began: dict[str, EventHeader] = {}
-    for event in events:
-        if event.kind == "guests_offline":
-            began[event.node] = event
-        elif event.kind in ("guests_served", "guests_unknown") and (start := began.pop(event.node, None)):
-            first = max(0, bisect_right(grouped, start.at, key=_AT) - 1)
-            for incident in grouped[first : bisect_right(grouped, event.at, key=_AT)]:
-                if start in incident.events or any(start.at <= move.at <= event.at for move in incident.moves):
-                    incident.outage_ends.append(event)
+def _follows_outage(incident: Incident, event: EventHeader, outages: Sequence[Outage]) -> bool:
+    """Return whether an incident's outage is over, and the event belongs to the next one or to a later failover."""
+    index = bisect_left(outages, incident.at, key=_ENDED_AT)
+    if index == len(outages) or event.at <= outages[index].ended_at:
+        return False
+    if event.kind in _OWN_ROLE and event.at > outages[index].ended_at + MAX_HANDOVER_S:
+        return True
+    return index + 1 < len(outages) and event.at >= outages[index + 1].began_at - MAX_HANDOVER_S
+
+
+def _attach_outages(grouped: Sequence[Incident], outages: Sequence[Outage]) -> None:
+    """Give each outage to the incident in which it began, and to the failovers during it."""
+    starts = {outage.start: outage for outage in outages}
+    for incident in grouped:
+        incident.outage = next((starts[event] for event in incident.events if event in starts), None)
+        if incident.moves and not incident.outage:
+            index = bisect_left(outages, incident.moves[0].at, key=_ENDED_AT)
+            if index < len(outages) and outages[index].began_at <= incident.moves[0].at:
+                incident.outage = outages[index]
 
 
 def _find_failover_events(events: Sequence[EventHeader]) -> set[EventHeader]:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import MISSING, dataclass, fields
 from functools import lru_cache
 from ipaddress import ip_address
+from itertools import product
 from typing import Annotated, TypeVar
 
 from ..core.i18n.sentence import Sentence
@@ -40,6 +41,7 @@ _GUEST_KINDS = {
     "dns": ("DNS", r"(?=.{1,253}$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", "Give a name, for example www.example.com."),
     "uplink": ("uplink", r" *\S.{0,200}", "Give address:port, such as 192.0.2.1:443 or (ipv6) [2001:db8::1]:443."),
 }
+_IPV6_SUFFIX = ", IPv6"
 
 Argv = tuple[str, ...]
 T = TypeVar("T", "Service", "Hook", "GuestCheck")
@@ -206,7 +208,8 @@ class GuestCheck:
         label, form, example = _GUEST_KINDS[self.kind]
         if not isinstance(self.port, str) or not re.fullmatch(r"[^\s/:\0]{1,15}", self.port):
             raise _build_config_error(self, "port must be the name of a network interface", "For example lan0.")
-        object.__setattr__(self, "name", self.name or f"{label} on {self.port}{', IPv6' if self.ipv6 else ''}")
+        place = self.port + _IPV6_SUFFIX if self.ipv6 else self.port
+        object.__setattr__(self, "name", self.name or _build_default_name(label, place))
         _check_name(self)
         _check_choice(self, "runs_on", ("active",) if self.kind == "dhcp" else ("active", "both"))
         _check_duration(self)
@@ -401,7 +404,14 @@ def _check_command(entry: _Declaration, field: str) -> None:
         )
 
 
-def describe_guest_check(name: str) -> str:
+def describe_guest_check(name: str, port: str) -> str:
     """Return the name of a guest check so that it can be translated, unless the host has chosen it."""
-    match = re.fullmatch(r"(portal|DHCP|DNS|uplink) on (\S+(, IPv6)?)", name)
-    return Sentence("%(check)s on %(port)s", check=match[1], port=match[2]) if match else name
+    for (label, _, _), place in product(_GUEST_KINDS.values(), (port, port + _IPV6_SUFFIX)):
+        if name == _build_default_name(label, place):
+            return Sentence("%(check)s on %(port)s", check=label, port=place)
+    return name
+
+
+def _build_default_name(label: str, place: str) -> str:
+    """Return the name of an unnamed guest check. The keys of alarms contain it, so it never changes."""
+    return f"{label} on {place}"

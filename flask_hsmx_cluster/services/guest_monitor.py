@@ -148,7 +148,7 @@ class GuestMonitor:
         for other, row in self._peer_results.items():
             if other not in faults and row["standby"]["state"] == "bad":
                 return CheckResult.PASSES, Sentence(
-                    "the other gateway fails the check %(name)s", name=describe_guest_check(other)
+                    "the other gateway fails the check %(name)s", name=describe_guest_check(other, row["port"])
                 )
         if check.moves_role and not is_explained and boot_time_s() < self._tried_until:
             return CheckResult.PASSES, Sentence("the other gateway also failed this check when it was active")
@@ -168,7 +168,7 @@ class GuestMonitor:
         return [
             {
                 "key": f"guests_{name}",
-                "text": Sentence("failed check %(name)s", name=describe_guest_check(name)),
+                "text": Sentence("failed check %(name)s", name=describe_guest_check(name, self._checks[name].port)),
                 "moves": False,
             }
             for name in self._find_faults()
@@ -199,7 +199,7 @@ class GuestMonitor:
                 "critical",
                 Sentence(
                     "Guests are not served (%(name)s): %(problem)s",
-                    name=describe_guest_check(name),
+                    name=describe_guest_check(name, self._checks[name].port),
                     problem=fault["problem"],
                 ),
                 remedy,
@@ -211,13 +211,13 @@ class GuestMonitor:
             if not row["active"]:
                 text = Sentence(
                     "This gateway could not serve guests after a failover (%(name)s): %(problem)s",
-                    name=describe_guest_check(name),
+                    name=describe_guest_check(name, self._checks[name].port),
                     problem=problem,
                 )
             elif name not in faults and row["served"]["state"] == "good":
                 text = Sentence(
                     "Guests are still served, but a self-test fails (%(name)s): %(problem)s",
-                    name=describe_guest_check(name),
+                    name=describe_guest_check(name, self._checks[name].port),
                     problem=problem,
                 )
             else:

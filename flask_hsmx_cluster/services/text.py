@@ -202,7 +202,7 @@ def _describe_checks(report: ServicesStatus) -> Iterator[Row]:
 
 def _describe_guest_checks(report: ServicesStatus) -> Iterator[Row]:
     for check in report.get("guest_checks", ()):
-        name = _("Check %(name)s", name=_(describe_guest_check(check["name"])))
+        name = _("Check %(name)s", name=_(describe_guest_check(check["name"], check["port"])))
         served = check["served"]
         standby = check["standby"]
         if not check["address"]:

@@ -43,7 +43,7 @@ from .target import InvariantViolated
 
 NOTICE = Notice("event", "1", "took_over", "B", "info", "B is active.", at="2030-05-06T07:08:09+00:00").named()
 #: The tables of the event log.
-EVENTS = ("event", "event_evidence", "event_sentences", "event_users", "sqlite_sequence")
+EVENTS = ("event", "event_evidence", "event_facts", "event_sentences", "event_users", "sqlite_sequence")
 ADDRESS_OF = {"A": "10.9.0.1", "B": "10.9.0.2"}
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"
 _TREE_SUMMARY = {"digest": "1" * 64, "files": 1, "size": 9, "left_out": 0, "unreadable": [], "unreadable_count": 0}

@@ -72,6 +72,10 @@ def count_claims(gateway: Gateway) -> int:
     return int(gateway.namespace.run("nft", "list counter netdev watch claims").partition("packets")[2].split()[0])
 
 
+def list_facts(gateway: Gateway) -> list[object]:
+    return [event.get("facts") for event in gateway.call("events")["events"]]
+
+
 def count_calls(gateway: Gateway) -> int:
     return gateway.namespace.run("conntrack", "-L", "-f", "ipv4", "-p", "udp", "-d", Lab.outside).count("\n")
 
@@ -100,6 +104,7 @@ def test_planned_failover_loses_no_packet(lab: Lab, translation: str) -> None:
         assert all(call.survived(ended) for call in calls)
         assert [call.count_lost(began, ended) for call in calls] == [(0, 0), (0, 0)]
         assert count_claims(former) == claims > 0
+    assert within(10, lambda: {"reason": "request", "drained": True} in list_facts(former))
 
 
 def test_addresses_stay_silent_if_the_agent_hangs_during_the_drain(lab: Lab) -> None:

@@ -71,7 +71,7 @@ class NodeStore:
         self.require_space()
         self.failed_takeover = failed
 
-    def store_event(self, kind: str, severity: str, text: str, evidence: list[str], at: str) -> None:
+    def store_event(self, kind: str, severity: str, text: str, evidence: list[str], facts: object, at: str) -> None:
         self.require_space()
 
 
@@ -101,7 +101,7 @@ class SimulatedWriter:
         self._kept[name] = job
         self.submit(lambda: self._try_durable_write(name))
 
-    def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = ()) -> None:
+    def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = (), facts: object = None) -> None:
         """Write an event-log entry. No decision depends on it."""
         self.machine.record_note(kind, severity, text, evidence)
 

@@ -160,9 +160,9 @@ def test_repeated_error_from_the_same_line_is_counted(monkeypatch: pytest.Monkey
 @pytest.mark.parametrize(
     ("kind", "severity", "text", "expected"),
     [
-        ("active", "info", "Became active in term 2@a: an operator requested a failover", logging.INFO),
-        ("active", "info", "Became active in term 2@a: gw-a had a fault (disk nearly full)", logging.WARNING),
-        ("active", "info", "Became active in term 2@a: gw-a is gone: no answer", logging.WARNING),
+        ("active", "info", reasons.REQUESTED, logging.INFO),
+        ("active", "info", "gw-a had a fault (disk nearly full)", logging.WARNING),
+        ("active", "info", "gw-a is gone: no answer", logging.WARNING),
         ("peer_lost", "warning", "gw-a is not heard any more", logging.INFO),
         ("peer_stopped", "warning", "gw-a's agent was stopped", logging.INFO),
         ("maintenance", "info", "Maintenance has begun", logging.INFO),
@@ -170,7 +170,7 @@ def test_repeated_error_from_the_same_line_is_counted(monkeypatch: pytest.Monkey
     ],
 )
 def test_only_events_that_need_attention_are_warnings(kind: str, severity: str, text: str, expected: int) -> None:
-    assert event_log.get_event_level(kind, severity, text) == expected
+    assert event_log.get_event_level(kind, severity, {"reason": reasons.get_code(text)}) == expected
 
 
 @pytest.mark.parametrize(
@@ -180,9 +180,8 @@ def test_only_events_that_need_attention_are_warnings(kind: str, severity: str, 
         (reasons.received("its agent was stopped")[HandoverReason.HEALTH], logging.WARNING),
     ],
 )
-def test_log_level_depends_on_the_reason_key_not_its_text(why: Sentence, expected: int) -> None:
-    text = Sentence("Became active in term %(term)s: %(why)s", term=2, why=why)
-    assert event_log.get_event_level("active", "info", text) == expected
+def test_log_level_depends_on_the_reason_code_not_its_text(why: Sentence, expected: int) -> None:
+    assert event_log.get_event_level("active", "info", {"reason": reasons.get_code(why)}) == expected
 
 
 def test_an_alarm_is_in_the_log_when_it_begins_gets_worse_and_ends(caplog: pytest.LogCaptureFixture) -> None:

@@ -501,6 +501,7 @@ class Core:
             "warning" if not keep_handover else "info",
             Sentence("Became passive: %(why)s", why=why),
             evidence,
+            reasons.get_code(why),
         )
         if not keep_handover:
             self.send(MessageType.BEAT)
@@ -552,7 +553,11 @@ class Core:
         self.takeover.take_over(released, after_fault=self.faults.began_by is Move.FACT)
         self.send(MessageType.BEAT)
         self.log_event(
-            "active", "info", Sentence("Became active in term %(term)s: %(why)s", term=term, why=why), evidence
+            "active",
+            "info",
+            Sentence("Became active in term %(term)s: %(why)s", term=term, why=why),
+            evidence,
+            reasons.get_code(why),
         )
         if not self.terms.is_reserved(term):
             self.log_event(
@@ -668,8 +673,10 @@ class Core:
     def send(self, kind: MessageType) -> None:
         self.emit(Send(kind))
 
-    def log_event(self, kind: str, severity: Severity, text: str, evidence: tuple[str, ...] = ()) -> None:
-        self.emit(Note(kind, severity, text, evidence))
+    def log_event(
+        self, kind: str, severity: Severity, text: str, evidence: tuple[str, ...] = (), reason: str = ""
+    ) -> None:
+        self.emit(Note(kind, severity, text, evidence, reason))
 
     def emit(self, effect: Effect) -> None:
         self._out.append(effect)

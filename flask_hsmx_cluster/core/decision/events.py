@@ -473,6 +473,7 @@ class Note:
     severity: Severity
     text: str
     evidence: tuple[str, ...] = ()
+    reason: str = ""  #: the code of the reason for a change of role
 
 
 @dataclass(slots=True)

@@ -2,9 +2,29 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
-from ..values import named, one_of
+from ..values import between, max_length, named, one_of
+
+#: The latest accepted Unix timestamp, which is in the year 3000.
+MAX_TIME = 32_503_680_000
+#: A gateway whose clock has started at 0 may date an outage before that.
+_Time = Annotated[float, between(-MAX_TIME, MAX_TIME)]
+
+
+class EventFacts(TypedDict, total=False):
+    """What an event says, for programs.
+
+    ``reason`` is a code for why the role changed. ``gap_ms`` is the time since the last sign that the other gateway was
+    active. ``drained`` says whether that gateway went on forwarding. ``began_at`` and ``ended_at`` are the limits of an
+    outage, in seconds since the epoch.
+    """
+
+    reason: Annotated[str, max_length(32)]
+    gap_ms: Annotated[int, between(0, 1000 * MAX_TIME)]
+    drained: bool
+    began_at: _Time
+    ended_at: _Time
 
 
 @named("Event")
@@ -19,3 +39,4 @@ class EventJson(TypedDict):
     evidence: list[str]
     node: str
     user: str
+    facts: NotRequired[EventFacts]

@@ -9,6 +9,7 @@ import logging
 from collections.abc import Sequence
 
 from ..decision import reasons
+from .events import EventFacts
 
 log = logging.getLogger(__name__)
 #: These kinds of event report a condition that raises an alarm if it lasts.
@@ -34,16 +35,20 @@ EVENTS_WITH_ALARM = frozenset(
 )
 
 
-def log_event(kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
+def log_event(
+    kind: str, severity: str, text: str, evidence: Sequence[str] = (), facts: EventFacts | None = None
+) -> None:
     """Write an event to the log. Events for the start and end of an alarm are left to :class:`.AlarmJournal`."""
     if not kind.startswith("alarm_"):
-        log.log(get_event_level(kind, severity, text), "%s%s", text, f" [{'; '.join(evidence)}]" if evidence else "")
+        log.log(
+            get_event_level(kind, severity, facts or {}), "%s%s", text, f" [{'; '.join(evidence)}]" if evidence else ""
+        )
 
 
-def get_event_level(kind: str, severity: str, text: str) -> int:
+def get_event_level(kind: str, severity: str, facts: EventFacts) -> int:
     """Return the :mod:`logging` level of an event."""
     if kind == "active":
-        return logging.INFO if reasons.role_change_has_reason(text, *reasons.PLANNED) else logging.WARNING
+        return logging.WARNING if facts.get("reason") == reasons.FAULT else logging.INFO
     return logging.INFO if kind in EVENTS_WITH_ALARM else get_log_level(severity)
 
 

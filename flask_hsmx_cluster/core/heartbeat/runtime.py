@@ -11,7 +11,7 @@ from ipaddress import IPv4Network, ip_address
 from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEWLINK
 
 from ...errors import NetworkError, cause_of
-from ..decision import events
+from ..decision import events, reasons
 from ..decision.core import Core
 from ..decision.model import (
     NEVER,
@@ -25,6 +25,7 @@ from ..decision.model import (
     Role,
     Term,
 )
+from ..health.events import EventFacts
 from ..i18n.sentence import Sentence
 from ..linux.address_lease import AddressLease
 from ..linux.clock import boot_time_s
@@ -44,6 +45,7 @@ from .worker_clients import (
     ACTIVE,
     BEFORE_ACTIVE,
     BEFORE_PASSIVE,
+    DRAIN_S,
     PASSIVE,
     ArbiterClient,
     DatabaseClient,
@@ -451,7 +453,7 @@ class NodeRuntime:
                 case events.GiveArbiterGrantBack():
                     self.arbiter.leave()
                 case events.Note():
-                    self.writer.record(effect.kind, effect.severity, effect.text, effect.evidence)
+                    self._record_note(effect)
                 case events.HandoverEnded():
                     self.on_handover_ended(effect)
 
@@ -489,8 +491,14 @@ class NodeRuntime:
         if self.core.plan.peer and effect.term != self.core.start.adopt:
             self.writer.submit(lambda: self.writer.store.count_takeover())
 
+    def _record_note(self, note: events.Note) -> None:
+        facts: EventFacts = {"reason": note.reason} if note.reason else {}
+        if note.kind == "passive":
+            facts["drained"] = self.drained_at() != NEVER
+        self.writer.record(note.kind, note.severity, note.text, note.evidence, facts)
+
     def _record_outage(self, announced_at: float, released: bool) -> None:
-        """Log how long no gateway was known to serve. ``history/timeline.py`` parses the duration from the text."""
+        """Log how long no gateway was known to serve."""
         core = self.core
         before = self._claimed_at
         self._claimed_at = announced_at
@@ -500,14 +508,18 @@ class NodeRuntime:
         heard_at = core.peer_at if core.peer.role is Role.ACTIVE else core.since if released else None
         last_sign = max([heard_at or 0.0, *(port.answered_at or 0.0 for port in core.ports.values())])
         if last_sign > before:
+            gap_ms = round(max(0.0, announced_at - last_sign) * 1000)
+            expects_drain = self.services.can_drain and reasons.get_code(core.why) != reasons.FAULT
+            is_in_time = announced_at - last_sign < DRAIN_S / 2  # the drain begins before the grant
             self.writer.record(
                 "announced",
                 "info",
                 Sentence(
                     "The virtual IPs were announced %(ms)s ms after the last sign that %(peer)s was active",
-                    ms=f"{max(0.0, announced_at - last_sign) * 1000:.0f}",
+                    ms=gap_ms,
                     peer=core.plan.peer_name,
                 ),
+                facts={"gap_ms": gap_ms, "drained": expects_drain and is_in_time},
             )
 
     def _release(self) -> None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from ..decision import reasons
 from ..decision.model import HandoverReason
+from ..health.events import EventFacts
 from ..linux.clock import boot_time_s
 from ..rpc import user
 
 #: Events are attributed to a user for this many seconds after the user's request.
 EVENT_TIMEOUT_S = 15.0
 _ROLES = ("active", "passive")
-_REQUESTED = reasons.REQUESTED, reasons.GRANTED[HandoverReason.MAINTENANCE]
+_REQUESTED = reasons.REQUESTED.code, reasons.get_code(reasons.GRANTED[HandoverReason.MAINTENANCE])
 #: The kinds of events that each action of the heartbeat loop causes.
 KINDS = {
     "failover": (*_ROLES, "handover_failed"),
@@ -32,11 +33,11 @@ class EventUserAttribution:
         for kind in KINDS.get(action, ()):
             self._expected[kind] = user.current(), action, boot_time_s() + EVENT_TIMEOUT_S
 
-    def find_user(self, kind: str, text: str) -> str:
+    def find_user(self, kind: str, facts: EventFacts) -> str:
         """Return the name of the user who caused an event. The result is empty if nobody did."""
         name, action, until = self._expected.pop(kind, ("", "", 0.0))
         if kind == "active":  # The requested failover is over. One that fails later is not this user's.
             self._expected.pop("handover_failed", None)
         # The event may have been caused by a fault just after the user's request was refused.
-        by_fault = kind in _ROLES and action != "take_over" and not reasons.role_change_has_reason(text, *_REQUESTED)
+        by_fault = kind in _ROLES and action != "take_over" and facts.get("reason") not in _REQUESTED
         return user.current() or ("" if by_fault or boot_time_s() > until else name)

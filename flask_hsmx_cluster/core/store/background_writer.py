@@ -15,6 +15,7 @@ from typing import Any
 
 from ...errors import ClusterError
 from ..health import log as event_log
+from ..health.events import EventFacts
 from ..linux.clock import boot_time_s, wall_time
 from ..logs import FailureLog
 from ..quiet_period import QuietPeriod
@@ -54,16 +55,18 @@ class StoreWriter:
         self._until_written[name] = job
         self.submit(lambda: self._attempt(name))
 
-    def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = ()) -> None:
+    def record(
+        self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = (), facts: EventFacts | None = None
+    ) -> None:
         """Queue an event for the event log."""
-        event_log.log_event(kind, severity, text, evidence)
+        event_log.log_event(kind, severity, text, evidence, facts)
         if kind in self._callbacks:
             self.submit(self._callbacks[kind])  # run the callback before the write, because the disk may be slow
         at = wall_time()
 
         def write() -> None:
             self.quiet_period.wait()
-            self.store.store_event(kind, severity, text, list(evidence), at)
+            self.store.store_event(kind, severity, text, list(evidence), facts, at)
 
         self.submit(write)
 

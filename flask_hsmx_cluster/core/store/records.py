@@ -13,7 +13,7 @@ from sqlalchemy import Table, delete, insert, inspect, select
 from sqlalchemy.orm import Session, class_mapper
 
 from ... import models as m
-from ..health.events import EventJson
+from ..health.events import EventFacts, EventJson
 from ..i18n.sentence import collect_translation_keys, restore_translatable_texts
 from ..logs import sanitise_event
 from ..rpc.user import sanitise_name
@@ -106,12 +106,16 @@ def _table_exists(session: Session, table: Table) -> bool:
     return inspect(session.connection()).has_table(table.name)
 
 
-def store_event_details(session: Session, event: int, texts: Sequence[str], user: str) -> None:
-    """Store an event's user, and the translation keys and values of the event's texts."""
+def store_event_details(
+    session: Session, event: int, texts: Sequence[str], user: str, facts: EventFacts | None
+) -> None:
+    """Store an event's user and facts, and the translation keys and values of the event's texts."""
     if keys := collect_translation_keys(texts):
         insert_into_optional_table(session, m.EVENT_SENTENCES, event=event, sentences=json.dumps(keys))
     if user:
         insert_into_optional_table(session, m.EVENT_USERS, event=event, user=user)
+    if facts:
+        insert_into_optional_table(session, m.EVENT_FACTS, event=event, facts=json.dumps(facts))
 
 
 def events_from_rows(session: Session, rows: Sequence[m.Event]) -> list[EventJson]:
@@ -139,4 +143,7 @@ def events_from_rows(session: Session, rows: Sequence[m.Event]) -> list[EventJso
     for event, name in read_rows_of_optional_table(session, m.EVENT_USERS, m.EVENT_USERS.c.event.between(*span)):
         if event in events:
             events[event]["user"] = sanitise_name(name)
+    for event, facts in read_rows_of_optional_table(session, m.EVENT_FACTS, m.EVENT_FACTS.c.event.between(*span)):
+        with suppress(KeyError, TypeError, ValueError):
+            events[event]["facts"] = read(EventFacts, json.loads(facts))
     return [sanitise_event(event) for event in events.values()]

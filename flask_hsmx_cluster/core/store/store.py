@@ -23,7 +23,7 @@ from ... import models as m
 from ..agent_config import AgentConfig
 from ..health import log as event_log
 from ..health.data_freshness import JUST_JOINED, DataFreshness
-from ..health.events import EventJson
+from ..health.events import EventFacts, EventJson
 from ..i18n.sentence import Sentence
 from ..linux.clock import Moment, machine_boot_id, wall_time
 from ..logs import FailureLog, sanitise_line
@@ -531,19 +531,29 @@ class NodeStore:
             if not failed:
                 session.execute(delete(m.FAILED_TAKEOVER))
 
-    def record(self, kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
+    def record(
+        self, kind: str, severity: str, text: str, evidence: Sequence[str] = (), facts: EventFacts | None = None
+    ) -> None:
         """Write an event to the log, and store it."""
-        event_log.log_event(kind, severity, text, evidence)
-        self.store_event(kind, severity, text, evidence)
+        event_log.log_event(kind, severity, text, evidence, facts)
+        self.store_event(kind, severity, text, evidence, facts)
 
-    def store_event(self, kind: str, severity: str, text: str, evidence: Sequence[str], at: str = "") -> None:
+    def store_event(
+        self,
+        kind: str,
+        severity: str,
+        text: str,
+        evidence: Sequence[str],
+        facts: EventFacts | None = None,
+        at: str = "",
+    ) -> None:
         """Store an event; the oldest beyond :data:`~flask_hsmx_cluster.models.MAX_EVENTS` are forgotten.
 
         A failed write, as on a full disk, raises nothing. The event is then only in the agent's log.
 
         :param at: when the event happened; empty for now.
         """
-        name = self.attribution.find_user(kind, text)
+        name = self.attribution.find_user(kind, facts or {})
         text = sanitise_line(text)
         evidence = [sanitise_line(item) for item in evidence]
         row = m.Event(
@@ -557,7 +567,7 @@ class NodeStore:
             with self.file.session() as session:
                 session.add(row)
                 session.flush()
-                store_event_details(session, row.id, [row.text, *(item.text for item in row.evidence)], name)
+                store_event_details(session, row.id, [row.text, *(item.text for item in row.evidence)], name, facts)
                 session.execute(delete(m.Event).where(m.Event.id <= row.id - m.MAX_EVENTS))
             self.recorded += 1
         except StoreError as error:

@@ -162,7 +162,7 @@ def test_full_disk_does_not_prevent_joining_the_cluster() -> None:
         def reserve(self, counter: int) -> None:
             raise StoreError("The node store cannot be written: disk full")
 
-        def store_event(self, kind: str, severity: str, text: str, evidence: list[str], at: str) -> None:
+        def store_event(self, kind: str, severity: str, text: str, evidence: list[str], facts: object, at: str) -> None:
             self.events.append(kind)
 
     store = FullDisk()

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.core.i18n.sentence import Sentence
-from flask_hsmx_cluster.history import timeline
+from flask_hsmx_cluster.history import pair_outages, timeline
 from flask_hsmx_cluster.history.archive import EventHeader
 
 REQUESTED = "an operator requested a failover"
-#: A gateway's name, an event's kind and severity, and its text.
-Event = tuple[float, str, str, str, str]
+#: A gateway's name, an event's kind and severity, and its facts. An older version has a text instead.
+Event = tuple[float, str, str, str, str | dict]
 
 
 def make_handover_events(at: float, giver: str, taker: str, why: str = REQUESTED, ms: int = 5) -> list[Event]:
@@ -26,10 +25,18 @@ def make_takeover_events(at: float, taker: str, why: str, ms: int) -> list[Event
 
 def summarize_incidents(*events: Event) -> list[dict]:
     bodies = {
-        EventHeader(at, node, number, kind, severity): {"node": node, "text": text}
-        for number, (at, node, kind, severity, text) in enumerate([(-1000.0, "A", "active", "info", ""), *events])
+        EventHeader(at, node, number, kind, severity): {
+            "at": timeline.iso(at),
+            "kind": kind,
+            "node": node,
+            "evidence": ["It began about 3 s earlier."],
+        }
+        | ({"text": content} if isinstance(content, str) else {"text": "5 ms, 5 s", "facts": content})
+        for number, (at, node, kind, severity, content) in enumerate([(-1000.0, "A", "active", "info", ""), *events])
     }
-    return [incident.summarize(bodies) for incident in timeline.group_incidents(timeline.sort_events(bodies))]
+    headers = timeline.sort_events(bodies)
+    outages = pair_outages.list_outages(headers, {key: bodies[key] for key in bodies if key.kind in pair_outages.KINDS})
+    return [incident.summarize(bodies) for incident in timeline.group_incidents(headers, outages)]
 
 
 def test_each_failover_has_its_own_cause_and_outage() -> None:
@@ -52,8 +59,7 @@ def test_each_failover_has_its_own_cause_and_outage() -> None:
 
 
 def test_the_outage_does_not_depend_on_the_event_text() -> None:
-    reworded = Sentence("Announced after %(ms)s milliseconds, by the gateway 5 ms away", ms=160)
-    [incident] = summarize_incidents((0, "B", "active", "info", ""), (0.1, "B", "announced", "info", reworded))
+    [incident] = summarize_incidents((0, "B", "active", "info", ""), (0.1, "B", "announced", "info", {"gap_ms": 160}))
     assert incident["outage"]["ms"] == 160
 
 
@@ -152,3 +158,65 @@ def test_alarms_during_a_new_members_initial_sync_are_not_an_incident(
 ) -> None:
     events = (0, "A", "joined", "info", ""), (raised, "A", kind, "critical", ""), (cleared, "A", kind, "info", "")
     assert len(summarize_incidents(*events)) == count
+
+
+def make_outage_events(node: str, began_at: float, ended_at: float) -> list[Event]:
+    return [
+        (began_at + 3, node, "guests_offline", "critical", {"began_at": began_at}),
+        (ended_at, node, "guests_served", "info", {"began_at": began_at, "ended_at": ended_at}),
+    ]
+
+
+DEATH_IN_AN_OUTAGE = [
+    make_outage_events("A", 0, 0)[0],
+    *make_takeover_events(50, "B", "A stopped answering", 160),
+    (51, "B", "peer_lost", "warning", ""),
+]
+OUTAGES = {
+    "in a row": ([event for at in (0, 90, 152) for event in make_outage_events("A", at, at + 60)], [60, 60, 60]),
+    "with a trial and its return": (
+        [
+            *make_outage_events("A", 0, 600),
+            *make_handover_events(10, "A", "B", "a fault"),
+            *make_outage_events("B", 10, 601),
+            *make_handover_events(20, "B", "A", "a fault"),
+        ],
+        [601, None],
+    ),
+    "ended by a late failover": ([*make_outage_events("A", 0, 600), *make_handover_events(599, "A", "B")], [600, None]),
+    "before a failover": ([*make_outage_events("A", 0, 60), *make_handover_events(70, "A", "B")], [60, 0.005]),
+    "ended by a death": ([*DEATH_IN_AN_OUTAGE, *make_outage_events("B", 500, 510)], [51, 10]),
+    "beyond a death": ([*DEATH_IN_AN_OUTAGE, *make_outage_events("B", 55, 100)], [100]),
+    "beyond a reboot": (
+        [
+            *DEATH_IN_AN_OUTAGE,
+            *make_outage_events("B", 55, 100),
+            (900, "A", "guests_unknown", "info", {"began_at": 0, "ended_at": 3}),
+        ],
+        [100],
+    ),
+    "without its end": ([make_outage_events("A", 0, 0)[0], *make_outage_events("A", 60, 70)], [3, 10]),
+    "of version 0.4": (
+        [
+            (3, "A", "guests_offline", "critical", "Guests are offline"),
+            (66, "A", "guests_served", "info", "The outage lasted about 66 s."),
+            *make_outage_events("B", 30, 70),
+        ],
+        [70],
+    ),
+}
+
+
+@pytest.mark.parametrize(("events", "seconds"), OUTAGES.values(), ids=OUTAGES)
+def test_each_outage_counts_once(events: list[Event], seconds: list[float | None]) -> None:
+    assert [entry["outage"] and entry["outage"]["ms"] / 1000 for entry in summarize_incidents(*events)] == seconds
+
+
+@pytest.mark.parametrize(("forwarded", "in_time"), [(True, True), (True, False), (False, True)])
+def test_a_drained_failover_is_no_outage(forwarded: bool, in_time: bool) -> None:
+    [incident] = summarize_incidents(
+        (0, "A", "passive", "info", {"reason": "request", "drained": forwarded}),
+        (0.1, "B", "active", "info", {"reason": "request"}),
+        (0.2, "B", "announced", "info", {"gap_ms": 100, "drained": in_time}),
+    )
+    assert (incident["outage"] is None) == (forwarded and in_time)

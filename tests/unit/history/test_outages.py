@@ -1,10 +1,10 @@
 """An outage counts from the fault until guests are served again, and ends only as far as that was seen."""
 
 from types import SimpleNamespace
-from unittest import mock
 
 import pytest
 
+from flask_hsmx_cluster.core.decision import reasons
 from flask_hsmx_cluster.history import outages
 from flask_hsmx_cluster.history.timeline import iso
 
@@ -15,6 +15,7 @@ class Gateway:
     def __init__(self):
         self.now = 1000.0
         self.role = "active"
+        self.why = "it had a fault"
         self.answered_at = {}
         self.served_s = {}
         self.verdict = {"state": "protected", "text": "", "cause": "", "alarm": None, "since_s": 2.0}
@@ -27,15 +28,17 @@ class Gateway:
         self.now += after_s
         store = SimpleNamespace(record=self.record, events=lambda _limit: self.stored[::-1])
         self.recorder = outages.OutageRecorder(store, self, self.get_status, print, lambda: sampled_at)
-        with mock.patch.object(outages, "time", SimpleNamespace(time=lambda: self.now)):
-            self.recorder.start()
+        self.recorder.start()
 
-    def record(self, kind, _severity, text, evidence=()):
+    def record(self, kind, _severity, text, _evidence=(), facts=None):
         self.events.append((kind, text.values.get("seconds")))
-        self.stored.append({"kind": kind, "at": iso(self.now), "evidence": evidence})
+        self.stored.append({"kind": kind, "at": iso(self.now), "facts": facts})
 
     def snapshot(self):
-        return {"unanswered_s": {port: self.now - at for port, at in self.answered_at.items()}}
+        return {
+            "node": {"why": self.why},
+            "unanswered_s": {port: self.now - at for port, at in self.answered_at.items()},
+        }
 
     def get_status(self, _asks_peer):
         path = {"ports": ["lan0", "lan1"], "uplinks": [], "served_s": self.served_s}
@@ -51,6 +54,7 @@ class Gateway:
 def gateway(monkeypatch):
     gateway = Gateway()
     monkeypatch.setattr(outages, "boot_time_s", lambda: gateway.now)
+    monkeypatch.setattr(outages, "time", SimpleNamespace(time=lambda: gateway.now))
     monkeypatch.setattr(outages, "judge", lambda _status: gateway.verdict)
     gateway.wait(1)
     return gateway
@@ -110,3 +114,19 @@ def test_a_restart_of_the_agent_keeps_the_length_of_an_outage(gateway, pause_s, 
     gateway.restart()
     gateway.wait(30)
     assert gateway.events == [("guests_offline", None), *ends]
+
+
+def test_a_planned_failover_is_no_outage_despite_a_doubt(gateway):
+    gateway.answered_at = {"lan0": gateway.now - 8}
+    gateway.role, gateway.why = "passive", reasons.REQUESTED
+    gateway.wait(30)
+    assert gateway.events == []
+
+
+def test_two_outages_under_one_alarm_do_not_overlap(gateway):
+    for state, since_s in (("offline", 0), ("protected", 10), ("offline", 20), ("protected", 30)):
+        gateway.verdict |= {"state": state, "since_s": since_s}
+        gateway.wait(10)
+    first, second = (event["facts"] for event in gateway.stored if event["kind"] == "guests_served")
+    assert first == {"began_at": 1001, "ended_at": 1011}
+    assert first["ended_at"] < second["began_at"] < second["ended_at"] == 1031

@@ -8,12 +8,12 @@ from flask_hsmx_cluster.core.decision import reasons
 from flask_hsmx_cluster.core.rpc import user
 from tests.unit.gateways import Gateway, World
 
-REQUESTED = f"Became active in term 2: {reasons.REQUESTED}"
+REQUESTED = reasons.REQUESTED
 
 
 def store_event_and_read_user(gateway: Gateway, kind: str, text: str) -> str:
     """Store an event as the heartbeat loop's writer does, without a user."""
-    gateway.store.store_event(kind, "info", text, [])
+    gateway.store.store_event(kind, "info", text, [], {"reason": reasons.get_code(text)})
     return gateway.store.events()[0]["user"]
 
 
