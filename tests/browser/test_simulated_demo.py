@@ -20,6 +20,12 @@ from .conftest import serving
 from .looks import VIEWS, flaws
 
 READY = ".hsmx-ready.hsmx-ok"
+#: Whether the middle of an element is on the screen, and nothing covers it.
+IS_IN_SIGHT = """(selector) => {
+  const node = document.querySelector(selector);
+  const {x, y, width, height} = node.getBoundingClientRect();
+  return node.contains(document.elementFromPoint(x + width / 2, y + height / 2));
+}"""
 
 
 @pytest.fixture
@@ -43,6 +49,7 @@ def test_a_failover_a_split_brain_a_rehearsal_and_a_new_virtual_ip(browser: Any,
         split_and_mend(page, context.new_page(), address)
         rehearse(page, address)
         change_virtual_ip(page, address)
+        see_each_answer_on_a_phone(page, address)
     assert not errors
     assert [url for url in requested if not url.startswith((f"{address}/", "data:"))] == []
 
@@ -114,3 +121,25 @@ def change_virtual_ip(page: Any, address: str) -> None:
     page.click("#hsmx-simulated >> text=Lab page")
     page.wait_for_selector("#badge:not(.nobody):has-text('10.0.0.101')")
     inspect(page, "9-lab")
+
+
+def see_each_answer_on_a_phone(page: Any, address: str) -> None:
+    page.set_viewport_size({"width": 390, "height": 844})
+    page.goto(address + SETTINGS)
+    page.click("button[value=fetch_interfaces]")
+    wait_until_in_sight(page, "[data-focus] li")
+    page.fill("#interfaces-0-other", "10.0.0.222.2/24")
+    page.click("button:text-is('Save')")
+    wait_until_in_sight(page, "#interfaces-0-other-messages")
+    page.fill("#interfaces-0-other", "10.0.0.2/24\n10.0.0.22/24")
+    save(page)
+    wait_until_in_sight(page, "[data-trial] button", "[data-seconds]", "[data-flash]", "[data-focus] li")
+    keep(page)
+    wait_until_in_sight(page, "[data-flash]")
+
+
+def wait_until_in_sight(page: Any, *selectors: str) -> None:
+    for selector in selectors:
+        page.wait_for_selector(selector)
+        page.wait_for_load_state()
+        page.wait_for_function(IS_IN_SIGHT, arg=selector)

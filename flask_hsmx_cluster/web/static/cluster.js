@@ -430,5 +430,14 @@
     row.scrollLeft = link.getBoundingClientRect().right - row.getBoundingClientRect().right + 24;
   }
 
-  root.querySelector("[data-focus]")?.focus();
+  // ---- the answer to a form: a page that opens further down takes its messages along ----
+
+  const result = root.querySelector("[data-focus]");
+  if (result?.offsetParent) {
+    const messages = [...root.querySelectorAll("[data-flash], [data-reverted]")];
+    const fieldError = "marksFields" in result.dataset && root.querySelector(".hsmx-messages > .hsmx-bad")?.parentNode;
+    result.before(...messages);
+    result.focus();
+    (fieldError || messages[0])?.scrollIntoView({block: "nearest"});
+  }
 })();
