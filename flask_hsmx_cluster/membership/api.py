@@ -40,6 +40,7 @@ class PairingCode(TypedDict):
 
     code: str
     expires_in_s: float
+    warnings: NotRequired[list[FindingJson]]
     revision: NotRequired[int]
     ignored_keys: NotRequired[list[str]]
 
@@ -83,6 +84,7 @@ class ReplaceResult(TypedDict):
 
     code: str
     expires_in_s: float
+    warnings: NotRequired[list[FindingJson]]
     replaced: str
 
 

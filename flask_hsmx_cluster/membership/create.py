@@ -14,6 +14,7 @@ from ..core.settings.model import from_dict
 from ..core.settings.revisions import RevisionState
 from ..errors import ChecksFailed, Finding
 from ..replication.manager import ReplicationManager
+from ..settings.sections.notify import check_signing_keys
 from ..settings.sync import fill_in_ids_and_passwords
 from . import api
 from .invitation import InvitationManager
@@ -70,4 +71,7 @@ class CreateHandler(AgentPart):
                 with cluster.state_lock:
                     cluster.apply_settings(RevisionState(revision), keys=[key], claim=True)
             self._store.record("created", "info", Sentence("A cluster was created on this gateway."))
-            return {**self._invitations.create_pairing_code(), "revision": revision.number}
+            reply: api.PairingCode = {**self._invitations.create_pairing_code(), "revision": revision.number}
+            if warnings := check_signing_keys(settings, None):
+                reply["warnings"] = [warning.as_dict() for warning in warnings]
+            return reply

@@ -172,8 +172,9 @@ def _import(file: IO[bytes], confirm_within: int | None, dry_run: bool, yes: boo
         click.confirm("Save these settings?", abort=True)
     flags = build_save_flags(confirm_within or (CONFIRM_WITHIN_S[1] if preview["can_lock_out"] else None))
     saved = send(api.SaveSettings(settings=wanted, base_revision=current.reply["revision"], **flags))
+    saved.pop("warnings", None)  # the preview has them all
     result: api.SaveResult = {**preview, **saved, "dry_run": False}
-    return Output(result, partial(print_save_result, wanted))
+    return Output(result, lambda _result: print_save_result(wanted, saved))
 
 
 def _save_settings_edits(edits: tuple[str, ...], flags: SaveFlags) -> Output:

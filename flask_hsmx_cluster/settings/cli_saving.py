@@ -18,7 +18,7 @@ from ..errors import ChecksFailed, RequestRefused
 from . import api, rules
 from .client import require_cluster_settings
 from .fields import NamedEntryListEditor, Row
-from .warnings import fetch_virtual_mac_warnings
+from .warnings import fetch_virtual_mac_warnings, list_dropped_keys
 
 #: Maximum number of characters read for a password. Every valid password is shorter.
 MAX_PASSWORD_LENGTH = 4096
@@ -146,6 +146,8 @@ def print_save_result(settings: SettingsJson, result: api.SaveResult) -> None:
     print_unconfirmed_settings_notice(result.get("unconfirmed"))
     if result["unprobed"]:
         echo(describe_unprobed_addresses(result["unprobed"]))
+    for warning in list_dropped_keys(result):
+        print_finding(warning, err=True)
 
 
 def print_preview(result: api.SaveResult) -> None:

@@ -140,7 +140,10 @@ class SettingsManager(AgentPart, Manager):
         )
         if typos := notify_rules.check_new_target_addresses(settings, current):
             raise ChecksFailed(typos)
-        return self._save(settings, request.base_revision, request)
+        result = self._save(settings, request.base_revision, request)
+        for warning in notify_rules.check_signing_keys(settings, current):
+            result.setdefault("warnings", []).append(warning.as_dict())
+        return result
 
     def _save(self, settings: Settings, base_revision: int, options: api.SaveOptions) -> api.SaveResult:
         """Apply settings. A dry run only checks them, and returns what would change."""

@@ -23,6 +23,7 @@ from flask import abort, make_response, request, url_for
 
 from ..core.health.status import Status, TrialRevision, UnconfirmedRevision
 from ..core.health.text import describe_unprobed_addresses
+from ..core.i18n.sentence import join_sentences
 from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
 from ..core.settings.json_form import (
@@ -36,7 +37,7 @@ from ..errors import ClusterError
 from . import differences
 from .api import DifferenceList, SaveResult, SaveSettings
 from .client import ClusterMemberSettings
-from .warnings import fetch_virtual_mac_warnings
+from .warnings import fetch_virtual_mac_warnings, list_dropped_keys
 
 CONFIRM_TIMEOUT_S = CONFIRM_WITHIN_S[1]
 
@@ -132,6 +133,8 @@ def flash_save_result(result: SaveResult, paired: bool) -> None:
         )
     if result["unprobed"]:
         show_message(describe_unprobed_addresses(result["unprobed"]), "warn")
+    for warning in list_dropped_keys(result):
+        show_message(_(join_sentences([warning["text"], warning["remedy"]])), "warn")
 
 
 def _needs_timed_confirmation(current: ClusterMemberSettings, wanted: SettingsJson) -> bool:

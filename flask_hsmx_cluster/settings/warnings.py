@@ -1,4 +1,4 @@
-"""The warnings that pages and commands fetch from the agents before they save settings."""
+"""The warnings that pages and commands fetch from the agents when they save settings."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from ..core.settings.json_form import (
 )
 from ..core.settings.model import from_dict
 from ..errors import FindingJson
-from .api import RunPreflight
+from .api import RunPreflight, SaveResult
 from .client import Send
 
 
@@ -20,3 +20,8 @@ def fetch_virtual_mac_warnings(present: SettingsJson, wanted: SettingsJson, send
         return []
     findings = send(RunPreflight(settings=wanted))["findings"]
     return [finding for finding in findings if finding["key"] == "virtual_mac"]
+
+
+def list_dropped_keys(result: SaveResult) -> list[FindingJson]:
+    """Return the warnings that follow an edit. Whoever adds a webhook by hand has chosen to give it no key."""
+    return [warning for warning in result.get("warnings", ()) if warning["key"] == "signing_key_dropped"]

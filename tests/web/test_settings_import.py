@@ -162,3 +162,51 @@ def test_rest_still_takes_the_last_value_of_a_key_that_stands_twice(client: Any,
         data = body.replace('"nodes"', f'{pasted}, "nodes"')
         answer = client.post(f"{PREFIX}/api/settings", data=data, content_type="application/json", headers=HEADERS)
         assert answer.status_code == 200, answer.text
+
+
+WEBHOOK = {"name": "desk", "kind": "webhook", "address": "https://127.0.0.1:9/alarms", "enabled": False}
+MAIL = {"kind": "mail", "address": "127.0.0.1:9", "sender": "a@example.com", "recipients": ["b@example.com"]}
+
+
+def add_target(exported: str, **changes: object) -> str:
+    return json.dumps(json.loads(exported)["settings"] | {"notify": [WEBHOOK | changes]})
+
+
+def test_a_new_webhook_without_its_key_is_saved_with_a_warning(exported: str, import_: Import) -> None:
+    result = import_(add_target(exported), "--yes")
+    assert result.exit_code == 0
+    assert result.output.count("desk has no signing key") == 1
+    assert "signing key" not in import_(add_target(exported, least="info"), "--yes").output
+
+
+def test_rest_warns_of_a_webhook_without_its_key(exported: str, client: Any) -> None:
+    body = {"settings": json.loads(add_target(exported)), "base_revision": 2}
+    reply = client.post(f"{PREFIX}/api/settings", json=body, headers=HEADERS).json
+    assert (reply["revision"], [warning["field"] for warning in reply["warnings"]]) == (3, ["notify.0.password"])
+
+
+@pytest.mark.parametrize("way", ["import", "command", "page"])
+def test_a_key_that_a_new_url_drops_is_named(exported: str, import_: Import, run: Any, client: Any, way: str) -> None:
+    assert "signing key" not in import_(add_target(exported, password="secret"), "--yes").output
+    assert "signing key" not in import_(add_target(exported, least="info"), "--yes").output
+    url = "https://127.0.0.1:9/other"
+    if way == "import":
+        answer = import_(add_target(exported, address=url), "--yes").output
+    elif way == "command":
+        answer = run("notify", "change", "desk", "--address", url).output
+    else:
+        form = {"address": url, "base_revision": "4", "least": "info", "repeat_min": "30", "remind_h": "24"}
+        answer = client.post(f"{PREFIX}/notifications/target/desk", data=form, follow_redirects=True).text
+    assert answer.count("desk loses its signing key") == 1
+
+
+@pytest.mark.parametrize(
+    ("changes", "cause"),
+    [(MAIL | {"user": "desk"}, "password for desk"), ({"address": "https://127.0.0.1:9/…"}, "URL")],
+)
+def test_a_required_secret_that_is_left_out_is_refused(
+    exported: str, import_: Import, changes: Any, cause: str
+) -> None:
+    result = import_(add_target(exported, **changes), "--yes")
+    assert result.exit_code != 0
+    assert cause in result.output

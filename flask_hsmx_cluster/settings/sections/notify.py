@@ -103,6 +103,37 @@ def check_passwords(settings: Settings) -> list[Finding]:
     ]
 
 
+def check_signing_keys(settings: Settings, present: Settings | None) -> list[Finding]:
+    """Warn of each webhook that loses its key, or that is new without one. The key is optional, so nothing blocks."""
+    stored = [target for target in present.notify if target.kind == "webhook"] if present else []
+    findings = []
+    for at, target in enumerate(settings.notify):
+        if target.kind != "webhook" or target.password:
+            continue
+        former = next((each for each in stored if each.name == target.name), None)
+        if former is None:
+            key = "signing_key_absent"
+            text = Sentence(
+                "The webhook %(name)s has no signing key or access token. Exported settings leave it out.",
+                name=target.name,
+            )
+        elif former.password:
+            key = "signing_key_dropped"
+            text = Sentence(
+                "The webhook %(name)s loses its signing key or access token, because its destination has changed.",
+                name=target.name,
+            )
+        else:
+            continue
+        remedy = Sentence(
+            "If the receiver needs one, enter it on the page Notifications, or run "
+            "`flask cluster notify change %(name)s --password-stdin`.",
+            name=target.name,
+        )
+        findings.append(Finding(key, text, remedy, f"{KEY}.{at}.password", blocking=False))
+    return findings
+
+
 def _check_target_name(at: int, settings: Settings) -> Iterator[Finding]:
     target = settings.notify[at]
     where = f"{KEY}.{at}.name"
