@@ -29,6 +29,7 @@ from ..health.status import (
 )
 from ..health.verdict import judge
 from ..heartbeat.proofs import build_missing_peer_readiness_check
+from ..heartbeat.selector import LoopEnded
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import BoundMethod, find_tagged_methods, handles
@@ -236,6 +237,8 @@ class StatusReporter(AgentPart, Manager):
     def _ask(self, manager: Manager) -> list[Alarm]:
         try:
             self._conditions[manager] = list(manager.alarms())
+        except LoopEnded:
+            pass  # the agent is stopping
         except Exception:
             log.exception("The alarms of %s cannot be checked", type(manager).__name__)
         return self._conditions.get(manager, [])
