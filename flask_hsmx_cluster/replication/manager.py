@@ -34,6 +34,7 @@ from .config import Credentials, PeerDatabase, ReplicatorConfigJson
 from .failover.condition import CENSUS_FILE, ROWS_LOST, DatabaseCondition
 from .pair_scope import FormerlySharedTables
 from .peer_api import PeerDatabaseInfo, PeerDivergencePoint
+from .postgres import disk_space
 from .prepare import preflight
 from .prepare.preflight import DatabasePreflightReport
 from .process import ReplicatorProcess
@@ -205,6 +206,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
 
     def directories(self) -> list[str]:
         return [directory] if (directory := self._report.get("directory")) else []
+
+    def is_database_disk_full(self) -> bool:
+        return any(map(disk_space.is_full, self.directories()))
 
     def find_database_fault(self) -> str:
         return "" if self.is_healthy() else Sentence("it answers, but its shared data cannot be used")

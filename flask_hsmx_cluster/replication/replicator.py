@@ -77,6 +77,7 @@ class Replicator:
         self._has_incarnation = False
         self._incarnation_lock = threading.Lock()
         self._writes_drained = False  #: writes are fenced, and no commit is still waiting
+        self._fenced_lsn: str | None = None  #: no shared row was written here after this WAL position
         self._applied: dict[str, str] = {}  #: the applied position in the peer's WAL, by subscription
         self._pinned = ("", "")  #: paths of the peer's certificate, for the server and for this process
         self._peer_dsn = self._peer_here = ""  #: the peer's DSN as PostgreSQL uses it, and as this process uses it
@@ -328,6 +329,7 @@ class Replicator:
             commits_wait = synchronous and self.commits.await_waiting_commits()
 
         with self._promoter_lock:
+            self._fenced_lsn = None
             connection = self._get_promotion_connection()
             sequences = self._sequences or SharedSequences(connection, self.setup.scope)
             if synchronous := request.synchronous and not self.migrator.running:
@@ -422,6 +424,7 @@ class Replicator:
             self.commits.suspend()
             promotion.fence_writes(connection, DEMOTE_TIMEOUT_S)
         self.commits.request(connection, False)
+        self._fenced_lsn = fetch_first_value(connection, "SELECT pg_current_wal_insert_lsn()::text")
 
     @handles(failover_api.SetSynchronous)
     def set_synchronous(self, request: failover_api.SetSynchronous) -> failover_api.CommitModeChange:
@@ -476,7 +479,8 @@ class Replicator:
         timelines.record_start_lsn(connection)
         self._read_only = []
         with self._promoter_lock:
-            if self.commits.synchronous is not False and not schema.is_writable(connection):
+            is_demoted = self.commits.synchronous is False and self._fenced_lsn is not None
+            if not is_demoted and not schema.is_writable(connection):
                 self.demote()  # the server missed its demotion; commits would wait indefinitely
         if self._sequences is not None and not self.migrator.admits_sessions:
             self._sequences = self._sequences.refreshed(connection)
@@ -553,7 +557,11 @@ class Replicator:
         main, *bulk = subscriptions.list_subscription_names(self.setup.scope)
         with self._open() as connection:
             search = partial(
-                own_writes.has_own_writes, connection, peer_id=self.setup.peer_id, received=request.received
+                own_writes.has_own_writes,
+                connection,
+                peer_id=self.setup.peer_id,
+                received=request.received,
+                fenced_lsn=None if schema.is_writable(connection) else self._fenced_lsn,
             )
             has_gone_back = own_writes.has_gone_back(connection, request.received)
             in_main = migration_state.is_pending(connection) or search([main])

@@ -23,6 +23,7 @@ from .hotel import (
     sell,
     synchronous,
     vouchers,
+    writable,
 )
 
 pytestmark = needs_postgres
@@ -99,6 +100,38 @@ def test_the_pair_recovers_from_a_full_disk_on_the_active_gateway(lab: Lab, acti
         wait_until(lambda: synchronous(survivor))
     nothing_lost(writers, lab)
     wait_until(lambda: "disk" not in alarms(active))
+
+
+@pytest.mark.parametrize(
+    "slots", ["unreadable", *(pytest.param(name, marks=pytest.mark.thorough) for name in ("readable", "lost"))]
+)
+def test_a_gateway_that_is_behind_fetches_the_sales_from_a_full_disk(lab: Lab, active: Gateway, slots: str) -> None:
+    survivor = lab.other(active)
+    with Writers(lab) as writers, active.postgres_in_place().connect() as connection:
+        # On a full disk, PostgreSQL's own vacuum may end all logins, and its own checkpoint stops it.
+        connection.execute("VACUUM ANALYZE")
+        connection.execute("CHECKPOINT")
+        for cable in ("sync", "backup"):
+            lab.faults.pull(survivor, cable)
+        wait_until(lambda: not synchronous(active))
+        connection.execute("SELECT pg_terminate_backend(active_pid, 10000) FROM pg_replication_slots")
+        connection.execute("SELECT pg_switch_wal()")  # the WAL has room, so PostgreSQL keeps running
+        if slots == "unreadable":
+            connection.execute("CHECKPOINT")  # decoding must write a file to get past it
+        elif slots == "lost":
+            connection.execute("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+        more(writers)
+        lab.faults.fill_disk(active)
+        try:
+            for cable in ("sync", "backup"):
+                lab.faults.plug(survivor, cable)
+            with connect(survivor) as shop:
+                wait_until(lambda: writable(shop))
+            more(writers)
+            assert set(writers.acknowledged) <= vouchers(survivor)
+        finally:
+            lab.faults.empty_disk(active)
+    assert nothing_lost(writers, lab) is survivor
 
 
 @pytest.mark.thorough

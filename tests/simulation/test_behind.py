@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from flask_hsmx_cluster.core.decision import events
-from flask_hsmx_cluster.core.decision.model import NEVER, Cause, CauseKind, HandoverReason, Timing
+from flask_hsmx_cluster.core.decision.model import DISK_FULL, NEVER, Cause, CauseKind, HandoverReason, Timing
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 
 from . import operators
@@ -178,6 +178,24 @@ def test_failed_check_moves_the_role_only_once_the_peer_has_the_writes(kind):
     plug_data_links(world, True)
     world.run(3)
     assert_all_in_service(world, "b")
+
+
+def test_full_disk_hands_over_to_a_peer_that_can_fetch_the_writes_and_gets_no_role_back():
+    world = form_with_b_behind()
+    for cause in (Cause(CauseKind.DISK), DISK_FULL):
+        world.machines["a"].send_event(events.HealthReport(cause, True))
+    world.run(10)
+    assert active(world) == ["a"]
+    spare = world.machines["b"].database
+    spare.follows = None
+    plug_data_links(world, True)
+    for _ in range(1000):
+        spare.rejoins_at = world.now + 1  # no stream runs, and the fetch is slow
+        world.run(0.02)
+    assert (world.holders(), list_writers(world)) == (["b"], [])
+    world.run(4)
+    assert_all_in_service(world, "b")
+    assert world.machines["b"].core.term.counter == 2
 
 
 @pytest.mark.parametrize("after_s", [0.1, 0.5, 1.0, 2.0])

@@ -17,6 +17,7 @@ from .health import FailoverDamping
 from .model import (
     CHECKS,
     DATABASE_DOWN,
+    DISK_FULL,
     DOUBTS,
     FACTS,
     NEVER,
@@ -80,8 +81,9 @@ class FaultRules:
             return None
         mine = core.health.lasting(core.now) - self._accepted
         dead = self._find_dead_ports(mine)
-        # A peer that lacks writes would sell as little as one without a database.
-        sells_alone = core.plan.waits_when_behind and DATABASE_DOWN not in mine and not self._has_peer_writes()
+        # A peer that lacks writes would sell as little as one without a database. It can fetch from a full disk.
+        stops_selling = DATABASE_DOWN in mine or (DISK_FULL in mine and core.newest.has_data_link())
+        sells_alone = core.plan.waits_when_behind and not stops_selling and not self._has_peer_writes()
         theirs = peer.causes | {DATABASE_DOWN} if sells_alone else peer.causes
         lost = self._find_ports_lost_with(peer, core.lan.ports_without_peer()) - dead
         is_new = core.now - core.since < QUIET_S  # it has not seen yet which networks are in use
@@ -134,7 +136,7 @@ class FaultRules:
     def would_peer_sell(self, peer: Heartbeat) -> bool:
         """Return whether guests are better off with the peer than with this gateway, whose writes wait."""
         mine = frozenset(self.core.health.causes)
-        if (peer.causes - mine) & {REFUSED, Cause(CauseKind.NO_REFERENCE)} or DATABASE_DOWN in peer.causes:
+        if (peer.causes - mine) & {REFUSED, Cause(CauseKind.NO_REFERENCE)} or peer.causes & {DATABASE_DOWN, DISK_FULL}:
             return False
         lost = self._find_ports_lost_with(peer, self.core.lan.ports_without_peer())
         return self._weigh(peer.causes, lost) < self._weigh(mine | {DATABASE_DOWN}, set())
@@ -154,6 +156,7 @@ class FaultRules:
             NOT_FORWARDING in causes,
             len(dead & with_hosts),
             DATABASE_DOWN in causes,
+            DISK_FULL in causes,
             tables.total_weight(_select(causes, CHECKS)),
             len(dead),
             tables.total_weight(_select(causes, FACTS)),

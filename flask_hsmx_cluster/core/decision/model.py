@@ -166,6 +166,7 @@ DATABASE_DOWN = Cause(CauseKind.DATABASE)
 # These are told apart by their index, because earlier versions ignore a new kind and would see a healthy peer.
 UPLINK_DOWN = Cause(CauseKind.NO_UPLINK, 1)  #: no uplink has a carrier
 NOT_FORWARDING = Cause(CauseKind.NO_UPLINK, 2)  #: IP forwarding is switched off
+DISK_FULL = Cause(CauseKind.DISK, 1)  #: the database can still be read, but sales and replication find no room
 WEB_APP_DOWN = Cause(CauseKind.SERVICE, MAX_PORT_INDEX)
 
 

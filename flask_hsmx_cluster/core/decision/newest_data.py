@@ -109,7 +109,7 @@ class NewestData:
     def delays_stop(self, has_peer_files: bool) -> bool:
         """Return whether the peer lacks writes of this active gateway, and could get them before its clean stop."""
         core = self.core
-        if core.peer is None or not core.is_active() or self.writes_wait() or not self._has_data_link():
+        if core.peer is None or not core.is_active() or self.writes_wait() or not self.has_data_link():
             return False
         lacks_rows = self.is_strict() and not core.data.is_peer_in_step()
         return not has_peer_files or (lacks_rows and DATABASE_DOWN not in core.health.present())
@@ -252,9 +252,9 @@ class NewestData:
     def _can_compare(self) -> bool:
         core = self.core
         is_overdue = core.now >= max(core.since, core.contact_since) + COMPARISON_TIMEOUT_S
-        return self._has_data_link() and not is_overdue and not self.lacks_copy
+        return self.has_data_link() and not is_overdue and not self.lacks_copy
 
-    def _has_data_link(self) -> bool:
+    def has_data_link(self) -> bool:
         """Return whether the peer is heard on the sync link or the backup link."""
         core = self.core
         since = core.now - core.plan.timing.path_down_s

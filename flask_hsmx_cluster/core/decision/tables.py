@@ -10,6 +10,7 @@ from ..i18n.sentence import Sentence, join_sentences
 from . import reasons
 from .evidence import Reading
 from .model import (
+    DISK_FULL,
     NOT_FORWARDING,
     REFUSED,
     UPLINK_DOWN,
@@ -225,6 +226,8 @@ def describe_health_faults(causes: Collection[Cause], plan: Plan | None = None) 
     def describe(cause: Cause) -> str:
         if cause == UPLINK_DOWN:
             return Sentence("no cable or carrier on the uplink")
+        if cause == DISK_FULL:
+            return Sentence("no room for the database")
         if cause == NOT_FORWARDING:
             return Sentence("IP forwarding switched off")
         if cause == WEB_APP_DOWN:

@@ -9,7 +9,7 @@ from functools import partial
 
 from ...errors import cause_of
 from ..database_address import parse_database_url, request_tls
-from ..decision.model import Cause, CauseKind
+from ..decision.model import DISK_FULL, Cause, CauseKind
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from .manager import DORMANT_INTERVAL_S, Manager
@@ -43,6 +43,7 @@ class HealthChecks(AgentPart, Manager):
         directories = [directory for manager in self._managers for directory in manager.directories()]
         is_low, state = check_disk_space([self._config.state_dir, *directories])
         self._heartbeat.report_health(Cause(CauseKind.DISK), is_low)
+        self._heartbeat.report_health(DISK_FULL, any(manager.is_database_disk_full() for manager in self._managers))
         return state
 
     def check_database(self, url: str) -> str:

@@ -86,6 +86,10 @@ class Manager:
 
     # -- health and status ------------------------------------------------------------------------------------
 
+    def is_database_disk_full(self) -> bool:
+        """Return whether the shared database's disk has no room left."""
+        return False
+
     def directories(self) -> list[str]:
         """Return the directories on whose disks this gateway depends."""
         return []

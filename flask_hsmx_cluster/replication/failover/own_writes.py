@@ -38,6 +38,8 @@ FROM hsmx_cluster.node"""
 _COPY_STATE: Final = """
 SELECT CASE WHEN copying THEN 'none' WHEN joined_system IS NOT NULL THEN 'joined' WHEN term > 0 THEN 'served alone'
     ELSE 'none' END FROM hsmx_cluster.node"""
+_HAS_REACHED: Final = """
+SELECT greatest(%s::pg_lsn, max(confirmed_flush_lsn)) >= %s::pg_lsn FROM pg_replication_slots WHERE slot_name = %s"""
 _SKIP: Final = """
 SELECT pg_replication_slot_advance(slot_name, greatest(confirmed_flush_lsn, least(%s, greatest(own_lsn, %s::pg_lsn))))
 FROM pg_replication_slots, hsmx_cluster.node WHERE slot_name = %s"""
@@ -78,10 +80,17 @@ def has_gone_back(connection: Connection, received: ReceivedPositions) -> bool:
     return any(timelines.detect_reverted_former_active_gateway(connection, lsn) for lsn in positions)
 
 
-def has_own_writes(connection: Connection, streams: Iterable[str], peer_id: str, received: ReceivedPositions) -> bool:
+def has_own_writes(
+    connection: Connection,
+    streams: Iterable[str],
+    peer_id: str,
+    received: ReceivedPositions,
+    fenced_lsn: str | None = None,
+) -> bool:
     """Return whether a shared row was written here after the positions that the other gateway has received.
 
     :param connection: a new connection, which the caller closes.
+    :param fenced_lsn: the WAL position since which this database has been read-only, if it is.
     """
     if subscriptions.was_only_passive(connection):
         return False
@@ -90,16 +99,22 @@ def has_own_writes(connection: Connection, streams: Iterable[str], peer_id: str,
     end = fetch_first_value(connection, "SELECT pg_logical_emit_message(true, 'hsmx_cluster', '')::text")
     connection.execute("SELECT set_config('statement_timeout', %s, false)", (SEARCH_TIMEOUT,))
     try:
-        return any(
-            _search_slot(connection, stream, peer_id, received["lsn" if stream == SUBSCRIPTION else "bulk_lsn"], end)
-            for stream in streams
-        )
+        for stream in streams:
+            slot = subscriptions.get_slot_name(stream, peer_id)
+            start = received["lsn" if stream == SUBSCRIPTION else "bulk_lsn"]
+            is_delivered = fetch_first_value(connection, _HAS_REACHED, start, fenced_lsn, slot)
+            if not is_delivered and _search_slot(connection, stream, slot, start, end):
+                return True
     except _UNSEARCHABLE:
         return True
+    except errors.DiskFull:  # decoding writes files
+        if fenced_lsn is None:
+            raise
+        return True  # until the other gateway has fetched everything up to the fence
+    return False
 
 
-def _search_slot(connection: Connection, stream: str, peer_id: str, start: str, end: str) -> bool:
-    slot = subscriptions.get_slot_name(stream, peer_id)
+def _search_slot(connection: Connection, stream: str, slot: str, start: str, end: str) -> bool:
     publications = subscriptions.PUBLICATIONS_OF[stream]
     if not any(schema != SCHEMA for schema, _name in read_shared_tables(connection, publications)):
         return False

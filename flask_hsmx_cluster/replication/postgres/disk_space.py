@@ -12,6 +12,8 @@ from ...errors import Finding
 #: Minimum free space, in bytes and as a fraction of the disk.
 MIN_FREE_BYTES: Final = 512 * 1024 * 1024
 MIN_FREE_FRACTION: Final = 0.05
+#: A disk with fewer free bytes is full. File systems refuse writes shortly before their last block.
+FULL_BELOW_BYTES: Final = 1024 * 1024
 
 
 def read_free_bytes(data_directory: str) -> int | None:
@@ -20,6 +22,12 @@ def read_free_bytes(data_directory: str) -> int | None:
         return shutil.disk_usage(data_directory).free
     except OSError:
         return None
+
+
+def is_full(data_directory: str) -> bool:
+    """Return whether the disk is known to have no room left."""
+    free = read_free_bytes(data_directory)
+    return free is not None and free < FULL_BELOW_BYTES
 
 
 def check_free_space(data_directory: str) -> Iterator[Finding]:

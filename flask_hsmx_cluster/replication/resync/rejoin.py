@@ -8,6 +8,9 @@ Each change stream takes one of three ways:
 * **compare**: a slot is lost, or a gateway went back in time. All rows are compared by digest, and those that differ
   are replaced. They are quarantined first, unless it is known which of them this gateway wrote.
 
+A peer whose disk is full can neither create nor read a slot. If it is read-only, its rows stand still, so they are
+compared without one.
+
 After a migration by the command (:mod:`..migration`) the streams no longer fit the tables, so all rows are compared.
 
 Every step can be repeated after a crash: quarantining is idempotent, ``dirty_key`` lists the rows still to replace, and
@@ -65,6 +68,7 @@ from ..storage.quarantine_store import (
     clear_old_values_of_conflicting_rows,
     quarantine_writes,
 )
+from ..storage.schema import is_writable
 from .row_resync import KeyUse, RowReplacement
 
 Strategy = Literal["resume", "replace", "compare"]
@@ -171,7 +175,7 @@ class _Rejoin:
         self._own_went_back = self._peer_went_back = ""  # the evidence, if there is any
         # True if a migration has already quarantined this gateway's own rows, and no rows were written since.
         self._only_migrated = False
-        # These streams lack changes, because their slots on the peer were recreated.
+        # These streams lack changes, because their slots on the peer were recreated or cannot be read.
         self._remade: Sequence[_DivergedStream] = ()
         # In these streams, only a comparison can find the rows that were deleted here.
         self._with_deletions: Sequence[_DivergedStream] = ()
@@ -232,7 +236,7 @@ class _Rejoin:
             migration_state.clear_local_change_tracking(self._own)
         self._own.execute(_MARK, ([branch.subscription for branch in remade],))
         for branch in remade:
-            subscriptions.recreate_slot(self._peer, branch.peer_slot)
+            self._recreate_peer_slot(branch)
         self._subscribe()
         ways: dict[str, str] = {}
         for branch in self._branches:
@@ -360,11 +364,10 @@ class _Rejoin:
         needed = bool(compare or dirty or unsure or self._has_lost_replication_origin(branch))
         stalled = branch.subscription in self._stalled
         if needed or stalled or self._backlog_bytes(branch) > self._most_applied:
-            strategy = "compare" if compare else "replace"
             self._stop_apply_worker(branch)
             try:
-                with self._open_peer_snapshot(branch, self._timeout_s if needed or stalled else 0) as position:
-                    self._replace(branch, position, keep_differences, compare, unsure)
+                timeout_s = self._timeout_s if needed or stalled else 0
+                strategy = self._replace_from_snapshot(branch, timeout_s, keep_differences, compare, unsure)
             except psycopg.errors.LockNotAvailable:
                 if needed:
                     raise DatabaseFailure(
@@ -384,6 +387,28 @@ class _Rejoin:
         subscriptions.record_synced_tables(self._own, tables.values())
         subscriptions.alter(self._own, branch.subscription, "ENABLE")
         return strategy
+
+    def _replace_from_snapshot(
+        self, branch: _DivergedStream, timeout_s: float, keep_differences: bool, compare: bool, unsure: frozenset[Name]
+    ) -> Strategy:
+        try:
+            with self._open_peer_snapshot(branch, timeout_s) as position:
+                self._replace(branch, position, keep_differences, compare, unsure)
+                return "compare" if compare else "replace"
+        except psycopg.errors.DiskFull:
+            if is_writable(self._peer):
+                raise
+        self._remade = [*self._remade, branch]
+        with self._open_snapshot_of_read_only_peer() as position:
+            self._replace(branch, position, keep_differences, True, unsure)
+        return "compare"
+
+    def _recreate_peer_slot(self, branch: _DivergedStream) -> None:
+        try:
+            subscriptions.recreate_slot(self._peer, branch.peer_slot)
+        except psycopg.errors.DiskFull:
+            if is_writable(self._peer):
+                raise
 
     def _read_subscription(self, branch: _DivergedStream) -> subscriptions.SubscriptionState:
         streams = subscriptions.read_subscription_states(self._own)
@@ -434,10 +459,24 @@ class _Rejoin:
             self._peer.transaction(),
         ):
             peer_snapshot.enter(self._peer)
-            # Only a few rows of a large table are looked up, by key.
-            self._peer.execute("SET LOCAL enable_hashjoin = off")
-            self._peer.execute("SET LOCAL enable_mergejoin = off")
+            self._prefer_index_lookups_on_peer()
             yield peer_snapshot.position
+
+    @contextmanager
+    def _open_snapshot_of_read_only_peer(self) -> Iterator[str]:
+        """Start a snapshot transaction that needs no slot, and yield its WAL position."""
+        position = fetch_first_value(self._peer, "SELECT pg_current_wal_flush_lsn()::text")
+        with self._peer.transaction():
+            self._peer.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+            if is_writable(self._peer):  # the position may not fit the snapshot
+                raise DatabaseFailure(Sentence("The resync failed"), Sentence("The gateway retries automatically."))
+            self._prefer_index_lookups_on_peer()
+            yield position
+
+    def _prefer_index_lookups_on_peer(self) -> None:
+        # Only a few rows of a large table are looked up, by key.
+        self._peer.execute("SET LOCAL enable_hashjoin = off")
+        self._peer.execute("SET LOCAL enable_mergejoin = off")
 
     def _replace(
         self, branch: _DivergedStream, position: str, keep_differences: bool, compare: bool, unsure: frozenset[Name]
@@ -482,7 +521,8 @@ class _Rejoin:
                     )
             replacement.apply()
             wait_for_peer_wal_flush(self._peer, position)
-            self._own.execute("SELECT pg_replication_origin_xact_setup(%s, now())", (position,))
+            # Only a transaction with an id records the position.
+            self._own.execute("SELECT pg_current_xact_id(), pg_replication_origin_xact_setup(%s, now())", (position,))
         self._kept += strays
         self._replaced += replacement.rows
 
