@@ -20,7 +20,7 @@ from pathlib import Path
 from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
-from ..core.linux.packets import ETH_ALL, attach_filter
+from ..core.linux.packets import ETH_ALL, PROBE_HOP_LIMIT, attach_filter
 from ..core.values import read, write
 from ..errors import cause_of
 from .api import GuestCheckStatus, ProbeResult
@@ -233,6 +233,10 @@ def _query_dns(address: str, name: str, kind: tuple[int, int], limit_s: float) -
     number = os.urandom(2)
     labels = b"".join(bytes([len(label)]) + label for label in name.rstrip(".").encode().split(b"."))
     with _open_udp_socket(address) as connection:
+        if ":" in address:
+            connection.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_UNICAST_HOPS, PROBE_HOP_LIMIT)
+        else:
+            connection.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, PROBE_HOP_LIMIT)
         connection.connect((address, _DNS_PORT))
         connection.send(number + struct.pack("!HH6x", 0x0100, 1) + labels + struct.pack("!xHH", *kind))
         while len(response := _receive_before_deadline(connection, deadline)) < 12 or response[:2] != number:

@@ -21,7 +21,7 @@ class GuestTrafficStatus(TypedDict):
     port: str
     network: str
     state: TrafficState
-    served_s: float | None  #: the time since a guest's new connection was last answered
+    served_s: float | None  #: the time since a guest's new flow was last answered
     unanswered: int  #: the guests who should get an answer, and get none
 
 
@@ -30,8 +30,8 @@ declare_alarms(
     "networks",
     #: The kernel can't run the uplink test. Fix: Load the named kernel modules.
     AlarmKind("uplink", Sentence("uplink test")),
-    #: Critical: guests try and get no answer. Warning: the uplink test fails, and no served guest refutes it. Fix:
-    #: Check what the alarm names.
+    #: Critical: three formerly served guests get no answer, or one while the uplink test fails. Warning: fewer or new
+    #: guests get none, or the test fails and no served guest refutes it. Fix: Check what the alarm names.
     AlarmKind(
         "uplink_*",
         Sentence("way to the internet from %(name)s", name=""),

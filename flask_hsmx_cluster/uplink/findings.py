@@ -111,20 +111,35 @@ def describe_success(path: GuestInternetPath, trace: UplinkTestResult) -> str:
     return Sentence("No uplink was seen for %(network)s, so none was tested.", network=network)
 
 
-def build_outage_alarm(watch: PathWatch) -> Alarm:
-    """Return the active gateway's alarm about guests who try and get nothing."""
+def build_outage_alarm(watch: PathWatch, line_works: bool) -> Alarm:
+    """Return the active gateway's alarm about guests who try and get nothing.
+
+    :param line_works: other guests get answers, so the provider is not to blame.
+    """
     port = watch.path.port
-    if step := _find_first(watch.fails_only_here or watch.failures):
-        problem = describe_failure(step, watch.path, watch.trace)
-        text = Sentence("Guests on %(port)s are not served: %(problem)s", port=port, problem=problem)
-        return Alarm("uplink_*", "critical", text, _REMEDIES[step], subject=port)
-    text = Sentence(
-        "The provider's line seems to be down. Guests on %(port)s get no answer from the internet, and no test finds "
-        "a fault on the gateway.",
-        port=port,
-    )
+    step = _find_first(watch.fails_only_here or watch.failures)
     remedy = Sentence("Check the modem, and ask the provider. If the line works, check the firewall and NAT.")
-    return Alarm("uplink_*", "critical", text, remedy, subject=port)
+    problem = describe_failure(step, watch.path, watch.trace) if step else Sentence("Their requests get no answer.")
+    fails_alike = step in watch.fails_on_both or (watch.is_inherited and not watch.fails_only_here)
+    suspects_line = watch.is_witness and not line_works
+    if fails_alike and suspects_line and step in (None, Step.CARRIER, Step.ROUTER):
+        blame = Sentence("Both gateways fail alike, so the provider's line seems to be down.")
+        problem = join_sentences([problem, blame])
+    elif step:
+        remedy = _REMEDIES[step]
+    elif line_works:
+        remedy = Sentence("Check the resolver, the firewall and NAT of this network.")
+    if not watch.is_offline:
+        text = Sentence("Guests on %(port)s may not be served: %(problem)s", port=port, problem=problem)
+    elif step or not suspects_line:
+        text = Sentence("Guests on %(port)s are not served: %(problem)s", port=port, problem=problem)
+    else:
+        text = Sentence(
+            "The provider's line seems to be down. Guests on %(port)s get no answer from the internet, and no test "
+            "finds a fault on the gateway.",
+            port=port,
+        )
+    return Alarm("uplink_*", "critical" if watch.is_offline else "warning", text, remedy, subject=port)
 
 
 def build_warning(step: Step, watch: PathWatch) -> Alarm:

@@ -24,9 +24,11 @@ from ..errors import ClusterError
 from ..firewall.named_ports import find_broken_references, read_references
 from ..services.config import read_services_config
 from .findings import build_outage_alarm, build_warning, summarise_tests
+from .flows import Kind
 from .model import Step, UplinkTestResult, find_dialled_port, list_guest_paths
 from .peer_api import MAX_RETRACED, ExchangeUplinkReports, UplinkReport
 from .tracer import Tracer
+from .traffic import PATIENCE_S
 from .watch import PathWatch
 
 UPLINK_JOB = "uplink"
@@ -225,12 +227,15 @@ class UplinkManager(AgentPart, Manager):
 
     def alarms(self) -> Iterator[Alarm]:
         now = boot_time_s()
-        watches = self._site.watches
+        watches = self.get_site().watches
         if self._problem is not None and watches:
             text = Sentence("The guests' way to the internet cannot be tested. %(why)s", why=self._problem.message)
             yield Alarm("uplink", "warning", text, self._problem.remedy)
-        outages = {watch.path.port: watch for watch in watches if watch.get_state(now) == "not_served"}
-        yield from map(build_outage_alarm, outages.values())
+        failing = sorted((watch for watch in watches if watch.has_failing_guests(now)), key=lambda one: one.is_offline)
+        outages = {watch.path.port: watch for watch in failing}  # the last of a port counts
+        line_works = any(now - watch.traffic.answered_at[Kind.CONNECTION] < PATIENCE_S for watch in watches)
+        for watch in outages.values():
+            yield build_outage_alarm(watch, line_works)
         for watch in watches:
             if watch.path.port not in outages and (step := watch.find_lasting_fault(now)):
                 yield build_warning(step, watch)

@@ -66,7 +66,7 @@ class GuestInternetPath:
         """The identifier of the path, which is the same on both gateways."""
         return f"{self.port} {self.address.network}"
 
-    @property
+    @cached_property
     def networks(self) -> list[AnyNetwork]:
         """The networks of the guests' addresses, without overlaps."""
         return list(collapse_addresses((self.address.network, *self.routed)))  # type: ignore[type-var]
@@ -79,6 +79,9 @@ class GuestInternetPath:
         """
         network = self.address.network
         return network[0 if network.version == 4 else _IPV6_GUEST % network.num_addresses].packed
+
+    def has_guest(self, address: bytes) -> bool:
+        return len(address) == len(self.guest) and any(ip_address(address) in network for network in self.networks)
 
     @property
     def is_negotiated(self) -> bool:

@@ -57,8 +57,42 @@ class ExchangeUplinkReports(PeerRequest[UplinkReport], name="uplink", timeout_s=
     report: UplinkReport
 
 
+@dataclass(frozen=True)
+class Endpoint:
+    """A destination. An unknown kind of flow is ignored, because another version may have more."""
+
+    address: bytes
+    kind: str
+    port: int
+
+
+@dataclass(frozen=True)
+class LostGuest:
+    address: bytes
+    destination: Endpoint
+
+
+@dataclass(frozen=True)
+class NetworkSample:
+    """Some guests of one path who were ever served, and some of them who get nothing now."""
+
+    key: str
+    known: _Addresses
+    lost: Annotated[tuple[LostGuest, ...], max_length(MAX_SAMPLE)]
+    is_offline: bool
+
+
 class ShareServedGuests(PeerRequest[None], name="served_guests", timeout_s=3.0):
-    """Name some guests whose connections or pings the active gateway answers. This replaces the previous sample."""
+    """Name some guests whom the active gateway serves, by kind of flow, and some of their destinations.
+
+    This replaces the previous sample. Version 0.4 knows only the first two arguments.
+    """
 
     connecting: _Addresses
     pinging: _Addresses
+    resolving: _Addresses = ()
+    sending: _Addresses = ()
+    proxied: _Addresses = ()
+    networks: Annotated[tuple[NetworkSample, ...], max_length(MAX_SAMPLE)] | None = None
+    answering: Annotated[tuple[Endpoint, ...], max_length(MAX_SAMPLE)] = ()
+    dead: Annotated[tuple[Endpoint, ...], max_length(MAX_SAMPLE)] = ()

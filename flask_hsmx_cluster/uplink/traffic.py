@@ -1,15 +1,15 @@
-"""Follows the guests of each network: who is served, and who tries in vain. Times are seconds on the boot clock."""
+"""Follows the guests of one network: who is served, and who tries in vain. Times are seconds on the boot clock."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass
-from functools import partial
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
 
 from ..core.decision.model import Traffic
+from .destinations import Destinations
+from .flows import Destination, Flow, Flows, Guest, Kind, remember
 from .model import GuestInternetPath
-from .traffic_table import Guest, TrafficTable
 
 #: A guest is trying if nobody in its network has had an answer for this many seconds since its first attempt.
 PATIENCE_S = 5.0
@@ -17,112 +17,263 @@ PATIENCE_S = 5.0
 PERSISTENCE_S = 1.5
 #: Bad news waits this many seconds longer for the test packets, which may show that the peer would do no better.
 TEST_TIMEOUT_S = 5.0
-#: Seconds between samples of the served guests.
-SAMPLE_INTERVAL_S = 5.0
+#: A guest should get an answer for this many seconds after its last one, even if the gateway stops its packets.
+ANSWER_MEMORY_S = 60
+#: Seconds for which a guest stays lost after its last attempt. A device may try only once a minute.
+OUTAGE_MEMORY_S = 75.0
+#: So many guests without answers are an outage by themselves.
+SEVERAL_GUESTS = 3
+#: The answers that a guest wants for their own sake.
+_CONTENT = (Kind.CONNECTION, Kind.PROXIED, Kind.DATAGRAM)
+#: For each kind of attempt, the answers to anybody in the network that outweigh it.
+_OUTWEIGHED_BY = {
+    Kind.CONNECTION: (Kind.CONNECTION,),
+    Kind.PROXIED: (Kind.CONNECTION, Kind.PROXIED),
+    Kind.DATAGRAM: _CONTENT,
+    Kind.LOOKUP: (Kind.LOOKUP,),
+    Kind.PING: (*_CONTENT, Kind.PING),
+    Kind.LOCAL: _CONTENT,
+}
 
 
 @dataclass
-class _Attempts:
-    """One guest's unanswered attempts. ``is_owed`` says that it should have got an answer."""
+class Notes:
+    """One network's flows of the last seconds.
+
+    :param tried: the unanswered flows.
+    :param left: those of them that have left the gateway.
+    :param answered: a sample of the flows that were answered from outside.
+    :param captured: the guests whose connections a portal has answered.
+    """
+
+    tried: Flows = field(default_factory=dict)
+    left: set[Flow] = field(default_factory=set)
+    answered: Flows = field(default_factory=dict)
+    captured: set[bytes] = field(default_factory=set)
+
+
+@dataclass
+class _Wait:
+    """One guest's unanswered flows of one kind. ``is_owed`` says that it should have got an answer."""
 
     first_at: float
     last_at: float
+    flows: list[Flow] = field(default_factory=list)
     is_owed: bool = False
 
 
 class GuestTraffic:
-    """What one network's guests have got since this gateway became active."""
+    """What one network's guests have got since this gateway became active.
 
-    def __init__(self, path: GuestInternetPath, now: float) -> None:
+    :param former: the same network in the previous role. Who was served, and who is lost, outlasts a failover.
+    """
+
+    def __init__(self, path: GuestInternetPath, now: float, former: GuestTraffic | None = None) -> None:
         self.path = path
         self.served_at = -math.inf
+        #: When anybody last got an answer of each kind.
+        self.answered_at = dict.fromkeys(Kind, -math.inf)
         #: When the last complete test of the path began.
         self.tested_at = -math.inf
         self.latest = Traffic(path.port)
-        #: Some guests who were served lately, and have not tried in vain since.
-        self.sample: list[Guest] = []
+        #: The guests whom either gateway has ever served.
+        self.known: dict[bytes, None] = former.known if former else {}
+        #: The known guests who get nothing, each with a flow. Other threads read it, so it is only ever replaced.
+        self.lost: Flows = {}
+        if former:
+            self.lost = {flow: now for flow, at in former.lost.items() if now - at < OUTAGE_MEMORY_S}
         self._begins_at = now
-        self._attempts: dict[Guest, _Attempts] = {}
+        self._owed_count = 0
+        self._served: dict[Guest, float] = {}
         self._refused_at: dict[Guest, float] = {}
+        self._captured: dict[bytes, None] = {}
+        self._failing_since: Flows = {}
+        self._left: set[Flow] = set()
+        self._waits: dict[Guest, _Wait] = {}
 
     @property
     def is_waiting(self) -> bool:
         """Whether a guest's attempt is unanswered."""
-        return bool(self._attempts)
+        return bool(self._waits)
 
     def awaits_test(self, now: float) -> bool:
         """Return whether a guest has begun to wait since the last test."""
-        return any(self.tested_at < one.first_at <= now - PERSISTENCE_S for one in self._attempts.values())
+        return any(self.tested_at < one.first_at <= now - PERSISTENCE_S for one in self._waits.values())
+
+    def awaits_verdict(self, now: float) -> bool:
+        """Return whether a guest's wait is about to count, unless its destination is to blame."""
+        return (
+            any(one.is_owed and now - one.first_at < PATIENCE_S for one in self._waits.values())
+            and not self.latest.served
+        )
+
+    def list_served(self, now: float) -> list[Guest]:
+        """Return the guests who were served lately, and have not tried in vain since."""
+        oldest = now - ANSWER_MEMORY_S
+        return [guest for guest, at in self._served.items() if at > oldest and at > self._refused_at.get(guest, oldest)]
+
+    def build_outline(self) -> tuple[int, ...]:
+        """Return figures that change when the first guests come, or when guests begin or cease to fail."""
+        return min(len(self._served), 16), len(self.lost), self._owed_count
 
     def forget_attempts(self, now: float) -> None:
         """Count only the attempts from now on."""
         self._begins_at = now
-        self._attempts = {}
+        self._waits = {}
         self.latest = Traffic(self.path.port)
 
-    def record_attempts(self, tried: dict[Guest, float], owed: dict[Guest, float]) -> None:
-        attempts = {}
-        for guest, at in (owed | tried).items():
-            if at > self._begins_at:
-                one = attempts[guest] = self._attempts.get(guest) or _Attempts(at, at)
-                one.last_at = at
-                one.is_owed |= guest in owed
-        self._attempts = attempts
+    def adopt(self, known: Iterable[bytes], lost: Iterable[Flow] | None, now: float) -> None:
+        """Take over what the peer has seen. ``lost`` is None if it does not tell."""
+        for address in known:
+            remember(self.known, address, None)
+        if lost is not None and self.served_at == -math.inf:
+            self.lost = dict.fromkeys(lost, now)
 
-    def record_sample(self, answered: dict[Guest, float], owed: dict[Guest, float]) -> None:
-        self._refused_at = {guest: at for guest, at in (self._refused_at | owed).items() if guest in answered}
-        self.sample = sorted(guest for guest, at in answered.items() if at > self._refused_at.get(guest, -math.inf))
+    def record_answers(self, notes: Notes, destinations: Destinations) -> None:
+        for address in notes.captured:
+            remember(self._captured, address, None)
+        for flow, at in notes.answered.items():
+            destinations.record_answer(flow.destination, at)
+            remember(self.known, flow.source, None)
+            if at > self._failing_since.get(flow, math.inf):
+                del self._failing_since[flow]
+            if flow.kind in _CONTENT and flow.source not in notes.captured:
+                self._captured.pop(flow.source, None)
+            # A guest who gets content has got names too.
+            for kind in (flow.kind, Kind.LOOKUP) if flow.kind in _CONTENT else (flow.kind,):
+                guest = Guest(flow.source, kind)
+                remember(self._served, guest, max(at, self._served.get(guest, at)))
 
-    def count(self, now: float, formerly_served: Collection[Guest]) -> None:
-        trying = {
-            guest: one
-            for guest, one in self._attempts.items()
-            if one.last_at - one.first_at >= PERSISTENCE_S
-            and now - one.first_at >= PATIENCE_S + (0 if one.first_at <= self.tested_at else TEST_TIMEOUT_S)
+    def record_attempts(self, now: float, notes: Notes, destinations: Destinations, fails_test: bool) -> None:
+        """Find the guests who wait.
+
+        :param fails_test: a test of the path fails on this gateway alone, so no destination is to blame.
+        """
+        tried = {
+            flow: min(at, now)  # the sets were read after the counters
+            for flow, at in notes.tried.items()
+            if flow.kind is not Kind.DATAGRAM or flow.destination in destinations.answered_at
         }
-        dropped = {guest.address for guest in trying if guest in formerly_served}
-        owed = {guest.address for guest, one in trying.items() if one.is_owed}
-        addresses = {guest.address for guest in trying}
-        self.latest = Traffic(self.path.port, self.served_at == now, len(addresses), len(owed | dropped), len(dropped))
+        self._failing_since = {flow: self._failing_since.get(flow, at) for flow, at in tried.items()}
+        self._left = notes.left
+        for flow in notes.left & tried.keys():
+            destinations.record_failure(flow.destination, self._failing_since[flow], tried[flow])
+        lost = {flow.guest for flow in self.lost}
+        outweighed_at = {kind: max(self._begins_at, self._get_outweighed_at(kind)) for kind in Kind}
+        waits: dict[Guest, _Wait] = {}
+        for flow, at in tried.items():
+            guest = flow.guest
+            served_at = self._served.get(guest, -math.inf)
+            since = max(served_at, outweighed_at[flow.kind])
+            if at <= since or (flow.destination in destinations.dead and not fails_test):
+                continue
+            former = self._waits.get(guest)
+            if former is None or former.first_at <= since:
+                former = _Wait(at, at)
+            wait = waits.setdefault(guest, _Wait(former.first_at, at, is_owed=former.is_owed))
+            wait.last_at = max(wait.last_at, at)
+            wait.flows.append(flow)
+            is_admitted = flow in notes.left and flow.source not in self._captured
+            wait.is_owed |= is_admitted or at - served_at < ANSWER_MEMORY_S or guest in lost
+        self._waits = waits
 
-
-class TrafficObserver:
-    """Reads the kernel's notes into each network's :class:`GuestTraffic`. Not thread-safe."""
-
-    def __init__(self, table: TrafficTable) -> None:
-        self._table = table
-        self._sampled_at = -math.inf
-
-    def restart(self, networks: Sequence[GuestTraffic], now: float) -> None:
-        """Discard what the table has noted so far."""
-        self._table.read_changes()
-        for network in networks:
-            network.forget_attempts(now)
-
-    def observe(
-        self, networks: Sequence[GuestTraffic], formerly_served: Collection[Guest], dialling: bool, now: float
+    def count(
+        self,
+        now: float,
+        answers: Collection[Kind],
+        served_by_peer: Collection[Guest],
+        destinations: Destinations,
+        fails_test: bool,
     ) -> None:
-        """Update the networks, which must be in the table's order. Only sets that can have changed are read."""
-        served, tried = self._table.read_changes()
-        if is_sample_due := now - self._sampled_at >= SAMPLE_INTERVAL_S:
-            self._sampled_at = now
-        for number in served:
-            networks[number].served_at = now
-        for network in networks if dialling else _list_served(networks, now):
-            network.forget_attempts(now)
-        for number, network in enumerate(networks):
-            read = partial(self._table.read_guests, network=number)
-            if number not in served and (number in tried or network.is_waiting):
-                network.record_attempts(read("tried") | read("asked"), read("owed"))
-            # The peer must learn at once of the first guests, and of those who are no longer served.
-            if (is_sample_due or network.is_waiting) if network.sample else (number in tried or number in served):
-                network.record_sample(read("answered"), read("owed") | read("asked"))
-            network.count(now, formerly_served)
+        """Conclude what the guests get.
+
+        :param answers: the kinds of flow that were answered from outside since the last call.
+        """
+        waits = self._waits  # the test's thread may replace them
+        suspects = () if fails_test else self._find_suspects(destinations, now)
+        waiting = {guest: flow for guest in waits for flow in waits[guest].flows if flow.destination not in suspects}
+        owed = {guest for guest in waiting if waits[guest].is_owed or guest in served_by_peer}
+        for guest in owed:
+            self._record_refusal(guest, waits[guest].last_at)
+        trying = {guest for guest in waiting if self._has_lasted(waits[guest], now)}
+        lost = self._list_still_lost(destinations, now)
+        # Guests who need no names do not make up for several whose resolver answers nobody.
+        failing = {flow: at for flow, at in lost.values() if now - at < 2 * PATIENCE_S}
+        failing |= {waiting[guest]: waits[guest].first_at for guest in trying & owed}
+        lacks_names = _count_without_resolver(failing, destinations) >= SEVERAL_GUESTS
+        if not lacks_names and any(now - self.answered_at[kind] < PATIENCE_S for kind in _CONTENT):
+            trying = {guest for guest in trying if guest.kind is not Kind.LOOKUP}
+            lost = {guest: entry for guest, entry in lost.items() if guest.kind is not Kind.LOOKUP}
+        unanswered = trying & owed
+        # A login that has expired is no outage, but several at once may be one.
+        logged_out = self._captured if count_guests(unanswered) < SEVERAL_GUESTS else ()
+        for guest in (trying if fails_test else unanswered) | (owed & lost.keys()):
+            if guest.address in self.known and guest.address not in logged_out:
+                lost[guest] = waiting[guest], waits[guest].last_at
+        self.lost = dict(lost.values())
+        self._owed_count = 0 if Kind.CONNECTION in answers else len(owed)
+        if not lacks_names and _is_good_news(answers, waiting, owed | lost.keys()):
+            self.served_at = now
+            self.latest = Traffic(self.path.port, served=True)
+        else:
+            dropped = trying.intersection(served_by_peer) if trying else ()
+            cut_off = (
+                guest
+                for guest in unanswered
+                if any(one.destination in destinations.answered_at for one in waits[guest].flows)
+            )
+            counts = count_guests(trying), count_guests(unanswered), count_guests(dropped)
+            self.latest = Traffic(self.path.port, False, *counts, cut_off=count_guests(cut_off))
+
+    def _record_refusal(self, guest: Guest, at: float) -> None:
+        """Take a guest out of the sample. In one outage it may fail at a name here, and at a connection on the peer."""
+        for kind in (Kind.PING,) if guest.kind is Kind.PING else Kind:
+            if (use := Guest(guest.address, kind)) in self._served:
+                remember(self._refused_at, use, max(at, self._refused_at.get(use, at)))
+
+    def _get_outweighed_at(self, kind: Kind) -> float:
+        return max(self.answered_at[answer] for answer in _OUTWEIGHED_BY[kind])
+
+    def _list_still_lost(self, destinations: Destinations, now: float) -> dict[Guest, tuple[Flow, float]]:
+        oldest = now - OUTAGE_MEMORY_S
+        return {
+            flow.guest: (flow, at)
+            for flow, at in self.lost.items()
+            if at > max(oldest, self._get_outweighed_at(flow.kind), self._served.get(flow.guest, oldest))
+            and flow.destination not in destinations.dead
+        }
+
+    def _find_suspects(self, destinations: Destinations, now: float) -> set[Destination]:
+        """Return the waiting guests' destinations that are more likely at fault than the gateway or the line."""
+        flows = {flow for wait in self._waits.values() for flow in wait.flows}
+        resolvers = {flow.destination for flow in flows if flow.kind is Kind.LOOKUP}
+        silent = {
+            flow.destination
+            for flow in flows & self._left
+            if not destinations.has_answered(flow.destination, self._failing_since[flow])
+        }
+        unknown = {resolver for resolver in resolvers if not destinations.is_known(resolver)}
+        return unknown | destinations.find_suspects(silent - resolvers, now)
+
+    def _has_lasted(self, wait: _Wait, now: float) -> bool:
+        patience_s = PATIENCE_S + (0 if wait.first_at <= self.tested_at else TEST_TIMEOUT_S)
+        return wait.last_at - wait.first_at >= PERSISTENCE_S and now - wait.first_at >= patience_s
 
 
-def _list_served(networks: Sequence[GuestTraffic], now: float) -> Iterator[GuestTraffic]:
-    """Yield the networks whose guests have just been served. A guest who gets no answer by IPv6 uses IPv4."""
-    ipv4 = {one.path.port for one in networks if one.served_at == now and one.path.address.version == 4}
-    for one in networks:
-        if one.served_at == now or (one.path.address.version == 6 and one.path.port in ipv4):
-            yield one
+def count_guests(guests: Iterable[Guest]) -> int:
+    return len({guest.address for guest in guests})
+
+
+def _count_without_resolver(failing: Flows, destinations: Destinations) -> int:
+    return count_guests(
+        flow.guest
+        for flow, since in failing.items()
+        if flow.kind is Kind.LOOKUP and not destinations.has_answered(flow.destination, since)
+    )
+
+
+def _is_good_news(answers: Collection[Kind], waiting: Iterable[Guest], owed: Collection[Guest]) -> bool:
+    """Return whether these answers show that guests are served. Only a connection outweighs failing connections."""
+    if any(kind in answers for kind in _CONTENT):
+        return not any(guest.kind in _CONTENT for guest in owed)
+    return Kind.LOOKUP in answers and not any(guest.kind in _CONTENT for guest in (*waiting, *owed))

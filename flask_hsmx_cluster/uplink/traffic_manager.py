@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Sequence
+from collections import Counter
 from contextlib import suppress
+from functools import cache
 
 from ..core.decision.doubts import OBSERVATION_S
 from ..core.decision.events import GuestsChecked, TrafficObserved
@@ -18,11 +19,13 @@ from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..errors import ClusterError
 from . import api
+from .flows import Guest
 from .kernel import has_negotiated_route
 from .manager import Site, UplinkManager
-from .peer_api import MAX_SAMPLE, ShareServedGuests
-from .traffic import GuestTraffic, TrafficObserver
-from .traffic_table import Guest, TrafficTable
+from .observer import SAMPLE_INTERVAL_S, TrafficObserver
+from .peer_api import ShareServedGuests
+from .sample import adopt_sample, build_sample
+from .traffic_table import TrafficTable
 
 TRAFFIC_JOB = "guest traffic"
 SAMPLE_JOB = "share served guests"
@@ -48,10 +51,12 @@ class TrafficManager(AgentPart, Manager):
         self._tests = tests
         self._table = table
         self._observer = TrafficObserver(table)
-        self._lock = threading.Lock()  # held while the table is used
+        self._lock = threading.Lock()  # held while the table or the observer is used
         self._site = Site()
         self._dialled_at = -math.inf
-        self._sample: list[Guest] = []
+        self._sample: ShareServedGuests | None = None
+        self._sampled_at = -math.inf
+        self._outline: object = None
         self._is_peer_told = True
         self._formerly_served: frozenset[Guest] = frozenset()
         self._sample_expires_at = 0.0
@@ -78,10 +83,8 @@ class TrafficManager(AgentPart, Manager):
         with self._lock:
             was_active = self._site.role == "active"
             site = self._site = self._tests.get_site()
-            networks = [watch.traffic for watch in site.watches]
             is_observing = self._table.maintain([watch.path for watch in site.watches])
             if site.role != "active":
-                self._sample = []
                 if was_active:  # the peer's sample is from its previous term
                     self._formerly_served = frozenset()
                 if was_active or self._awaits_repair:
@@ -91,16 +94,22 @@ class TrafficManager(AgentPart, Manager):
                 return "only the active gateway has guests"
             now = boot_time_s()
             dialling = self._is_dialling(site, now)
-            formerly_served = self._formerly_served if now < self._sample_expires_at else ()
+            if now >= self._sample_expires_at:
+                self._formerly_served = frozenset()
+                self._observer.destinations.is_incomplete &= any(watch.traffic.lost for watch in site.watches)
             if is_observing and was_active:
-                self._observer.observe(networks, formerly_served, dialling, now)
+                self._observer.observe(
+                    site.watches, self._formerly_served, cache(self._list_unreached_ports), dialling, now
+                )
             else:
-                self._observer.restart(networks, now)
+                self._observer.restart(site.watches, now)
+                self._sample = self._outline = None
+            self._note_outages(site, now)
+            self._update_sample(site, now)
         self._report(site, dialling, now)
-        self._update_sample(networks)
         if site.watches and not is_observing:
             return "unknown: the nftables table was missing"
-        return f"guests were served in {sum(network.latest.served for network in networks)} networks"
+        return f"guests were served in {sum(watch.traffic.latest.served for watch in site.watches)} networks"
 
     def _is_dialling(self, site: Site, now: float) -> bool:
         if not site.dialled_port or self._dialled_at >= site.since or now - site.since > DIALLING_TIMEOUT_S:
@@ -109,12 +118,21 @@ class TrafficManager(AgentPart, Manager):
             self._dialled_at = now
         return self._dialled_at < site.since
 
-    def _report(self, site: Site, dialling: bool, now: float) -> None:
-        is_tried = any(watch.traffic.latest.trying for watch in site.watches)
+    def _list_unreached_ports(self) -> list[str]:
+        return self._heartbeat.snapshot()["unreached_by_peer"]
+
+    def _note_outages(self, site: Site, now: float) -> None:
+        is_tried = any(watch.traffic.latest.trying or watch.traffic.lost for watch in site.watches)
         inherited = set(self._heartbeat.snapshot()["unanswered_by_peer"] if is_tried else ())
         inherited -= {watch.path.port for watch in site.watches if watch.traffic.served_at > -math.inf}
+        lost = {flow.source for watch in site.watches for flow in watch.traffic.lost}
+        # A guest may have an address of each IP version.
+        lost_in_site = max(Counter(map(len, lost)).values(), default=0)
         for watch in site.watches:
-            watch.note_outage(now, watch.path.port in inherited)
+            watch.is_inherited = watch.path.port in inherited
+            watch.note_outage(now, lost_in_site)
+
+    def _report(self, site: Site, dialling: bool, now: float) -> None:
         results = {watch.judge(now) for watch in site.watches}
         worst_first = (CheckResult.PASSES_ON_PEER, CheckResult.FAILS_HERE, CheckResult.FAILS_ON_BOTH)
         failures = (result for result in worst_first if result in results)
@@ -132,10 +150,14 @@ class TrafficManager(AgentPart, Manager):
 
     # -- who is served ----------------------------------------------------------------------------------------
 
-    def _update_sample(self, networks: Sequence[GuestTraffic]) -> None:
-        samples = [network.sample for network in networks if network.sample]
-        sample = [guest for guests in samples for guest in guests[: MAX_SAMPLE // len(samples)]]
-        if sample != self._sample:
+    def _update_sample(self, site: Site, now: float) -> None:
+        """Renew the sample in turn. The peer learns at once of the first guests, and of an outage."""
+        outline = [(watch.is_offline, watch.traffic.build_outline()) for watch in site.watches]
+        if outline == self._outline and now - self._sampled_at < SAMPLE_INTERVAL_S:
+            return
+        self._outline, self._sampled_at = outline, now
+        sample = build_sample(site.watches, self._observer.destinations, now)
+        if sample != self._sample and (sample.networks or sample.answering):
             self._sample = sample
             self._is_peer_told = False
             self._wake(SAMPLE_JOB)
@@ -143,18 +165,20 @@ class TrafficManager(AgentPart, Manager):
     def share_served_guests(self) -> str:
         """Send the sample to the peer, which compares it with the guests that it cannot serve after a failover."""
         sample = self._sample
-        if (sample or not self._is_peer_told) and self._heartbeat.peer_revision() is not None:
-            request = ShareServedGuests(
-                connecting=tuple(guest.address for guest in sample if not guest.pings),
-                pinging=tuple(guest.address for guest in sample if guest.pings),
-            )
+        # The last sample of a term may tell of the outage that has ended the term.
+        is_news = not self._is_peer_told and boot_time_s() - self._sampled_at < SAMPLE_INTERVAL_S
+        if sample is None or not (is_news or self._site.role == "active"):
+            return "0 guests"
+        if self._heartbeat.peer_revision() is not None:
             with suppress(ClusterError):  # includes an older peer that does not know the request
-                self._rpc.send(request)
+                self._rpc.send(sample)
                 self._is_peer_told = sample is self._sample
-        return f"{len(sample)} guests"
+        return f"{len(sample.connecting + sample.pinging + sample.sending + sample.proxied)} guests"
 
     @handles(ShareServedGuests)
     def remember_served_guests(self, request: ShareServedGuests) -> None:
-        pinging = (Guest(address, pings=True) for address in request.pinging)
-        self._formerly_served = frozenset((*map(Guest, request.connecting), *pinging))
-        self._sample_expires_at = boot_time_s() + SAMPLE_LIFETIME_S
+        with self._lock:
+            now = boot_time_s()
+            watches = self._tests.get_site().watches
+            self._formerly_served = adopt_sample(request, watches, self._observer.destinations, now)
+            self._sample_expires_at = now + SAMPLE_LIFETIME_S

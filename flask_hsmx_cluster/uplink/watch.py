@@ -6,10 +6,10 @@ import math
 
 from ..core.decision.model import CheckResult, Traffic
 from .api import GuestTrafficStatus, TrafficState
+from .flows import Kind
 from .model import GuestInternetPath, Step, UplinkTestResult
 from .peer_api import UplinkPathReport
-from .traffic import PATIENCE_S, GuestTraffic
-from .traffic_table import ANSWER_MEMORY_S
+from .traffic import ANSWER_MEMORY_S, PATIENCE_S, SEVERAL_GUESTS, GuestTraffic, count_guests
 
 #: A failure raises an alarm once tests this many seconds apart have seen it.
 ALARM_DELAY_S = 4.0
@@ -17,10 +17,8 @@ ALARM_DELAY_S = 4.0
 OBSERVATION_LAG_S = 1.5
 #: Seconds that the DHCP client gets to find a replaced modem, before a silent router counts against this gateway.
 NEW_LEASE_S = 12.0
-#: So many guests without answers raise the alarm by themselves.
-SEVERAL_GUESTS = 3
-#: Seconds for which a network stays "not served" after its guests have given up.
-OUTAGE_MEMORY_S = 30.0
+#: Seconds for which a network stays "not served" after guests who were never served have given up.
+DOUBT_MEMORY_S = 30.0
 
 
 class PathWatch:
@@ -32,7 +30,13 @@ class PathWatch:
     def __init__(self, path: GuestInternetPath, active: bool, now: float, former: PathWatch | None) -> None:
         self.path = path
         self.active = active
-        self.traffic = GuestTraffic(path, now)
+        self.traffic: GuestTraffic = GuestTraffic(path, now, former.traffic if former else None)
+        #: Whether the lost guests are evidence of an outage. That holds until none is left.
+        self.is_offline: bool = bool(former and former.is_offline and self.traffic.lost)
+        #: Whether this gateway has seen guests fail during the outage, rather than only been told by the peer.
+        self.is_witness: bool = bool(former and former.is_witness and self.traffic.lost)
+        #: Whether the peer handed over for this port's guests, and none has been served since.
+        self.is_inherited = False
         self.trace = UplinkTestResult()
         self.traced_at = -math.inf
         self.compared_at = -math.inf
@@ -72,6 +76,15 @@ class PathWatch:
         return bool(self._failed_as_active & self.trace.failed if self.is_traced else self._failed_as_active)
 
     @property
+    def fails_on_both(self) -> set[Step]:
+        return self.failures & self._failed_on_peer
+
+    @property
+    def is_separated(self) -> bool:
+        """Whether the passive gateway has stopped reaching this one, on a port without heartbeats."""
+        return Step.PEER in self._failed_on_peer and self.separated_at > -math.inf
+
+    @property
     def is_disputed(self) -> bool:
         """Whether it matters how the peer does now: it did better, or guests are waiting."""
         failures = self.failures
@@ -90,8 +103,8 @@ class PathWatch:
         if any(self._compared.get(step) is False for step in self.failures - trace.failed):
             # An outage of both gateways has ended. The guests have had no chance yet.
             self.traffic.forget_attempts(now)
-        if self.failures & trace.passed:
-            self._unserved_at = -math.inf
+        if self.failures & trace.passed and self.active:
+            self.forget_outage()
         if Step.PEER in trace.failed & self.trace.passed & self.passed_on_peer:
             self.separated_at = now
         if trace.failed != self.trace.failed:
@@ -100,7 +113,7 @@ class PathWatch:
         self.traced_at = now
         self._failing_since = {step: self._failing_since.get(step, now) for step in trace.failed}
         self._compared = {step: passed for step, passed in self._compared.items() if step in trace.failed}
-        served_at = self.traffic.served_at - OBSERVATION_LAG_S
+        served_at = self.traffic.answered_at[Kind.CONNECTION] - OBSERVATION_LAG_S
         served_despite = {step for step, since in self._failing_since.items() if served_at > since}
         self.harmless = self.harmless - trace.passed | served_despite
 
@@ -155,25 +168,38 @@ class PathWatch:
     def describe_traffic(self, now: float) -> Traffic:
         """Return what the guests get. A port that is cut off hears no guest, so only the peer can notice it."""
         is_silent = (
-            Step.PEER in self._failed_on_peer
+            self.is_separated
             and self.traffic.served_at - OBSERVATION_LAG_S < self.separated_at
             and max(self.separated_at, self._began_at) + PATIENCE_S <= now < self.separated_at + ANSWER_MEMORY_S
         )
-        return self.traffic.latest._replace(is_silent=is_silent, guests=len(self.traffic.sample))
+        return self.traffic.latest._replace(is_silent=is_silent, guests=count_guests(self.traffic.list_served(now)))
 
-    def note_outage(self, now: float, is_inherited: bool) -> None:
+    def note_outage(self, now: float, lost_in_site: int) -> None:
         """Note whether guests are not served.
 
-        :param is_inherited: the peer handed over for this port's guests, and none has been served since. If a test
-            fails here too, those who try are not taken for phones behind a portal.
+        If the peer has failed them and a test fails here too, those who try are not taken for phones behind a portal.
+
+        :param lost_in_site: how many formerly served guests get nothing, in all networks together.
         """
         traffic = self.traffic.latest
-        waiting = traffic.trying if is_inherited and self.failures else traffic.unanswered
-        if waiting >= SEVERAL_GUESTS or self.judge(now) is not CheckResult.PASSES:
+        waiting = traffic.trying if self.is_inherited and self.failures else traffic.unanswered
+        has_failed_test = self.judge(now) is not CheckResult.PASSES
+        if waiting >= SEVERAL_GUESTS or has_failed_test:
             self._unserved_at = now
+        is_evident = self.is_offline or has_failed_test or lost_in_site >= SEVERAL_GUESTS
+        self.is_offline = is_evident and bool(self.traffic.lost)
+        self.is_witness = (self.is_witness or traffic.trying > 0) and self.has_failing_guests(now)
+
+    def forget_outage(self) -> None:
+        self._unserved_at = -math.inf
+        self.is_offline = False
+        self.traffic.lost = {}
+
+    def has_failing_guests(self, now: float) -> bool:
+        return self.active and (bool(self.traffic.lost) or self.get_state(now) == "not_served")
 
     def get_state(self, now: float) -> TrafficState:
-        if self._unserved_at > max(self.traffic.served_at, now - OUTAGE_MEMORY_S):
+        if self.is_offline or self._unserved_at > max(self.traffic.served_at, now - DOUBT_MEMORY_S):
             return "not_served"
         return "served" if self._is_served_lately(now) and not self.traffic.latest.unanswered else "unknown"
 

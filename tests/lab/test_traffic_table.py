@@ -13,10 +13,12 @@ import pytest
 from flask_hsmx_cluster.core.linux import nftables
 from flask_hsmx_cluster.core.linux.packets import build_ip_packet
 from flask_hsmx_cluster.firewall.check import allowed, closes
+from flask_hsmx_cluster.services.guest_checks import GuestProbeFailed, probe_dns
+from flask_hsmx_cluster.uplink.flows import Destination, Flow, Guest, Kind
 from flask_hsmx_cluster.uplink.model import GuestInternetPath
 from flask_hsmx_cluster.uplink.tracer import Tracer
-from flask_hsmx_cluster.uplink.traffic_table import TABLE, Guest, TrafficTable
-from sample_app.lab import Lab
+from flask_hsmx_cluster.uplink.traffic_table import TABLE, TrafficTable
+from sample_app.lab import Lab, Namespace
 from tests.support.waiting import wait_until
 
 from .rulesets import NAT, ROUTERS, SHARED_ADDRESSES, WAN_ADDRESSES, changed, entry, rule
@@ -26,12 +28,12 @@ GUESTS = {4: "10.5.255.50", 6: "fd00:5::50"}
 SERVERS = {4: Lab.outside, 6: "2001:db8:100::1"}
 #: By name: the change to the gateway, and the sets that have the guest after a connection.
 SITES = {
-    "healthy": (("true", "true"), {"answered"}),
-    "no NAT": (rule("prerouting", "notrack"), {"tried", "owed"}),
-    "replies dropped": (rule("forward", 'iifname "wan0" drop'), {"tried", "owed"}),
-    "guests' port cannot send": (rule("egress device lan1", "meta l4proto tcp drop"), {"tried", "owed"}),
+    "healthy": (("true", "true"), {"left", "answered"}),
+    "no NAT": (rule("prerouting", "notrack"), {"tried", "left"}),
+    "replies dropped": (rule("forward", 'iifname "wan0" drop'), {"tried", "left"}),
+    "guests' port cannot send": (rule("egress device lan1", "meta l4proto tcp drop"), {"tried", "left"}),
     "not logged in": (rule("forward", "reject"), {"tried"}),
-    "portal or proxy answers": (rule("prerouting", "tcp dport 443 redirect to 3128", "nat", -100), set()),
+    "portal or proxy answers": (rule("prerouting", "tcp dport 443 redirect to 3128", "nat", -100), {"relayed"}),
     "dead proxy": (rule("prerouting", "tcp dport 443 redirect to 3129", "nat", -100), {"tried"}),
 }
 
@@ -90,9 +92,10 @@ def ping(lab: Lab, version: int) -> None:
     subprocess.run(lab.client.command("ping", "-c1", "-W0.3", SERVERS[version]), capture_output=True)
 
 
-def list_sets_with_guest(table: TrafficTable, version: int, pings: bool = False) -> set[str]:
-    guest = Guest(ip_address(GUESTS[version]).packed, pings)
-    return {name for name in ("tried", "owed", "answered") if guest in table.read_guests(name, int(version == 6))}
+def list_sets_with_guest(table: TrafficTable, version: int, kind: Kind = Kind.CONNECTION) -> set[str]:
+    guest = Guest(ip_address(GUESTS[version]).packed, kind)
+    names = ("tried", "left", "answered", "relayed")
+    return {name for name in names if any(flow.guest == guest for flow in table.read_flows(name, int(version == 6)))}
 
 
 @pytest.mark.parametrize("version", [4, 6])
@@ -105,40 +108,113 @@ def test_only_an_answer_from_outside_that_reaches_the_guest_is_good_news(
         connect(lab, version)
         wait_until(lambda: list_sets_with_guest(table, version) == sets, timeout_s=2)
     number = {4: 0, 6: 1}[version]
-    assert table.read_changes() == ({number} if site == "healthy" else set(), {number})
+    assert table.read_changes() == {number: {Kind.CONNECTION} if site == "healthy" else set()}
 
 
-def test_a_guest_who_was_served_is_owed_an_answer_although_nothing_leaves(lab: Lab, table: TrafficTable) -> None:
-    assert connect(lab, 4)
-    with changed(lab.a.namespace, rule("forward", "drop")):
-        connect(lab, 4)
-    assert list_sets_with_guest(table, 4) == {"answered", "tried", "owed"}
+def open_udp(machine: Namespace, address: str, port: int = 0) -> socket.socket:
+    end = machine.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM)
+    end.settimeout(5)
+    end.bind((address, port))
+    return end
+
+
+def answer(server: socket.socket, client: socket.socket, reply: bytes = bytes(12)) -> None:
+    server.sendto(reply, server.recvfrom(100)[1])
+    client.recv(100)
+
+
+@pytest.mark.parametrize("version", [4, 6])
+@pytest.mark.parametrize(("port", "kind"), [(53, Kind.LOOKUP), (443, Kind.DATAGRAM)])
+def test_udp_is_new_until_its_first_answer_and_dns_always(
+    lab: Lab, table: TrafficTable, version: int, port: int, kind: Kind
+) -> None:
+    number = int(version == 6)
+    with open_udp(lab.router, SERVERS[version], port) as server, open_udp(lab.client, GUESTS[version]) as guest:
+        guest.sendto(b"?", server.getsockname())
+        wait_until(lambda: list_sets_with_guest(table, version, kind) == {"tried", "left"})
+        answer(server, guest)
+        destination = Destination(ip_address(SERVERS[version]).packed, kind, port)
+        assert list(table.read_flows("answered", number)) == [Flow(ip_address(GUESTS[version]).packed, destination)]
+        assert (table.read_changes(), table.read_flows("tried", number)) == ({number: {kind}}, {})
+        guest.sendto(b"?", server.getsockname())
+        answer(server, guest)
+    assert table.read_changes() == ({number: {kind}} if kind is Kind.LOOKUP else {})
+
+
+def test_servfail_is_no_good_news(lab: Lab, table: TrafficTable) -> None:
+    with open_udp(lab.router, SERVERS[4], 53) as server, open_udp(lab.client, GUESTS[4]) as guest:
+        guest.sendto(b"?", server.getsockname())
+        answer(server, guest, b"id\x81\x82" + bytes(8))
+    assert table.read_changes() == {0: set()}
+
+
+@pytest.mark.parametrize("version", [4, 6])
+@pytest.mark.parametrize("is_redirected", [False, True])
+def test_the_gateways_resolver_is_noted_apart_from_its_upstream(
+    lab: Lab, table: TrafficTable, version: int, is_redirected: bool
+) -> None:
+    gateway = str(ip_interface(SHARED_ADDRESSES[version]).ip)
+    redirect = f"udp dport 53 dnat {'ip' if version == 4 else 'ip6'} to {gateway}"
+    with (
+        changed(lab.a.namespace, rule("prerouting", redirect, "nat", -100)),
+        open_udp(lab.router, SERVERS[version], 53) as server,
+        open_udp(lab.a.namespace, gateway, 53) as resolver,
+        open_udp(lab.a.namespace, str(ip_interface(WAN_ADDRESSES[version]).ip)) as upstream,
+        open_udp(lab.client, GUESTS[version]) as guest,
+    ):
+        guest.sendto(b"?", (SERVERS[version] if is_redirected else gateway, 53))
+        answer(resolver, guest)
+        upstream.sendto(b"?", server.getsockname())
+        (flow,) = table.read_flows("tried", f"resolver{version}")
+        answer(server, upstream)
+    assert [list(table.read_flows(name, f"resolver{version}")) for name in ("tried", "answered")] == [[], [flow]]
+    assert list_sets_with_guest(table, version, Kind.LOOKUP) == {"relayed"}
+    assert table.read_changes() == {int(version == 6): set()}
+
+
+@pytest.mark.parametrize("version", [4, 6])
+def test_the_gateways_connections_and_the_peers_check_belong_to_no_guest(
+    lab: Lab, table: TrafficTable, version: int
+) -> None:
+    with lab.a.namespace.entered():
+        socket.create_connection((SERVERS[version], 443), 5).close()
+    with lab.client.entered(), suppress(GuestProbeFailed):
+        probe_dns(str(ip_interface(SHARED_ADDRESSES[version]).ip), "example.org", 0.1)
+    assert [len(table.read_flows(name, f"proxy{version}")) for name in ("tried", "answered")] == [0, 1]
+    assert not table.read_changes()
+
+
+def test_one_busy_guest_does_not_fill_the_sets(lab: Lab, table: TrafficTable) -> None:
+    with open_udp(lab.client, GUESTS[4]) as guest:
+        for port in range(2000, 4000):
+            guest.sendto(b"?", (SERVERS[4], port))
+    assert all(0 < len(table.read_flows(name, 0)) < 200 for name in ("tried", "left"))
 
 
 def test_guests_who_are_served_through_a_bridge_are_good_news(lab: Lab, table: TrafficTable) -> None:
     bridge = "ip link add br0 up type bridge; ip link set lan1 master br0", "ip link del br0"
     with changed(lab.a.namespace, bridge):
         wait_until(lambda: connect(lab, 4))
-        wait_until(lambda: table.read_changes()[0] == {0}, timeout_s=2)
+        wait_until(lambda: table.read_changes() == {0: {Kind.CONNECTION}}, timeout_s=2)
     wait_until(lambda: connect(lab, 4) and connect(lab, 6))
 
 
 def test_an_old_connection_is_no_good_news(lab: Lab, table: TrafficTable) -> None:
     with open_line(lab, 4) as line:
         line.connect((SERVERS[4], 443))
-        wait_until(lambda: table.read_changes()[0] == {0}, timeout_s=2)
+        wait_until(lambda: table.read_changes() == {0: {Kind.CONNECTION}}, timeout_s=2)
         line.sendall(bytes(10_000))
-    assert table.read_changes() == (set(), set())
+    assert table.read_changes() == {}
 
 
 @pytest.mark.parametrize("version", [4, 6])
 def test_a_ping_can_be_bad_news_but_serves_nobody(lab: Lab, table: TrafficTable, version: int) -> None:
     with changed(lab.a.namespace, SITES["replies dropped"][0]):
         ping(lab, version)
-    assert list_sets_with_guest(table, version, pings=True) == {"tried", "owed"}
+    assert list_sets_with_guest(table, version, Kind.PING) == {"tried", "left"}
     ping(lab, version)
-    assert list_sets_with_guest(table, version, pings=True) == {"answered"}
-    assert not table.read_changes()[0]
+    assert list_sets_with_guest(table, version, Kind.PING) == {"left", "answered"}
+    assert table.read_changes() == {int(version == 6): {Kind.PING}}
 
 
 @pytest.mark.parametrize("version", [4, 6])
@@ -150,18 +226,16 @@ def test_a_guest_who_gets_no_answer_from_the_gateway_itself_is_noted(
     astray = f"-{version} rule {{}} from {gateway} lookup 100", f"route {{}} default via {ROUTERS[version]} table 100"
     with changed(lab.a.namespace, entry(astray[0])), changed(lab.a.namespace, entry(astray[1])):
         subprocess.run(command, capture_output=True)
-    assert list(table.read_guests("asked", int(version == 6))) == [
-        Guest(ip_address(GUESTS[version]).packed, False, True)
-    ]
+    assert list_sets_with_guest(table, version, Kind.LOCAL) == {"tried"}
     subprocess.run(command, capture_output=True)
-    assert not table.read_guests("asked", int(version == 6))
-    assert table.read_changes() == (set(), {int(version == 6)})
+    assert not list_sets_with_guest(table, version, Kind.LOCAL)
+    assert table.read_changes() == {int(version == 6): set()}
 
 
 def test_test_packets_are_not_noted(lab: Lab, table: TrafficTable) -> None:
     with lab.a.namespace.entered(), closing(Tracer()) as tracer:
         assert all(tracer.trace(path, active=True).passed for path in PATHS)
-    assert table.read_changes() == (set(), set())
+    assert table.read_changes() == {}
 
 
 def test_forged_addresses_fill_the_sets_but_hide_no_good_news(lab: Lab, table: TrafficTable) -> None:
@@ -176,8 +250,8 @@ def test_forged_addresses_fill_the_sets_but_hide_no_good_news(lab: Lab, table: T
             with suppress(BlockingIOError):
                 forger.sendto(build_ip_packet(source, server, socket.IPPROTO_TCP, syn, 64), (SERVERS[4], 0))
         assert connect(lab, 4)
-    assert 100 < len(table.read_guests("tried", 0)) <= 1024
-    assert table.read_changes()[0] == {0}
+    assert 100 < len(table.read_flows("tried", 0)) <= 1024
+    assert table.read_changes() == {0: {Kind.CONNECTION}}
 
 
 def test_a_saved_rule_set_can_be_loaded_again(lab: Lab, table: TrafficTable) -> None:
@@ -186,6 +260,9 @@ def test_a_saved_rule_set_can_be_loaded_again(lab: Lab, table: TrafficTable) -> 
     gateway = lab.a.namespace
     gateway.run("nft", "-f", "-", stdin="flush ruleset\n" + gateway.run("nft", "list", "ruleset"))
     assert table.maintain(PATHS)
+    table.read_changes()
+    assert connect(lab, 6)
+    wait_until(lambda: list_sets_with_guest(table, 6) == {"left", "answered"})
 
 
 def test_the_firewall_check_finds_nothing_in_the_table(lab: Lab, table: TrafficTable) -> None:

@@ -138,6 +138,7 @@ class FakeHeartbeat:
             "guest_path": {"ports": ["lan0"], "uplinks": [], "served_s": None} if self.membership else None,
             "unanswered_s": {},
             "unanswered_by_peer": [],
+            "unreached_by_peer": [],
             "pair_proofs": [],
             "data": {"synchronous": False, "degraded_since_s": None, "follower": None, "stale": None},
             "counters": {},

@@ -53,6 +53,7 @@ class Snapshot(TypedDict):
     guest_path: GuestPathStatus | None
     unanswered_s: dict[str, float]
     unanswered_by_peer: list[str]
+    unreached_by_peer: list[str]  #: the ports on which the peer has lost the virtual IP
     alarms: list[AlarmStatus]
     pair_proofs: list[Proof]
     preference: PreferenceStatus | None

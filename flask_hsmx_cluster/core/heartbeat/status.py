@@ -437,6 +437,7 @@ def snapshot(
             "guest_path": None,
             "unanswered_s": {},
             "unanswered_by_peer": [],
+            "unreached_by_peer": [],
             "alarms": [],
             "pair_proofs": [build_missing_peer_readiness_check(NO_CLUSTER, boot_time_s())],
             "preference": None,
@@ -474,6 +475,11 @@ def snapshot(
         },
         "unanswered_s": core.doubts.get_unanswered_ages(),
         "unanswered_by_peer": sorted(core.faults.unanswered_by_peer),
+        "unreached_by_peer": [
+            port
+            for port, report in zip(core.ports, core.peer_ports(), strict=False)
+            if report.unseen or (port in core.doubts.reached and not report.answered)
+        ],
         "alarms": registry.as_dicts(now),
         "pair_proofs": list(list_pair_readiness_checks(core, now)),
         "preference": _build_preference_status(core),

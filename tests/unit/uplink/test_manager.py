@@ -19,11 +19,13 @@ from flask_hsmx_cluster.core.settings.networks import Network, Route
 from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.uplink import manager, traffic_manager
+from flask_hsmx_cluster.uplink.flows import Destination, Flow, Kind
 from flask_hsmx_cluster.uplink.manager import UplinkManager
 from flask_hsmx_cluster.uplink.model import Step, UplinkTestResult, list_guest_paths
 from flask_hsmx_cluster.uplink.peer_api import MAX_SAMPLE, ExchangeUplinkReports, ShareServedGuests
+from flask_hsmx_cluster.uplink.traffic import ANSWER_MEMORY_S
 from flask_hsmx_cluster.uplink.traffic_manager import TrafficManager
-from flask_hsmx_cluster.uplink.traffic_table import ANSWER_MEMORY_S, ATTEMPT_MEMORY_S, Guest
+from flask_hsmx_cluster.uplink.traffic_rules import MEMORY_S
 from tests.unit.agent_core import make_core
 from tests.unit.settings.examples import GOOD
 
@@ -33,6 +35,9 @@ WORKING = (Step.CARRIER, Step.ROUTER, Step.ROUTE, Step.FORWARD, Step.NAT, Step.R
 NO_UPLINK = UplinkTestResult({Step.ROUTE: False})
 PORTAL = UplinkTestResult({Step.CARRIER: True, Step.ROUTER: True, Step.ROUTE: True}, "wan0", portal=True)
 NOTHING = Traffic("lan0")
+SITES = [Destination(bytes((198, 51, 100, number)), Kind.CONNECTION, 443) for number in range(5)]
+GATEWAY = Destination(bytes((10, 0, 0, 100)), Kind.LOCAL, 80)
+OWN_RESOLVER = Destination(GATEWAY.address, Kind.LOOKUP, 53)
 
 
 def failing(*steps: Step) -> UplinkTestResult:
@@ -46,33 +51,26 @@ class Table:
         self.pair = pair
         self.exists = True
         self.sets = {}
-        self.changes = set(), set()
+        self.changes = {}
 
     def maintain(self, _paths):
         return self.exists
 
     def read_changes(self):
-        changes, self.changes = self.changes, (set(), set())
+        changes, self.changes = self.changes, {}
         return changes
 
-    def read_guests(self, name, network):
-        oldest = self.pair.now - (ANSWER_MEMORY_S if name == "answered" else ATTEMPT_MEMORY_S)
-        return {guest: at for guest, at in self.sets.get((name, network), {}).items() if at > oldest}
+    def read_flows(self, name, owner):
+        return {flow: at for flow, at in self.sets.get((name, owner), {}).items() if at > self.pair.now - MEMORY_S}
 
-    def note(self, outcome, guest, network):
-        self.changes[1].add(network)
-        if outcome == "served":
-            self.changes[0].add(network)
-            names = ["answered"]
-        elif outcome == "resolving":
-            names = ["asked"]
-        elif outcome == "asking":
-            names, guest = ["asked"], guest._replace(is_local=True)
-        else:
-            is_owed = outcome == "left" or guest in self.read_guests("answered", network)
-            names = ["tried", "owed"] if is_owed else ["tried"]
-        for name in names:
-            self.sets.setdefault((name, network), {})[guest] = self.pair.now - 0.5
+    def note(self, outcome, guest, owner, destination):
+        flow = Flow(((10 << 24) + guest).to_bytes(4), destination)
+        if isinstance(owner, int):
+            self.changes.setdefault(owner, set()).update([flow.kind] if outcome == "served" else [])
+        self.sets.get(("tried", owner), {}).pop(flow, None)
+        names = {"served": ["answered"], "relayed": ["relayed"], "stopped": ["tried"], "left": ["tried", "left"]}
+        for name in names[outcome]:
+            self.sets.setdefault((name, owner), {})[flow] = self.pair.now - 0.5
 
 
 class Gateway:
@@ -90,7 +88,7 @@ class Gateway:
         self.peer = None
         self.table = Table(pair)
         self.due_at = {}
-        self.snapshot = {"unanswered_by_peer": []}
+        self.snapshot = {"unanswered_by_peer": [], "unreached_by_peer": []}
         heartbeat = SimpleNamespace(
             report_guests=self.report_guests, peer_revision=lambda: 1, snapshot=lambda: self.snapshot
         )
@@ -158,14 +156,18 @@ class Pair:
         self.a.peer = self.b
         self.b.peer = self.a
 
-    def run(self, seconds=20, network=0, **guests):
+    def run(self, seconds=20, network=0, to=SITES, **guests):
         """Let time pass. Each second, these guests are ``served``, are ``stopped``, or their packets have ``left``."""
+        self.play(seconds, *((outcome, numbers, network, one) for outcome, numbers in guests.items() for one in to))
+
+    def play(self, seconds, *habits):
+        """Let time pass. A habit is an outcome, its guests, their network and their destination."""
         active = self.a if self.a.role == "active" else self.b
         for _ in range(seconds):
             self.now += 1
-            for outcome, numbers in guests.items():
+            for outcome, numbers, network, destination in habits:
                 for number in numbers:
-                    active.table.note(outcome, Guest(number.to_bytes(4)), network)
+                    active.table.note(outcome, number, network, destination)
             self.a.run_due_jobs()
             self.b.run_due_jobs()
 
@@ -206,10 +208,11 @@ def test_a_network_is_served_or_unknown(pair):
 
 
 def test_several_unanswered_guests_raise_one_critical_alarm_until_one_is_served(pair):
+    pair.run(1, served=[1, 2, 3])
     pair.run(5, left=[1, 2, 3])
     assert not pair.reports
     pair.run(1, left=[1, 2, 3])
-    assert pair.a.observed.networks == (Traffic("lan0", trying=3, unanswered=3),)
+    assert pair.a.observed.networks == (Traffic("lan0", trying=3, unanswered=3, cut_off=3),)
     assert pair.alarms().startswith("critical: The provider's line seems to be down. Guests on lan0 get no answer")
     assert pair.a.state() == "not_served"
     pair.run(1, left=[1, 2, 3], served=[4])
@@ -245,7 +248,7 @@ def test_guests_who_were_served_stay_unanswered_while_they_keep_trying(pair):
 def test_ipv4_makes_up_for_ipv6_but_not_the_reverse(pair, served, broken, is_bad_news):
     pair.settings = replace(SETTINGS, networks=(Network(ip_interface("fd00::1/64"), "lan0"),))
     for _ in range(20):
-        pair.a.table.note("served", Guest(bytes(4)), served)
+        pair.a.table.note("served", 0, served, SITES[0])
         pair.run(1, broken, left=[1, 2, 3])
     assert bool(pair.reports) is is_bad_news
 
@@ -270,7 +273,7 @@ def test_guests_whom_the_peer_served_are_counted_after_a_failover(pair):
     pair.run(1, served=[1])
     pair.fail_over()
     pair.run(6, stopped=[1, 2])
-    assert pair.b.observed.networks == (Traffic("lan0", trying=2, unanswered=1, formerly_served=1),)
+    assert pair.b.observed.networks == (Traffic("lan0", trying=2, unanswered=1, formerly_served=1, cut_off=1),)
 
 
 @pytest.mark.parametrize("pause_s", [0, 20])
@@ -286,9 +289,10 @@ def test_guests_who_got_nothing_before_the_failover_are_not_formerly_served(pair
 @pytest.mark.parametrize(("before_s", "formerly_served"), [(0, 1), (3, 0)])
 def test_a_served_guest_whose_dns_fails_only_since_the_failover_is_counted(pair, before_s, formerly_served):
     pair.run(1, served=[1])
-    pair.run(before_s, resolving=[1])
+    pair.run(6, to=[OWN_RESOLVER], relayed=[1])
+    pair.run(before_s, to=[OWN_RESOLVER], stopped=[1])
     pair.fail_over()
-    pair.run(6, resolving=[1])
+    pair.run(6, to=[OWN_RESOLVER], stopped=[1])
     assert pair.b.observed.networks[0].formerly_served == formerly_served
 
 
@@ -308,10 +312,10 @@ def test_an_outage_outlasts_its_failover_until_a_guest_is_served(pair, ports, gu
     pair.b.snapshot["unanswered_by_peer"] = ports
     pair.fail_over()
     pair.run(stopped=guests)
-    assert ("critical" in pair.b.alarms()) == is_outage
+    assert (pair.b.state() == "not_served") == is_outage
     pair.run(2, network=1, served=[9])
     pair.run(40, stopped=guests)
-    assert "critical" not in pair.b.alarms()
+    assert pair.b.state() != "not_served"
 
 
 def test_a_sample_counts_for_one_term_only(pair):
@@ -360,6 +364,8 @@ def test_no_bad_news_is_reported_while_dialling_which_is_bounded(pair, monkeypat
 
 @pytest.mark.parametrize("step", WORKING)
 def test_a_failure_that_the_peer_lacks_comes_with_the_first_bad_news(pair, step):
+    pair.run(1, served=[1])
+    pair.run(ANSWER_MEMORY_S)
     pair.a.result = failing(step)
     pair.run(6, stopped=[1])
     assert pair.verdicts() == {CheckResult.PASSES_ON_PEER}
@@ -395,11 +401,11 @@ def test_a_failure_while_guests_are_served_says_nothing_even_after_they_have_lef
 def test_a_guest_whom_the_gateway_itself_ignores_counts_only_with_a_failed_test(pair):
     pair.run(1, served=[1, 2, 3])
     pair.fail_over()
-    pair.run(asking=[1, 2, 3])
+    pair.run(to=[GATEWAY], stopped=[1, 2, 3])
     assert (pair.b.observed.networks, pair.alarms()) == ((Traffic("lan0", trying=3),), "")
     pair.a.result = UplinkTestResult({Step.LOCAL_ROUTE: True})
     pair.b.result = failing(Step.LOCAL_ROUTE)
-    pair.run(asking=[1])
+    pair.run(to=[GATEWAY], stopped=[1])
     assert pair.b.verdict is CheckResult.PASSES_ON_PEER
 
 

@@ -1,0 +1,61 @@
+"""A guest's new flows, by kind and destination. Addresses are packed bytes."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import NamedTuple, TypeVar
+
+#: Maximum number of guests of a network, and of destinations, that the agent remembers.
+MAX_REMEMBERED = 4096
+
+_Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
+
+
+class Kind(StrEnum):
+    """The kinds of flow that a site may treat differently. The enum values are sent to the peer."""
+
+    CONNECTION = "connection"  #: TCP
+    PROXIED = "proxied"  #: TCP that a transparent proxy on the gateway passes on
+    LOOKUP = "lookup"  #: a DNS query
+    DATAGRAM = "datagram"  #: other UDP
+    PING = "ping"
+    LOCAL = "local"  #: a ping or connection to the gateway itself, which a site may ignore on purpose
+
+
+class Destination(NamedTuple):
+    address: bytes
+    kind: Kind
+    port: int
+
+
+class Guest(NamedTuple):
+    """A guest's use of one kind of flow. A portal may let only some kinds through."""
+
+    address: bytes
+    kind: Kind
+
+
+class Flow(NamedTuple):
+    source: bytes
+    destination: Destination
+
+    @property
+    def kind(self) -> Kind:
+        return self.destination.kind
+
+    @property
+    def guest(self) -> Guest:
+        return Guest(self.source, self.destination.kind)
+
+
+#: Flows, each with the time of its last attempt or answer, in seconds on the boot clock.
+Flows = dict[Flow, float]
+
+
+def remember(memory: dict[_Key, _Value], key: _Key, value: _Value) -> None:
+    """Store a value as the newest. A full memory forgets its oldest."""
+    memory.pop(key, None)
+    memory[key] = value
+    if len(memory) > MAX_REMEMBERED:
+        del memory[next(iter(memory))]
