@@ -3,6 +3,8 @@
 The passive gateway's conntrackd writes each connection to the kernel as it arrives, so a takeover has nothing to do.
 The active gateway's conntrackd never writes to the kernel, so no message can harm a connection that is being served.
 That choice is part of conntrackd's configuration. conntrackd is therefore restarted shortly after each role change.
+
+The role may come back at any time, so a gateway that steps down never empties its table.
 """
 
 from __future__ import annotations
@@ -15,7 +17,6 @@ import subprocess
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from enum import Enum, auto
 from pathlib import Path
 
 from ..core.health.alarms import Alarm
@@ -26,10 +27,13 @@ from ..core.logs import FailureLog
 from ..core.values import Address
 from ..errors import ClusterError, cause_of
 from .api import ConnectionRestoreResult
+from .conntrack_keeper import Expiry, MasqueradeKeeper
 from .conntrack_links import LinkTrafficTracker, send_probes
 from .conntrack_nat import StaleTranslations, read_local_addresses
 from .conntrackd_config import (
     TABLE,
+    Mode,
+    list_fixed_own_addresses,
     parse_connection_counts,
     parse_link_counters,
     parse_setup,
@@ -47,6 +51,8 @@ _POLL_INTERVAL_S = 5.0
 #: The active gateway sends all connections again at this interval, in seconds. The kernel reports nothing while a UDP
 #: stream goes on, and the passive gateway's kernel forgets such a stream after 120 s.
 _REFRESH_INTERVAL_S = 60.0
+#: A connection that the active gateway does not send expires after this many seconds. That outlasts one refresh.
+_UNCONFIRMED_TIMEOUT_S = 90
 #: For this many seconds after conntrackd starts, the worker checks often for the peer's first message.
 _FIRST_MESSAGE_TIMEOUT_S = 15.0
 #: The active gateway's table has arrived once two ticks in a row find fewer new bytes than this, or after the timeout.
@@ -54,7 +60,7 @@ _SETTLED_BYTES = 50_000
 _FILL_TIMEOUT_S = 15.0
 #: How long conntrackd may take to start, in seconds.
 _START_TIMEOUT_S = 10.0
-#: A tick waits this many seconds for conntrackd to start or to flush, before it leaves that to the next tick.
+#: A tick waits this many seconds for conntrackd to start, before it leaves that to the next tick.
 _SHORT_WAIT_TIMEOUT_S = 0.2
 #: The first and the maximum delay before conntrackd is restarted, and the uptime that resets the delay, in seconds.
 _MIN_RESTART_DELAY_S = 1.0
@@ -66,20 +72,13 @@ _ALARM_AFTER_S = 4.0
 _FULL_SHARE = 0.98
 #: conntrackd logs each entry that the kernel refuses. Its log is emptied at this size.
 _MAX_LOG_BYTES = 1 << 20
+#: A new conntrackd sends its table, or asks for the peer's.
+_FIRST_COMMANDS = {Mode.ACTIVE: ["-B"], Mode.LISTENING: ["-n"], Mode.STANDBY: ["-f internal", "-n"]}
 _CONNTRACK_MAX = Path("/proc/sys/net/netfilter/nf_conntrack_max")
 _CONNTRACK_COUNT = Path("/proc/sys/net/netfilter/nf_conntrack_count")
 _EVENTS = Path("/proc/sys/net/netfilter/nf_conntrack_events")
 #: Matches the time, process id and level at the start of a line in conntrackd's log.
 _LOG_PREFIX = re.compile(r"\[[^]]*\] \(pid=\d+\) \[\w+\] ")
-
-
-class _Copy(Enum):
-    """The state of the passive gateway's copy of the connections, since its conntrackd started."""
-
-    OUTDATED = auto()
-    FLUSHING = auto()
-    FILLING = auto()
-    CURRENT = auto()
 
 
 class ConnectionTracking(Participant):
@@ -94,9 +93,11 @@ class ConnectionTracking(Participant):
         self._process: subprocess.Popen[bytes] | None = None
         self._ready = self._active = self._paused = self._silenced = self._hung = False
         self._no_events = self._full = self._draining = False
-        self._started_as_active = False
+        self._mode = Mode.LISTENING
         self._ignored: set[Address] = set()
-        self._copy = _Copy.OUTDATED
+        self._has_copy = False  # the active gateway's table has arrived since conntrackd started
+        self._masqueraded = MasqueradeKeeper()
+        self._expiry = Expiry()
         self._received_bytes = self._calm_ticks = 0
         self._reception = LinkTrafficTracker()
         self._translations = StaleTranslations()
@@ -132,27 +133,32 @@ class ConnectionTracking(Participant):
         return not self._transition.silenced
 
     def before_active(self) -> None:
-        was_active = self._active
+        was_serving = self._is_serving()
         self._active = True
         self._draining = False
-        if self._paused:  # The handover has failed.
+        if self._paused:  # The handover has failed, or the role has come back.
             self._paused = False
             self._send_signal(signal.SIGCONT)
-        if was_active or self._setup is None:
+        if was_serving or self._setup is None:
             return
         self._translations.watch(self._setup.peer_addresses)
         self._translations.restart_waiting()
-        if self._started_as_active or not self._is_running():
-            return
-        if self._setup.is_peer_older:
+        self._expiry.cancel()
+        if self._is_running() and (self._mode is Mode.ACTIVE or self._setup.is_peer_older):
             self._commit_cache()
-        elif self._copy is _Copy.FLUSHING:
-            self._kill()
 
     def before_passive(self) -> None:
         self._draining = self._transition.silenced
         if not self._draining:
             self._pause()
+        self._keep_masqueraded()
+
+    def _is_serving(self) -> bool:
+        return self._active and not self._draining
+
+    def _keep_masqueraded(self) -> None:
+        if self._active and self._setup is not None:
+            self._masqueraded.start()
 
     def _pause(self) -> None:
         """Stop reporting connections to the peer.
@@ -160,7 +166,7 @@ class ConnectionTracking(Participant):
         Removing a shared address closes all connections that were masqueraded behind it. The peer must keep them.
         A signal takes no time, while any command to conntrackd takes longer the more connections there are.
         """
-        if self._started_as_active:
+        if self._is_serving() or (self._active and self._mode is not Mode.LISTENING):
             self._paused = True
             self._send_signal(signal.SIGSTOP)
 
@@ -169,23 +175,25 @@ class ConnectionTracking(Participant):
         self._active = False
 
     def stop_now(self) -> None:
-        """Stop replicating connections at once, without waiting for conntrackd to execute a command."""
-        if self._process is not None:
+        """Stop reporting connections at once, without waiting for conntrackd to execute a command."""
+        if self._process is not None and self._mode is not Mode.LISTENING:
             self._silenced = True
             self._send_signal(signal.SIGKILL)
+        self._keep_masqueraded()
 
     def tick(self, now_s: float) -> None:
         """Keep conntrackd running as the role requires, and poll it."""
-        if self._draining and self._active:
-            self._pause()  # The first tick comes halfway through the drain. By then, new connections go to the peer.
         setup = self._setup
         if setup is None or (self._paused and self._active):
             return
+        if self._active and self._draining and self._mode is not Mode.LISTENING:
+            self._stop_sending()
         if self._process is not None and self._process.poll() is not None:
             self._handle_conntrackd_exit(setup, now_s)
         if self._process is not None and self._is_configuration_outdated(setup):
             self._kill()
-        if self._active:
+        if self._is_serving():
+            self._masqueraded.finish()
             self._translations.remove(now_s, (*setup.shared, *setup.aliases))
             # A hang-up closes the masqueraded connections, so the reports to the peer must stop before it.
             self.exclusive = self._translations.has_dialled_address()
@@ -197,6 +205,13 @@ class ConnectionTracking(Participant):
             if not self._silenced:  # An emergency stop interrupts commands.
                 raise
 
+    def _stop_sending(self) -> None:
+        """End conntrackd at the first tick, halfway through the drain. By then, new connections go to the peer."""
+        if self._is_running():
+            with suppress(ClusterError):  # The peer's first connections also come with its table.
+                self._run_command("-c", timeout_s=_SHORT_WAIT_TIMEOUT_S)
+        self._kill()
+
     def _supervise(self, setup: ConntrackSetup, now_s: float) -> None:
         if self._process is None:
             return
@@ -207,12 +222,16 @@ class ConnectionTracking(Participant):
                 self._send_signal(signal.SIGKILL)
             return
         is_poll_due = now_s >= self._next_poll_s
-        if self._active and now_s >= self._next_refresh_s:
+        if self._mode is Mode.ACTIVE and now_s >= self._next_refresh_s:
             self._next_refresh_s = now_s + _REFRESH_INTERVAL_S
-            self._run_command_or_kill_daemon("-R", "-B")
-        is_peer_missing = self._copy is _Copy.OUTDATED and now_s > self._started_s + _FIRST_MESSAGE_TIMEOUT_S
-        if not self._active and self._copy is not _Copy.CURRENT and (is_poll_due or not is_peer_missing):
-            self._renew_copy(setup, now_s)
+            self._run_command_or_kill_daemon("-R", "-B", "-f external")
+        if self._mode is Mode.STANDBY and not self._has_copy:
+            self._await_copy(now_s)
+        elif self._mode is Mode.LISTENING and not self._active:
+            is_due = is_poll_due or now_s <= self._started_s + _FIRST_MESSAGE_TIMEOUT_S
+            if is_due and self._has_stepped_down(setup) and self._count_received_bytes():
+                self._renew_copy(setup, now_s)
+                return
         if is_poll_due:
             self._next_poll_s = now_s + _POLL_INTERVAL_S
             self._poll(setup, now_s)
@@ -247,7 +266,7 @@ class ConnectionTracking(Participant):
             "last_commit": self._commit,
             "alarms": [alarm.as_dict() for alarm in alarms],
             "hears": self._reception.has_new_messages,
-            "heard_at": None if self._started_as_active and not self._active else self._heard_at,
+            "heard_at": None if self._paused and not self._active else self._heard_at,
             "silent": self._reception.list_silent_ports(),
         }
 
@@ -262,10 +281,12 @@ class ConnectionTracking(Participant):
         return self._ready and self._process is not None and self._process.poll() is None
 
     def _is_configuration_outdated(self, setup: ConntrackSetup) -> bool:
-        has_new_peer_address = not setup.peer_addresses.keys() <= self._ignored
-        return self._started_as_active != self._active or (self._active and has_new_peer_address)
+        if not self._is_serving():
+            return self._paused or self._mode is Mode.ACTIVE
+        return self._mode is not Mode.ACTIVE or not setup.peer_addresses.keys() <= self._ignored
 
-    def _start(self, setup: ConntrackSetup, now_s: float) -> None:
+    def _start(self, setup: ConntrackSetup, now_s: float, passive_mode: Mode = Mode.LISTENING) -> None:
+        self._mode = Mode.ACTIVE if self._is_serving() else passive_mode
         try:
             self._ignored = {*read_local_addresses(), *setup.peer_addresses}
             # Load the packet rules first, because they make the kernel load the module nf_conntrack.
@@ -274,7 +295,7 @@ class ConnectionTracking(Participant):
             file_io.write(
                 setup.config_file,
                 render_configuration(
-                    setup, self._ignored, int(_CONNTRACK_MAX.read_text()), self._first_port, active=self._active
+                    setup, self._ignored, int(_CONNTRACK_MAX.read_text()), self._first_port, mode=self._mode
                 ),
             )
             for left_behind in (setup.lock_file, setup.control_socket, setup.output_file):
@@ -286,8 +307,7 @@ class ConnectionTracking(Participant):
                     stdin=subprocess.DEVNULL,
                     stdout=output,
                     stderr=output,
-                    # A signal must also reach the child that flushes the kernel's table. And with the priority of the
-                    # agent's session, a whole table would take the processors from the guests.
+                    # With the priority of the agent's session, a whole table would take the processors from the guests.
                     start_new_session=True,
                 )
         except OSError as error:
@@ -296,9 +316,9 @@ class ConnectionTracking(Participant):
             self._record_failure(now_s, error)
         else:
             self._started_s = now_s
-            self._started_as_active = self._active
             self._ready = self._hung = self._paused = self._full = False
-            self._copy = _Copy.OUTDATED
+            self._has_copy = False
+            self._received_bytes = self._calm_ticks = 0
             self._reception.reset_counters()
             self._heard_at = None
             self._process = process
@@ -306,7 +326,8 @@ class ConnectionTracking(Participant):
 
     def _initialize_daemon(self, now_s: float) -> None:
         """Resynchronise a conntrackd that has just started, and has read the kernel's table as its own."""
-        self._run_command_or_kill_daemon("-B" if self._active else "-f internal")
+        self._run_command_or_kill_daemon(*_FIRST_COMMANDS[self._mode])
+        self._fill_deadline_s = now_s + _FILL_TIMEOUT_S
         self._next_refresh_s = now_s + _REFRESH_INTERVAL_S
         self._ready = True
         self._problem = None
@@ -321,8 +342,6 @@ class ConnectionTracking(Participant):
             self._restart_delay_s = _MIN_RESTART_DELAY_S
         if self._silenced:
             self._silenced = False
-            # Restart only after the shared addresses expire, or conntrackd would report their connections as closed.
-            self._next_start_s = now_s + setup.lease_s
             return
         output = _read_file_tail(setup.output_file).strip().splitlines()
         self._entries = {}
@@ -367,6 +386,7 @@ class ConnectionTracking(Participant):
 
     def _stop(self) -> None:
         self._kill()
+        self._masqueraded.finish()
         self._entries = {}
         if self._setup is not None:
             with suppress(ClusterError):  # if nft is missing, there are no rules to remove
@@ -374,32 +394,33 @@ class ConnectionTracking(Participant):
 
     # -- its commands ---------------------------------------------------------------------------------------------
 
+    def _has_stepped_down(self, setup: ConntrackSetup) -> bool:
+        """The worker of a restarted agent begins as passive, even on a gateway that serves."""
+        return read_local_addresses().keys().isdisjoint(setup.shared) and self._masqueraded.finish()
+
     def _renew_copy(self, setup: ConntrackSetup, now_s: float) -> None:
-        """Replace the kernel's connections with those of the active gateway, one step at a time."""
-        before = self._received_bytes
-        counters = parse_link_counters(self._run_command_or_kill_daemon("-s link"))
-        self._received_bytes = sum(link.size for link in counters.values())
-        if self._copy is _Copy.FILLING:
-            new_bytes = self._received_bytes - before
-            # One calm tick proves nothing: it may follow the request or the previous tick within milliseconds.
-            self._calm_ticks = self._calm_ticks + 1 if new_bytes < _SETTLED_BYTES else 0
-            # Silence proves nothing either: a busy conntrackd sends neither its table nor its keep-alives.
-            if new_bytes and (self._calm_ticks >= 2 or now_s > self._fill_deadline_s):
-                self._copy = _Copy.CURRENT
-                self._heard_at = self._next_poll_s = now_s
-            return
-        # The worker of a restarted agent begins as passive, even on a gateway that serves.
-        if self._copy is _Copy.OUTDATED and self._received_bytes and not _has_shared_address(setup):
-            self._copy = _Copy.FLUSHING
-            self._run_command_or_kill_daemon("-F")
-        if self._copy is _Copy.FLUSHING and _wait_briefly(lambda: not self._run_command_or_kill_daemon("-s process")):
-            self._copy = _Copy.FILLING
-            self._calm_ticks = 0
-            self._fill_deadline_s = now_s + _FILL_TIMEOUT_S
-            self._run_command_or_kill_daemon("-n")
+        """Fetch the active gateway's connections, and let those expire that were closed while nobody listened."""
+        self._expiry.begin(_UNCONFIRMED_TIMEOUT_S, {*self._ignored, *list_fixed_own_addresses(setup)})
+        self._kill()
+        self._start(setup, now_s, Mode.STANDBY)
+        self._supervise(setup, now_s)
+
+    def _await_copy(self, now_s: float) -> None:
+        new_bytes = self._count_received_bytes() - self._received_bytes
+        self._received_bytes += new_bytes
+        # One calm tick proves nothing: it may follow the request or the previous tick within milliseconds.
+        self._calm_ticks = self._calm_ticks + 1 if new_bytes < _SETTLED_BYTES else 0
+        # Silence proves nothing either: a busy conntrackd sends neither its table nor its keep-alives.
+        if new_bytes and (self._calm_ticks >= 2 or now_s > self._fill_deadline_s):
+            self._has_copy = True
+            self._expiry.confirm()
+            self._heard_at = self._next_poll_s = now_s
+
+    def _count_received_bytes(self) -> int:
+        return sum(link.size for link in parse_link_counters(self._run_command_or_kill_daemon("-s link")).values())
 
     def _commit_cache(self) -> None:
-        """Write the connections of an older peer to the kernel. Until now they were only in conntrackd's cache."""
+        """Write the peer's connections to the kernel. Until now they were only in conntrackd's cache."""
         began = time.monotonic()
         self._run_command("-c")
         self._commit = {"took_ms": round((time.monotonic() - began) * 1000, 1), "entries": self._entries.get("peer")}
@@ -425,11 +446,11 @@ class ConnectionTracking(Participant):
         counters = parse_link_counters(self._run_command_or_kill_daemon("-s link"))
         heard = self._reception.has_new_messages
         self._reception.record_counters(counters)
-        if counters and self._reception.has_new_messages and (self._active or self._copy is _Copy.CURRENT):
+        if counters and self._reception.has_new_messages and (self._mode is Mode.ACTIVE or self._has_copy):
             self._heard_at = now_s
         # The peer's conntrackd may have restarted and missed updates, so resynchronise.
         if self._reception.has_new_messages and not heard:
-            self._run_command("-B" if self._active else "-n")
+            self._run_command("-B" if self._mode is Mode.ACTIVE else "-n")
         send_probes([link for link in setup.links if link.port in counters and not counters[link.port].used])
         with suppress(OSError):
             self._no_events = _EVENTS.read_text().strip() == "0"
@@ -447,18 +468,14 @@ class ConnectionTracking(Participant):
                 Sentence("conntrackd does not answer and is being restarted: %(why)s", why=error.message)
             ) from None
 
-    def _run_command(self, *options: str) -> str:
+    def _run_command(self, *options: str, timeout_s: float = _COMMAND_TIMEOUT_S) -> str:
         assert self._setup is not None
         command = (self._setup.program, "-C", str(self._setup.config_file))
-        return "".join(nftables.run(*command, *option.split(), timeout_s=_COMMAND_TIMEOUT_S) for option in options)
-
-
-def _has_shared_address(setup: ConntrackSetup) -> bool:
-    return not read_local_addresses().keys().isdisjoint(setup.shared)
+        return "".join(nftables.run(*command, *option.split(), timeout_s=timeout_s) for option in options)
 
 
 def _wait_briefly(condition: Callable[[], bool]) -> bool:
-    return wait_until(condition, _SHORT_WAIT_TIMEOUT_S, 0.04)
+    return wait_until(condition, _SHORT_WAIT_TIMEOUT_S, 0.01)
 
 
 def _read_file_tail(file: Path) -> str:

@@ -6,45 +6,20 @@ packet is translated to this gateway's address. The kernel does this by itself o
 
 from __future__ import annotations
 
-import re
 import socket
-import sys
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import closing
 from ipaddress import ip_address
 
-from ..core.linux.netlink import (
-    NLM_F_DUMP,
-    NLMSG_DONE,
-    NLMSG_ERROR,
-    RequestSocket,
-    pack_attribute,
-    pack_request,
-    parse_attributes,
-    report_silent_kernel,
-    split_messages,
-)
+from ..core.linux.netlink import RequestSocket
 from ..core.linux.routes import list_default_routes
 from ..core.values import Address
+from .conntrack_table import delete_connections_answered_at
 
 #: How long guests wait for a PPPoE session or a lease to bring the same address, if another uplink works, in seconds.
 SAME_ADDRESS_TIMEOUT_S = 10.0
 #: The addresses are read at this interval while none is missing, in seconds.
 _READ_INTERVAL_S = 2.0
-_KERNEL_TIMEOUT_S = 5.0
-_RECEIVE_BYTES = 1 << 15
-# These are from linux/netfilter/nfnetlink_conntrack.h.
-_NETLINK_NETFILTER = 12
-_CT_GET = 0x101
-_CT_DELETE = 0x102
-_CTA_TUPLE_ORIG = 1
-_CTA_TUPLE_REPLY = 2
-_CTA_ZONE = 18
-_CTA_TUPLE_IP = 1
-_CTA_IP_V4_DST = 2
-_CTA_IP_V6_DST = 4
-_NESTED = 0x8000
-_HEADER_BYTES = 4
 
 
 def read_local_addresses() -> dict[Address, str]:
@@ -106,49 +81,3 @@ class StaleTranslations:
         for address in stale:
             del self._ports[address], self._missing_since[address]
         self._next_read_s = now_s if self._missing_since else now_s + _READ_INTERVAL_S
-
-
-def delete_connections_answered_at(addresses: Collection[Address]) -> None:
-    """Delete the kernel's tracked connections whose replies go to one of these addresses.
-
-    :raises NetworkError: the kernel did not answer.
-    """
-    attributes = (
-        pack_attribute(_CTA_IP_V4_DST if address.version == 4 else _CTA_IP_V6_DST, address.packed)
-        for address in addresses
-    )
-    # A search in the raw bytes spares parsing the hundreds of thousands of entries that stay.
-    destination = re.compile(b"|".join(map(re.escape, attributes)))
-    with report_silent_kernel(), _open_socket() as reader, _open_socket() as writer:
-        for datagram in _dump_connections(reader):
-            if destination.search(datagram) and (deletions := b"".join(_build_deletions(datagram, destination))):
-                writer.send(deletions)
-
-
-def _open_socket() -> socket.socket:
-    netlink = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
-    netlink.settimeout(_KERNEL_TIMEOUT_S)
-    return netlink
-
-
-def _dump_connections(netlink: socket.socket) -> Iterator[bytes]:
-    netlink.send(pack_request(_CT_GET, NLM_F_DUMP, bytes(_HEADER_BYTES)))
-    while True:
-        datagram = netlink.recv(_RECEIVE_BYTES)
-        *_, (kind, _sequence, body) = split_messages(datagram)
-        if kind == NLMSG_ERROR:
-            raise OSError(-int.from_bytes(body[:4], sys.byteorder, signed=True), "the dump was refused")
-        yield datagram
-        if kind == NLMSG_DONE:
-            return
-
-
-def _build_deletions(datagram: bytes, destination: re.Pattern[bytes]) -> Iterator[bytearray]:
-    for kind, _sequence, body in split_messages(datagram):
-        if kind == NLMSG_DONE:
-            return
-        entry = parse_attributes(body[_HEADER_BYTES:])
-        if destination.search(parse_attributes(memoryview(entry[_CTA_TUPLE_REPLY]))[_CTA_TUPLE_IP]):
-            original = pack_attribute(_CTA_TUPLE_ORIG | _NESTED, entry[_CTA_TUPLE_ORIG])
-            zone = pack_attribute(_CTA_ZONE, entry[_CTA_ZONE]) if _CTA_ZONE in entry else b""
-            yield pack_request(_CT_DELETE, 0, bytes(body[:_HEADER_BYTES]) + original + zone)

@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from enum import Enum, auto
+from ipaddress import ip_network
 
 from ..core.i18n.sentence import Sentence
 from ..core.linux.nftables import ToolFailed, get_family, validate_address
@@ -29,6 +31,18 @@ _EVENT_BUFFER_BYTES = 32 << 20
 _PATH = re.compile(r"/[A-Za-z0-9/._-]+")
 #: The maximum path length of conntrackd's control socket, in bytes. conntrackd truncates a longer path.
 _SOCKET_PATH_MAX = 100
+_ALL_NETWORKS = tuple(map(ip_network, ("0.0.0.0/1", "128.0.0.0/1", "::/1", "8000::/1")))
+
+
+class Mode(Enum):
+    """What a conntrackd does. A change needs a restart."""
+
+    #: It sends this kernel's connections, and only caches the peer's.
+    ACTIVE = auto()
+    #: It writes the peer's connections to the kernel, and sends none. So the peer hears of no local clean-up.
+    LISTENING = auto()
+    #: It also sends new connections, which covers the first moments after a takeover.
+    STANDBY = auto()
 
 
 @dataclass(frozen=True)
@@ -62,8 +76,13 @@ def parse_setup(data: Mapping[str, object]) -> ConntrackSetup:
     return setup
 
 
+def list_fixed_own_addresses(setup: ConntrackSetup) -> list[Address]:
+    """Return the addresses whose connections are never replicated, whatever addresses the kernel has now."""
+    return [*setup.shared, *(link.peer for link in setup.links), *map(validate_address, ("127.0.0.1", "::1"))]
+
+
 def render_configuration(
-    setup: ConntrackSetup, own: Iterable[Address], connections: int, first_port: str = "", *, active: bool
+    setup: ConntrackSetup, own: Iterable[Address], connections: int, first_port: str = "", *, mode: Mode
 ) -> str:
     """Return conntrackd's configuration.
 
@@ -71,14 +90,15 @@ def render_configuration(
     :param connections: the size of the kernel's connection table (``nf_conntrack_max``).
     :param first_port: the port of the link to use first; empty for the sync link.
     """
+    active = mode is Mode.ACTIVE
     links = sorted(setup.links, key=lambda link: link.port != first_port)
     # A table arrives faster than the kernel takes it, and up to four times after a role change. All must fit into the
     # buffer, because a conntrackd that has just started does not repeat lost messages.
     buffer_bytes = min(max(_MIN_BUFFER_BYTES, _BUFFER_BYTES_PER_CONNECTION * connections), _MAX_BUFFER_BYTES)
     event_bytes = _EVENT_BUFFER_BYTES if active else _MIN_BUFFER_BYTES
     channels = "\n".join(_render_link_section(link, buffer_bytes, first=link is links[0]) for link in links)
-    loopback = map(validate_address, ("127.0.0.1", "::1"))
-    ignored = sorted({*own, *setup.shared, *(link.peer for link in links), *loopback}, key=str)
+    local = sorted({*own, *list_fixed_own_addresses(setup)}, key=str)
+    ignored = _ALL_NETWORKS if mode is Mode.LISTENING else local
     addresses = "\n".join(f"\t\t\tIPv{address.version}_address {address}" for address in ignored)
     return f"""\
 Sync {{

@@ -146,7 +146,7 @@ class ConntrackSetup:
     :param directory: a directory that only conntrackd's files use.
     :param links: the links between the gateways, starting with the sync link. conntrackd sends on one link at a time,
         and follows the other gateway's choice.
-    :param lease_s: for how many seconds the kernel keeps a shared address that is not renewed.
+    :param lease_s: the lease of the shared addresses. After a downgrade, the worker needs it.
     :param shared: the shared addresses. Connections to them end on the gateway itself and are not replicated.
     :param is_peer_older: whether the other gateway runs version 0.1 or 0.2. Those do not refresh this kernel's entries,
         and send this gateway's own connections back to it. Their connections wait in a cache until the takeover.

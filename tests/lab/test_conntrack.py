@@ -70,6 +70,29 @@ def test_open_connections_survive_a_failover(lab: Lab, how: str) -> None:
     assert survived
 
 
+def list_translations(gateway: Gateway) -> set[str]:
+    """Return the open TCP connections to the outside, without those that are about to expire."""
+    listing = gateway.namespace.run("conntrack", "-L", "-p", "tcp", "--state", "ESTABLISHED", "-d", Lab.outside)
+    return {" ".join(fields[4:12]) for fields in map(str.split, listing.splitlines()) if int(fields[2]) > 90}
+
+
+def test_former_gateway_keeps_its_connections_without_the_peer_and_lets_closed_ones_expire(lab: Lab) -> None:
+    """So a second move finds them, however soon it comes."""
+    former = wait_for_conntrack_sync(lab)
+    new = lab.other(former)
+    earlier = list_translations(former)
+    with Conversation(lab, silent=True), Conversation(lab, silent=True):
+        kept, ended = both = list_translations(former) - earlier
+        assert within(10, lambda: both <= list_translations(new))
+        with closed(former, "sync0, backup0"):
+            former.call("failover")
+            assert within(10, lambda: not former.holds(lab.wan_ip))
+            assert within(10, lambda: not service_status(former, "conntrack")["active"])
+            assert within(10, lambda: both <= list_translations(former))
+            new.namespace.run("conntrack", "-D", "-p", "tcp", "--sport", ended.split()[2].removeprefix("sport="))
+        assert within(30, lambda: both & list_translations(former) == {kept})
+
+
 def test_a_frozen_agents_guests_keep_their_connections(lab: Lab) -> None:
     """Its kernel ends the lease, and with the address all that was masqueraded: the other gateway must not hear it."""
     active = wait_for_conntrack_sync(lab)
@@ -100,8 +123,8 @@ def test_only_connections_translated_to_a_lost_address_are_deleted(lab: Lab) -> 
     )
     lab.client.run("conntrack", "--load-file", "-", stdin="".join(entries))
     code = (
-        "from ipaddress import ip_address; from flask_hsmx_cluster.services import conntrack_nat;"
-        "conntrack_nat.delete_connections_answered_at([ip_address('203.0.113.11'), ip_address('2001:db8:1::11')])"
+        "from ipaddress import ip_address; from flask_hsmx_cluster.services import conntrack_table;"
+        "conntrack_table.delete_connections_answered_at([ip_address('203.0.113.11'), ip_address('2001:db8:1::11')])"
     )
     lab.client.run(sys.executable, "-c", code)
     left = [line for line in lab.client.run("conntrack", "-L").splitlines() if "dport=500 " in line]

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from itertools import count, pairwise
 from pathlib import Path
 from typing import Any
+from unittest.mock import create_autospec
 
 import pytest
 
@@ -17,6 +18,7 @@ from flask_hsmx_cluster.pppoe.participant import PPPoE
 from flask_hsmx_cluster.services import conntrack, conntrack_nat
 from flask_hsmx_cluster.services.conntrack import ConnectionTracking
 from flask_hsmx_cluster.services.conntrackd_config import (
+    Mode,
     parse_connection_counts,
     parse_setup,
     render_configuration,
@@ -60,7 +62,7 @@ def setup(where: Path, **changes: Any) -> dict[str, Any]:
 
 
 def test_conntrackd_config_lists_the_sync_link_before_the_backup_link() -> None:
-    text = render_configuration(parse_setup(setup(Path("/state/c"))), OWN, 262144, active=True)
+    text = render_configuration(parse_setup(setup(Path("/state/c"))), OWN, 262144, mode=Mode.ACTIVE)
     channels = re.findall(r"UDP( Default)? \{\n(.*?)\n\t\}", text, re.DOTALL)
     assert [default for default, _ in channels] == [" Default", ""]
     first, second = ([line.strip() for line in lines.splitlines()] for _, lines in channels)
@@ -83,14 +85,14 @@ def test_conntrackd_config_lists_the_sync_link_before_the_backup_link() -> None:
 
 @pytest.mark.parametrize("connections", [65_536, 262_144, 10_485_760])
 def test_receive_buffer_holds_all_tables_of_a_role_change_if_the_kernel_allows(connections: int) -> None:
-    text = render_configuration(parse_setup(setup(Path("/state/c"))), OWN, connections, active=False)
+    text = render_configuration(parse_setup(setup(Path("/state/c"))), OWN, connections, mode=Mode.STANDBY)
     (size,) = set(map(int, re.findall(r"RcvSocketBuffer (\d+)", text)))
     table_bytes = 150 * connections  # as /proc/net/udp shows it
     assert min(4 * table_bytes, 2**31 - 2) <= 2 * size < 2**31
 
 
 def test_connections_of_the_gateways_themselves_are_not_replicated() -> None:
-    text = render_configuration(parse_setup(setup(Path("/state/c"))), OWN, 262144, active=True)
+    text = render_configuration(parse_setup(setup(Path("/state/c"))), OWN, 262144, mode=Mode.ACTIVE)
     ignored = re.search(r"Address Ignore \{\n(.*?)\n\t\t\}", text, re.DOTALL)
     assert ignored
     assert {line.strip() for line in ignored[1].splitlines()} == {
@@ -189,8 +191,10 @@ def deleted(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 @pytest.fixture
 def tracking(nft_commands, local, deleted, monkeypatch: pytest.MonkeyPatch) -> Iterator[ConnectionTracking]:
     """Return a participant with timeouts long enough for an overloaded machine."""
-    for limit in ("_START_TIMEOUT_S", "_FIRST_MESSAGE_TIMEOUT_S"):
+    for limit in ("_START_TIMEOUT_S", "_FIRST_MESSAGE_TIMEOUT_S", "_SHORT_WAIT_TIMEOUT_S"):
         monkeypatch.setattr(conntrack, limit, 6000.0)
+    for part in ("MasqueradeKeeper", "Expiry"):  # they would change this machine's table
+        monkeypatch.setattr(conntrack, part, create_autospec(getattr(conntrack, part)))
     participant = ConnectionTracking(Transition())
     yield participant
     participant.configure({})
@@ -208,7 +212,6 @@ def create_fake_conntrackd(directory: Path, daemon: str = 'touch "$(dirname "$2"
     program.chmod(0o755)
     (directory / "statistics").write_text(STATISTICS)
     (directory / "statisticslink").touch()
-    (directory / "statisticsprocess").touch()
     return str(program)
 
 
@@ -219,6 +222,10 @@ def receive(directory: Path, size: int) -> None:
 
 def writes_to_kernel(directory: Path) -> bool:
     return "DisableExternalCache On" in (directory / "c" / "conntrackd.conf").read_text()
+
+
+def only_listens(directory: Path) -> bool:
+    return "IPv4_address 0.0.0.0/1" in (directory / "c" / "conntrackd.conf").read_text()
 
 
 def is_paused(tracking: ConnectionTracking) -> bool:
@@ -283,7 +290,7 @@ def test_only_the_passive_gateways_conntrackd_writes_to_the_kernel(tmp_path, tra
     tracking.tick(now_s)
     tick_until(tracking, lambda: is_running(tracking), now_s)
     assert writes_to_kernel(tmp_path)
-    assert take_new_commands(tmp_path) == ["-f internal"]
+    assert take_new_commands(tmp_path) == ["-n"]
 
 
 def test_handover_pauses_conntrackd_and_a_failed_one_resumes_it(tmp_path, tracking) -> None:
@@ -304,20 +311,18 @@ def test_active_gateway_sends_all_connections_again_before_a_udp_stream_expires(
     tracking.tick(now_s + 30)
     assert take_new_commands(tmp_path) == []
     tracking.tick(now_s + 60)
-    assert take_new_commands(tmp_path) == ["-R", "-B"]
+    assert take_new_commands(tmp_path) == ["-R", "-B", "-f external"]
 
 
-def test_passive_gateway_is_ready_only_after_it_has_flushed_and_fetched_the_connections(tmp_path, tracking) -> None:
+def test_passive_gateway_is_ready_only_after_it_has_fetched_the_connections(tmp_path, tracking) -> None:
     now_s = count(start(tracking, tmp_path), 0.5)
     tracking.tick(next(now_s))
     assert take_new_commands(tmp_path) == [], "the connections stay while nobody can send new ones"
     receive(tmp_path, 8)
-    (tmp_path / "statisticsprocess").write_text("PID=7 type=flush\n")
-    tracking.tick(next(now_s))
-    assert take_new_commands(tmp_path) == ["-F"]
-    (tmp_path / "statisticsprocess").write_text("")
-    tracking.tick(next(now_s))
-    assert take_new_commands(tmp_path) == ["-n"]
+    assert only_listens(tmp_path)
+    tick_until(tracking, lambda: not only_listens(tmp_path) and is_running(tracking), next(now_s))
+    tracking._expiry.begin.assert_called_once()
+    assert take_new_commands(tmp_path) == ["-f internal", "-n"]
     for size, step in ((16, "a keep-alive"), (16, "silence"), (1_000_000, "the table"), (1_000_000, "silence")):
         receive(tmp_path, size)
         tracking.tick(next(now_s))
@@ -327,7 +332,31 @@ def test_passive_gateway_is_ready_only_after_it_has_flushed_and_fetched_the_conn
     assert tracking.status()["heard_at"] is not None
 
 
-def test_gateway_with_a_shared_address_never_flushes_its_connections(tmp_path, tracking, local) -> None:
+@pytest.mark.parametrize("ticks", [0, 1])
+def test_role_that_comes_back_during_the_drain_finds_the_peers_first_connections(tmp_path, tracking, ticks) -> None:
+    now_s = start(tracking, tmp_path, active=True)
+    tracking._transition.silenced = True
+    tracking.before_passive()
+    tracking._masqueraded.start.assert_called_once()
+    if ticks:
+        tracking.tick(now_s)
+        assert only_listens(tmp_path) and writes_to_kernel(tmp_path)
+    tracking._expiry.reset_mock()
+    tracking.before_active()
+    tracking._expiry.cancel.assert_called_once()
+    assert take_new_commands(tmp_path) == ["-c", *["-n"] * ticks]
+
+
+def test_gateway_that_hands_back_at_once_reports_no_closed_connections(tmp_path, tracking) -> None:
+    now_s = start(tracking, tmp_path)
+    receive(tmp_path, 8)
+    tracking.tick(now_s)
+    tracking.before_active()
+    tracking.before_passive()
+    assert within(10, lambda: is_paused(tracking))
+
+
+def test_gateway_with_a_shared_address_lets_no_connection_expire(tmp_path, tracking, local) -> None:
     local[validate_address("10.0.0.100")] = "lan0"
     now_s = start(tracking, tmp_path)
     receive(tmp_path, 8)
@@ -524,21 +553,16 @@ def test_crashing_conntrackd_restarts_with_back_off_and_raises_an_alarm(
     assert [alarm["key"] for alarm in status["alarms"]] == ["conntrack"]
 
 
-def test_emergency_stop_kills_conntrackd_and_it_restarts_later(
+def test_emergency_stop_kills_conntrackd_and_the_next_one_only_listens(
     tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
 ) -> None:
-    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
-    now_s = tick_until(tracking, lambda: is_running(tracking))
-    tracking.before_active()
-    tracking.after_active()
+    now_s = start(tracking, tmp_path, active=True)
     tracking.stop_now()
     tracking.after_passive()
     assert tracking._process is not None
     tracking._process.wait(10 * STARVED)
-    for later_s in (0.5, 1.0, 2.4):
-        tracking.tick(now_s + later_s)
-        assert tracking._process is None, "with its address the kernel ends connections: nobody must hear of that"
-    tick_until(tracking, lambda: is_running(tracking), now_s + 2.5)
+    tick_until(tracking, lambda: is_running(tracking), now_s)
+    assert only_listens(tmp_path), "with its address the kernel ends connections: nobody must hear of that"
     assert not tracking.status()["alarms"]
 
 
@@ -559,6 +583,8 @@ Poll = Callable[[int, int], tuple[bool, list[str]]]
 def poll(tmp_path: Path, tracking: ConnectionTracking) -> Poll:
     """Poll with these total counts of messages on the sync link and of probes on the backup link."""
     now_s = count(start(tracking, tmp_path) + 5, 5)
+    receive(tmp_path, 8)
+    tracking.tick(next(now_s))
 
     def after(messages: int, probes: int) -> tuple[bool, list[str]]:
         text = LINK.format("sync0", "ACTIVE", 8 * messages, messages) + LINK.format("backup0.7", "BACKUP", 0, probes)
