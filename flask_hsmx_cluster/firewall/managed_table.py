@@ -45,8 +45,8 @@ class ManagedTable:
 
     def _list_table(self) -> str:
         try:
-            # --terse omits set elements, which change often.
-            return nftables.run("nft", "--terse", f"list table {self._family} {self._name}")
+            # --terse omits set elements, which change often. The handle reveals a saved copy, with stale elements.
+            return nftables.run("nft", "--terse", "--handle", f"list table {self._family} {self._name}")
         except ToolFailed:
             return ""
 

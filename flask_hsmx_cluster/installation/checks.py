@@ -29,6 +29,7 @@ from ..core.settings.model import Settings, from_dict
 from ..core.values import Json
 from ..core.web.state import state
 from ..errors import AgentUnavailable, ClusterError, Finding, cause_of
+from ..firewall.saved_rules import check_saved_rules
 from ..pppoe import pppd
 from ..replication import commands as database
 from ..replication.manager import list_link_addresses
@@ -160,12 +161,11 @@ def check_network(host: Machine) -> list[Finding] | None:
 
 
 def check_firewall(host: Machine) -> list[Finding] | None:
-    """Check that the firewall admits the peer and nobody else."""
-    return (
-        [finding for finding in host.preflight if finding.key in _FIREWALL_FINDINGS]
-        if "firewall" in host.checked
-        else None
-    )
+    """Check that the firewall admits the peer and nobody else, and that it will load at boot."""
+    saved = list(check_saved_rules())
+    if "firewall" not in host.checked:
+        return saved or None
+    return [*(finding for finding in host.preflight if finding.key in _FIREWALL_FINDINGS), *saved]
 
 
 def check_firmware(host: Machine) -> list[Finding]:

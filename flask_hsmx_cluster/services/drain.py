@@ -7,6 +7,7 @@ The silence ends by itself, but only after the addresses' lease has.
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 
@@ -42,10 +43,14 @@ chain received {
     tcp flags & (syn | ack) == syn ip daddr @ipv4 drop
     tcp flags & (syn | ack) == syn ip6 daddr @ipv6 drop
 }"""
-#: A frame from the virtual MAC would turn the switch back to this gateway.
+#: A frame from the virtual MAC would turn the switch back to this gateway. The agent's own announcements must pass
+#: if the role comes back. The chain names the port, because a saved rule set would never find the virtual MAC's device
+#: at boot. It comes before the chain of ``network/steering.py``, which learns from these frames.
 _NETDEV_CHAIN = """
 chain sent_{index} {{
-    type filter hook egress device "{device}" priority 300;
+    type filter hook egress device "{port}" priority 299;
+    meta skuid {uid} ether type arp accept
+    meta skuid {uid} icmpv6 type {{ nd-neighbor-advert, nd-router-advert }} accept
     ether saddr @macs ether saddr set {mac}
 }}"""
 
@@ -65,7 +70,7 @@ class Drain(Participant):
         self._setup = read(DrainSetup, setup)
         if not self._transition.silenced:
             with suppress(nftables.ToolFailed):
-                self._end_silence()  # of a worker that was killed
+                self._end_silence()  # of a worker that was killed, or of a saved rule set
 
     def is_awaited(self, stage: Stage) -> bool:
         return stage is Stage.BEFORE_PASSIVE and self._transition.drains
@@ -122,9 +127,9 @@ def render_tables(leases: Mapping[Address, int], ports: Sequence[Port], leased_p
     hidden = (port for port in ports if port.name != leased_port)
     virtual = {port: by_name[name] for port in hidden if (name := device_name(port.name)) in by_name}
     macs = build_set("macs", "ether_addr", (device.mac for device in virtual.values()))
-    chains = (
-        _NETDEV_CHAIN.format(index=device.index, device=nftables.validate_port(device.name), mac=port.mac)
-        for port, device in virtual.items()
+    chains = "".join(
+        _NETDEV_CHAIN.format(index=port.index, port=nftables.validate_port(port.name), mac=port.mac, uid=os.geteuid())
+        for port in virtual
     )
-    bodies = {"arp": ipv4 + _ARP_CHAIN, "inet": ipv4 + ipv6 + _INET_CHAINS, "netdev": macs + "".join(chains)}
+    bodies = {"arp": ipv4 + _ARP_CHAIN, "inet": ipv4 + ipv6 + _INET_CHAINS, "netdev": chains and macs + chains}
     return "".join(nftables.build_replace_script(TABLE, body, family) for family, body in bodies.items())
