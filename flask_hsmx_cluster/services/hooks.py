@@ -258,6 +258,7 @@ class Hooks(Participant):
         self._running: Program | None = None
         self._outcomes: dict[tuple[str, str], _HookResult] = {}
         self._is_passive = True
+        self._ran_at_drain = False  # the ``after_passive`` hooks of this handover have been started
         self._ran_read_only = False  # the ``after_active`` hooks ran while writes waited
         self._obstacle = ""  # why a hook's command could not be run
         self._inspected_at: float | None = None
@@ -275,7 +276,7 @@ class Hooks(Participant):
         return any(hook.step == stage for hook in self._hooks)
 
     def before_active(self) -> None:
-        self._is_passive = False
+        self._is_passive = self._ran_at_drain = False
         self._ran_read_only = False
         self._call_hooks("before_active", "active")
 
@@ -287,12 +288,18 @@ class Hooks(Participant):
         self._ran_read_only = False
         self._call_hooks("before_passive", "passive")
 
-    def after_passive(self) -> None:
-        self._is_passive = True
+    def at_drain(self) -> None:
+        """Hosts rely on ``after_passive`` starting before the peer's ``after_active``, so it can't await the drain."""
+        self._is_passive = self._ran_at_drain = True
         self._call_hooks("after_passive", "passive")
 
+    def after_passive(self) -> None:
+        self._is_passive = True
+        if not self._ran_at_drain:
+            self._call_hooks("after_passive", "passive")
+
     def stop_now(self) -> None:
-        if (running := self._running) is not None:
+        if (running := self._running) is not None and not self._ran_at_drain:
             running.send(signal.SIGKILL)
 
     def tick(self, now_s: float) -> None:

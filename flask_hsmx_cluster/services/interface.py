@@ -1,8 +1,9 @@
 """The interface of a participant: a component that starts and stops with the role.
 
 Becoming active: data; :meth:`Participant.before_active`; all addresses in one batch; announcements;
-:meth:`Participant.after_active`. A handover on request: :meth:`Participant.before_passive`; last writes; the
-drain; addresses go; :meth:`Participant.after_passive`. A gateway that loses its role otherwise has only the last step.
+:meth:`Participant.after_active`. A handover on request: :meth:`Participant.before_passive`; last writes;
+:meth:`Participant.at_drain` and the drain, if there is one; addresses go; :meth:`Participant.after_passive`.
+A gateway that loses its role otherwise has only the last step.
 
 Each participant has one thread, on which all its methods are called but two: :meth:`Participant.stop_now` and
 :meth:`Participant.status` come from other threads, at any time. That thread lives as long as the process, so that
@@ -66,7 +67,10 @@ class Participant:
 
         A step begins only when a running ``tick`` has ended, so even an empty one could delay the guests.
         """
-        return bool(getattr(self, stage.value) != MethodType(getattr(Participant, stage.value), self))
+        return self.has_step(stage.value)
+
+    def has_step(self, step: str) -> bool:
+        return bool(getattr(self, step) != MethodType(getattr(Participant, step), self))
 
     def before_active(self) -> None:
         """Called before the shared addresses are added. All participants together may take one second."""
@@ -76,6 +80,9 @@ class Participant:
 
     def before_passive(self) -> None:
         """Called in a requested handover, before the shared addresses are removed. The peer waits, so be quick."""
+
+    def at_drain(self) -> None:
+        """Called as the role goes to the peer, if the shared addresses stay for a drain. Nobody waits for it."""
 
     def after_passive(self) -> None:
         """Stop all active-only work. Called on all participants in parallel, after the shared addresses are removed."""

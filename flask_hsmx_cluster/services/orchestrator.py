@@ -96,6 +96,13 @@ class Orchestrator:
             self._wanted = (stage, turn)
             self._changed.notify_all()
 
+    def report_grant(self) -> None:
+        """Start the step ``at_drain``, without waiting for it."""
+        executors = [executor for executor in self._executors if executor.participant.has_step("at_drain")]
+        self._abort_busy_steps(executors)
+        for executor in executors:
+            self._submit_step(executor, Stage.BEFORE_PASSIVE, "at_drain")
+
     def configure(self, setups: Mapping[str, Mapping[str, object]]) -> None:
         """Pass each participant its own configuration, and wait until all participants have applied theirs.
 
@@ -180,10 +187,10 @@ class Orchestrator:
                     self._run_stage(Stage.BEFORE_ACTIVE, BEFORE_STAGE_TIMEOUT_S)
                 self._run_stage(stage, AFTER_STEP_TIMEOUT_S)
             case Stage.BEFORE_PASSIVE:
-                self._abort_busy_steps()
+                self._abort_busy_steps(self._executors)
                 self._run_stage(stage, BEFORE_STAGE_TIMEOUT_S)
             case Stage.PASSIVE:
-                self._abort_busy_steps()
+                self._abort_busy_steps(self._executors)
                 self._run_stage(stage, AFTER_STEP_TIMEOUT_S)
         if self._wanted == self._current == (stage, turn):
             self._reached(stage, turn)
@@ -267,10 +274,10 @@ class Orchestrator:
 
         return executor.submit(run_step)
 
-    def _abort_busy_steps(self) -> None:
+    def _abort_busy_steps(self, executors: Sequence[_StepExecutor]) -> None:
         """On losing the role, abort participants that are still busy with an earlier step."""
         with self._changed:
-            for executor in self._executors:
+            for executor in executors:
                 if executor.busy:
                     executor.abort(partial(self._stop, executor))
 

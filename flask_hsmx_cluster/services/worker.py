@@ -60,7 +60,7 @@ class ServicesWorker:
         """Handle the agent's requests until the agent disconnects. Call :meth:`end` afterwards."""
         threading.Thread(target=self._serve_configuration_and_report_requests, name="slow socket", daemon=True).start()
         threading.Thread(target=self._run_watchdog, name="watch", daemon=True).start()
-        turn = None
+        turn = granted_turn = None
         while (message := self._fast_socket.read()) is not None:
             # The watchdog uses the time at which the agent sent the message, not the time at which it was read.
             self._heard_at = max(self._heard_at, message["at"])
@@ -80,6 +80,9 @@ class ServicesWorker:
                     turn = request.turn
                     self._transition.at = message["at"]
                 self._orchestrator.request_stage(Stage(request.stage), request.turn)
+                if request.granted and request.turn != granted_turn:
+                    granted_turn = request.turn
+                    self._orchestrator.report_grant()
 
     def _run_watchdog(self) -> None:
         """Stop active-only services when the agent has been silent for too long."""

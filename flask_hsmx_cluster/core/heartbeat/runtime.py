@@ -526,7 +526,9 @@ class NodeRuntime:
         self.announcer.stop()
         self.advertiser.stop()
         self._forget_term()
-        if not boot_time_s() < self.drained_at() < NEVER:  # a drain that is under way removes them at its end
+        if boot_time_s() < self.drained_at() < NEVER:  # a drain that is under way removes them at its end
+            self.services.report_grant(self.core.why, self.core.term)
+        else:
             self._remove_addresses()
 
     def _remove_addresses(self) -> None:

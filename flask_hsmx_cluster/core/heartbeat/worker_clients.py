@@ -262,7 +262,7 @@ class ServicesClient(WorkerClient):
         self._stage: StageName = PASSIVE
         self._turn = 0
         self._reason = ""
-        self._released = self._drains = False
+        self._released = self._drains = self._granted = False
         self._term = NO_TERM
         #: whether any service or hook follows the role
         self.follow = False
@@ -299,8 +299,16 @@ class ServicesClient(WorkerClient):
         self._term = term
         self._released = released
         self._drains = drains and self.can_drain
+        self._granted = False
         self.drained_at = NEVER
         return self._send_stage(boot_time_s()) and stage in self.awaited
+
+    def report_grant(self, reason: str, term: Term) -> None:
+        """Tell the worker that this gateway is passive, while its drain goes on."""
+        self._granted = True
+        self._reason = reason
+        self._term = term
+        self._send_stage(boot_time_s())
 
     def feed_watchdog(self, at: float) -> None:
         """Feed the worker's watchdog, and repeat the current stage.
@@ -317,6 +325,7 @@ class ServicesClient(WorkerClient):
             term=self._term.counter,
             released=self._released,
             drains=self._drains,
+            granted=self._granted,
             needs_data=self.needs_database,
             writes_wait=self.writes_wait,
             commits_wait_until=self.commits_wait_until,

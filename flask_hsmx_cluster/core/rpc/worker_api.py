@@ -133,6 +133,7 @@ class SetStage(WorkerRequest[None], name="stage"):
     term: int
     released: bool  #: the peer's active-only services have certainly stopped
     drains: bool = False  #: the shared addresses are to be silenced before the handover
+    granted: bool = False  #: the role is handed over, and the silenced addresses are still set
     needs_data: bool = True  #: a service or hook that runs before the claim may use the database or the files
     writes_wait: bool = False  #: the gateway is active, but its writes wait for the peer's data
     commits_wait_until: float = 0.0  #: until when commits may wait for the peer to follow, on the boot clock

@@ -58,6 +58,7 @@ class LoggingParticipant:
 
     exclusive = False
     is_awaited = Participant.is_awaited
+    has_step = Participant.has_step
 
     def __init__(self, name: str, log: list[str], hangs: str = "", fails: str = "") -> None:
         self.name = name
