@@ -7,6 +7,7 @@ import signal
 import sys
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -341,6 +342,20 @@ def test_after_active_hooks_run_once_more_when_writes_no_longer_wait(tmp_path, s
     hooks.tick(1.0)
     hooks.tick(2.0)
     assert (tmp_path / "notes").read_text() == "\n" * calls
+
+
+def test_after_passive_hook_may_outlast_the_drain_and_runs_once(tmp_path) -> None:
+    hooks = Hooks(Transition(), Runner())
+    script = f"cd {tmp_path}; until [ -e drained ]; do sleep 0.01; done; echo >> notes"
+    hook = {"name": "slow", "step": "after_passive", "command": ["/bin/sh", "-c", script], "limit_s": 30}
+    hooks.configure({"owner": str(tmp_path), "hooks": [hook], "runner": []})
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(hooks.at_drain)
+        assert within(10, lambda: hooks._running is not None)
+        hooks.stop_now()
+        (tmp_path / "drained").touch()
+    hooks.after_passive()
+    assert (tmp_path / "notes").read_text() == "\n"
 
 
 def test_wait_of_the_first_commits_does_not_count_against_a_hooks_limit(tmp_path) -> None:
