@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import wraps
+from functools import partial, wraps
 from inspect import iscoroutinefunction
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
@@ -37,8 +37,9 @@ from .replication.scope.host_database import hide_cluster_tables_from_alembic
 from .role_cache import Role, RoleCache
 from .services.config import Check, Hook, ServicesConfig
 from .signals import send_event
-from .web import dropped_writes, read_only, sessions
+from .web import dropped_writes, psycopg_watch, read_only, sessions, writers
 from .web.blueprint import create_blueprint
+from .web.dropped_writes import Writer
 
 if TYPE_CHECKING:
     from .core.agent_config import AgentConfig
@@ -168,10 +169,11 @@ class HSMXCluster:
             config,
             client,
             events,
-            permission,
+            None if permission is None else writers.run_as(Writer.PERMISSION)(permission),
             user,
             parts,
             lambda: agent_config(None),
+            partial(writers.run_as, Writer.VIEW_OR_RECEIVER),
             self._hooks.begin_app(),
             role.get,
         )
@@ -182,6 +184,8 @@ class HSMXCluster:
         layout.register(app)
         read_only.register(app)
         dropped_writes.register(app)
+        writers.register(app)
+        psycopg_watch.register(app)
         sessions.register(app)
         hide_cluster_tables_from_alembic()
         appcontext_pushed.connect(hide_cluster_tables_from_alembic, app)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import inspect
 import logging
 from collections.abc import Mapping
+from contextlib import nullcontext
 from typing import Any
 
 from blinker import NamedSignal, Namespace
@@ -98,11 +99,13 @@ def send_safely(signal: NamedSignal, sender: object, /, **keywords: object) -> N
     """Send a signal. A receiver that fails stops neither the sender's work nor the other receivers."""
     if signal.is_muted:
         return
+    state = getattr(sender, "extensions", {}).get("hsmx_cluster")
     for receiver in signal.receivers_for(sender):
         try:
             if inspect.iscoroutinefunction(receiver):
                 raise TypeError("A receiver must not be a coroutine function.")
-            receiver(sender, **keywords)
+            with state.receiver_context() if state else nullcontext():
+                receiver(sender, **keywords)
         except Exception:
             log.exception("A receiver of the signal %s has failed", signal.name)
 

@@ -11,6 +11,7 @@ from flask import Blueprint, Response, abort, render_template, request
 from ..core.i18n.sentence import Sentence
 from ..core.node.api import ListEvents
 from ..core.web.access import requires_permission
+from ..core.web.layout import add_template_names
 from ..core.web.masks import register_secret_mask
 from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..core.web.page import PageResponse, page, send
@@ -51,8 +52,9 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/history/incidents/<link>", "incident", incident)
     blueprint.add_url_rule("/history/support", "support", support)
     blueprint.add_url_rule("/api/support", "api_get_support", support)
-    blueprint.context_processor(
-        lambda: {"history_words": _TEMPLATE_TEXT, "history_axis": drawing.Axis, "history_strip": fetch_role_timeline}
+    add_template_names(
+        blueprint,
+        lambda: {"history_words": _TEMPLATE_TEXT, "history_axis": drawing.Axis, "history_strip": fetch_role_timeline},
     )
     register_secret_mask(GetIncident, _mask_incident)
     menu = MenuSection(30, Sentence("History"))

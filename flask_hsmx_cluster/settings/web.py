@@ -20,6 +20,7 @@ from ..core.web import forms
 from ..core.web import page as web_page
 from ..core.web.access import requires_permission
 from ..core.web.form_fields import Ports
+from ..core.web.layout import add_template_names
 from ..core.web.masks import register_secret_mask
 from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, attach_error, page, require_valid_form, send, show_message
@@ -52,8 +53,8 @@ def register(blueprint: Blueprint) -> None:
         ("/revisions/revert", revert_settings, "POST"),
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
-    blueprint.context_processor(
-        lambda: {"settings_trial": review.build_confirmation_banner, "settings_tab": is_settings_tab()}
+    add_template_names(
+        blueprint, lambda: {"settings_trial": review.build_confirmation_banner, "settings_tab": is_settings_tab()}
     )
     add_menu_entry(
         MenuEntry(

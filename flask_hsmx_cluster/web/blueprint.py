@@ -8,7 +8,7 @@ from flask import Blueprint, Response
 from jinja2 import FileSystemLoader
 
 from .. import features
-from ..core.web import access, host_compatibility
+from ..core.web import access, host_compatibility, layout
 from ..core.web.page import show_error
 from ..errors import ClusterError
 from . import api, monitoring, openapi, relay
@@ -25,7 +25,7 @@ def create_blueprint() -> Blueprint:
     blueprint.before_request(access.check_access)
     blueprint.before_request(api.check_query)
     blueprint.after_request(_add_security_headers)
-    blueprint.context_processor(build_template_context)
+    layout.add_template_names(blueprint, build_template_context)
     features.load("api")
     features.load("titles")
     for module in (*features.load("web"), api, openapi, monitoring, relay):

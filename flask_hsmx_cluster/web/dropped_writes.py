@@ -1,66 +1,90 @@
 """Keeps the cluster's views working on the passive gateway, for a host that writes at every request.
 
-The host's function must go on after its write, because it may check the login next. So it must get no exception. Each
+The host's hook must go on after its write, because it may check the login next. So it must get no exception. Each
 write is first tried in a savepoint, and left out if the write fence refuses it there. psycopg has no events, so the
 methods of its cursors are wrapped.
 """
 
 from __future__ import annotations
 
+import logging
 import re
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
+from enum import Enum, auto
 from functools import cache, partial, wraps
 from typing import TYPE_CHECKING, Any
 
-from flask import Flask, appcontext_pushed, has_request_context, request_tearing_down
+from flask import Flask, appcontext_pushed, current_app, has_request_context, request, request_tearing_down
 from sqlalchemy import Connection, Engine, event, inspect
 from sqlalchemy.engine.interfaces import DBAPICursor
 from sqlalchemy.exc import DBAPIError, InvalidRequestError, SQLAlchemyError
 
 from ..replication.may_write import may_write
 from ..replication.scope.host_app import host_database
+from . import write_statements as statements
 from .read_only import is_cluster_view, is_refused_write
 
 if TYPE_CHECKING:
     from psycopg import Cursor
     from sqlalchemy.orm import Session
 
-_WRITE = re.compile(r"\b(INSERT|UPDATE|DELETE|MERGE|TRUNCATE|CALL)\b", re.IGNORECASE)
-#: Statements with RETURNING. An INSERT of this form always gives a row. The others name one table, outside of WHERE.
-_INSERT = re.compile(
-    r"\s*INSERT\s+INTO\s+(?P<table>[^\s(]+(?:\s+AS\s+\w+)?)(?:(?!\b(?:SELECT|NOTHING|WHERE)\b).)*"
-    r"\sRETURNING\s(?P<columns>[^?%]+)",
-    re.IGNORECASE | re.DOTALL,
-)
-_CHANGE = re.compile(
-    r"\s*(?:UPDATE|DELETE\s+FROM)\s+(?P<table>[^\s(]+(?:\s+(?:AS\s+)?\w+)??)"
-    r"(?P<values>(?:\s+SET\s(?:(?!\b(?:SELECT|FROM|WHERE)\b).)*)?)(?P<where>(?:\s+WHERE\s.*)?)"
-    r"\s+RETURNING\s(?P<columns>[^?%]+)",
-    re.IGNORECASE | re.DOTALL,
-)
+log = logging.getLogger(__name__)
 
-_raises_refusals = ContextVar("raises_refusals", default=False)
+#: The key in ``app.extensions`` of the tables that have been logged.
+_LOGGED = "hsmx_cluster.dropped_tables"
+#: The key in the WSGI environment of the connections with a write that the host relies on, and that the fence may
+#: still refuse at the commit.
+_RELIED_ON = "hsmx_cluster.relied_on"
+_REFUSED_TABLE = re.compile(r": (\S+) is shared data")
+_WRITTEN_TABLES = """SELECT relname FROM pg_locks JOIN pg_class ON oid = relation
+    WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock' AND relkind = 'r'
+        AND relnamespace <> 'hsmx_cluster'::regnamespace"""
+
+
+class Writer(Enum):
+    """The host's code that is running. A write that it relies on is refused, and not dropped."""
+
+    REQUEST_HOOK = auto()
+    PERMISSION = auto()
+    VIEW_OR_RECEIVER = auto()
+
+    def relies_on_statement(self, statement: str) -> bool:
+        if self is Writer.VIEW_OR_RECEIVER:
+            return True
+        return statements.is_delete(statement) and (self is Writer.PERMISSION or statements.has_returning(statement))
+
+    def relies_on_change(self, session: Session, instance: object) -> bool:
+        if self is not Writer.PERMISSION:
+            return self is Writer.VIEW_OR_RECEIVER
+        changed: Any = inspect(instance)
+        return instance in session.deleted or any(
+            changed.attrs[relation.key].history.deleted
+            for relation in changed.mapper.relationships
+            if relation.cascade.delete_orphan or relation.secondary is not None
+        )
+
+
+#: With None, this module does nothing.
+_writer = ContextVar[Writer | None]("writer", default=Writer.REQUEST_HOOK)
 
 
 def register(app: Flask) -> None:
     """Drop the host's refused writes during requests for the cluster's views."""
-    request_tearing_down.connect(_drop_unflushed_changes, app)
-    appcontext_pushed.connect(_watch_loaded_libraries, app)
+    request_tearing_down.connect(drop_unflushed_changes, app)
+    appcontext_pushed.connect(_watch_orm, app)
     if not event.contains(Engine, "commit", _drop_transaction):
         event.listen(Engine, "commit", _drop_transaction)
         for name in ("do_execute", "do_executemany", "do_execute_no_params"):
             event.listen(Engine, name, _drop_statement)
 
 
-def _watch_loaded_libraries(_app: Flask) -> None:
-    """Each would cost a web worker megabytes, and the host may not use it."""
+def _watch_orm(_app: Flask) -> None:
+    """Importing the ORM would cost a web worker megabytes, and the host may not use it."""
     if orm := sys.modules.get("sqlalchemy.orm"):
         _watch_flushes(orm.Session)
-    if cursor_class := getattr(sys.modules.get("psycopg"), "Cursor", None):
-        _watch_cursors(cursor_class)
 
 
 @cache
@@ -69,74 +93,103 @@ def _watch_flushes(session_class: type[Session]) -> None:
 
 
 @cache
-def _watch_cursors(cursor_class: type[Cursor]) -> None:
+def patch_psycopg() -> None:
+    from psycopg import Cursor
+
     for name in ("execute", "executemany"):
-        setattr(cursor_class, name, _wrap_execute(getattr(cursor_class, name)))
+        setattr(Cursor, name, _wrap_execute(getattr(Cursor, name), is_many=name == "executemany"))
 
 
-def _wrap_execute(execute: Callable[..., Any]) -> Callable[..., Any]:
+def is_psycopg_patched() -> bool:
+    return patch_psycopg.cache_info().currsize > 0
+
+
+def _wrap_execute(execute: Callable[..., Any], is_many: bool) -> Callable[..., Any]:
     """Return a method of psycopg's cursor that drops a refused write."""
     from psycopg import Error, pq, sql
 
     @wraps(execute)
     def run(cursor: Cursor, query: Any, *arguments: Any, **options: Any) -> Any:
-        if not _is_dropping():
+        if not (writer := _get_writer()):
             return execute(cursor, query, *arguments, **options)
         text = query.as_string(cursor) if isinstance(query, sql.Composable) else query
         text = text.decode(errors="replace") if isinstance(text, bytes) else str(text)
-        if not _WRITE.search(text):
+        if not statements.WRITE.search(text):
             return execute(cursor, query, *arguments, **options)
         connection = cursor.connection
         if not connection.autocommit and connection.info.transaction_status == pq.TransactionStatus.IDLE:
             connection.execute("SELECT")  # begins the host's transaction, so that the block below commits nothing
         try:
             with connection.transaction():
-                return execute(cursor, query, *arguments, **options)
+                result = execute(cursor, query, *arguments, **options)
         except Error as error:
-            if not is_refused_write(error):
+            parameters = next(iter(arguments), options.get("params"))
+            if not is_refused_write(error) or not _run_substitute(writer, cursor, text, parameters, is_many, error):
                 raise
-        parameters = next(iter(arguments), options.get("params"))
-        return cursor.execute(*_build_substitute(text if execute.__name__ == "execute" else "", parameters))
+            return cursor
+        if cursor.rowcount > 0 and writer.relies_on_statement(text):
+            request.environ.setdefault(_RELIED_ON, set()).add(connection)
+        return result
 
     return run
 
 
-def _build_substitute(statement: str, parameters: Any) -> tuple[Any, ...]:
-    """Return the query that runs instead of a refused write, with its parameters. The host may expect rows from it.
+def _run_substitute(
+    writer: Writer, cursor: DBAPICursor | Cursor, statement: str, parameters: Any, is_many: bool, refusal: Exception
+) -> bool:
+    """Run a query in place of a refused statement. Return False if the host must get the refusal."""
+    with raise_refusals():
+        if not writer.relies_on_statement(statement):
+            cursor.execute(*statements.build_substitute("" if is_many else statement, parameters))
+            _log_once(_find_refused_table(refusal) or statements.find_table(statement))
+            return True
+        query = statements.select_deleted_row(statement, parameters)
+        if writer is Writer.VIEW_OR_RECEIVER or is_many or query is None:
+            return False
+        cursor.execute(*query)
+        return cursor.fetchone() is None
 
-    It gives the rows that the write would have changed, as they are, or NULLs for a new row. It invents no match,
-    because the host may take that for a valid login.
-    """
-    if match := _INSERT.fullmatch(statement):
-        return (match.expand(r"SELECT \g<columns> FROM (SELECT 1) AS one LEFT JOIN \g<table> ON 1 = 0"),)
-    if match := _CHANGE.fullmatch(statement):
-        query = match.expand(r"SELECT \g<columns> FROM \g<table> \g<where>")
-        if isinstance(parameters, Sequence):
-            parameters = parameters[len(re.findall(r"\?|%[sbt]", match["values"])) :]
-        return (query,) if parameters is None else (query, parameters)
-    return ("SELECT NULL WHERE 1 = 0",)
+
+def _find_refused_table(refusal: Exception) -> str:
+    match = _REFUSED_TABLE.search(str(refusal))
+    return match[1] if match else ""
+
+
+def _log_once(table: str) -> None:
+    name = table.rpartition(".")[2].strip('"')
+    logged: set[str] = current_app.extensions.setdefault(_LOGGED, set())
+    if name not in logged:
+        logged.add(name)
+        log.warning("A write to the table %s was dropped, because this gateway is read-only. See may_write().", name)
 
 
 @contextmanager
-def raise_refusals() -> Iterator[None]:
-    """Drop no write during a ``with`` block."""
-    token = _raises_refusals.set(True)
+def set_writer(writer: Writer | None) -> Iterator[None]:
+    token = _writer.set(writer)
     try:
         yield
     finally:
-        _raises_refusals.reset(token)
+        _writer.reset(token)
 
 
-def _is_dropping() -> bool:
-    return has_request_context() and not _raises_refusals.get() and is_cluster_view()
+#: Drops no write during a ``with`` block.
+raise_refusals = partial(set_writer, None)
 
 
-def _is_refused(connection: Connection, write: Callable[[], object]) -> bool:
-    """Return whether the write fence would refuse a write, or the commit after it. Nothing is changed."""
+def _get_writer() -> Writer | None:
+    return _writer.get() if has_request_context() and is_cluster_view() else None
+
+
+def is_watching() -> bool:
+    return _get_writer() is not None
+
+
+def _find_refusal(connection: Connection, write: Callable[[], object]) -> DBAPIError | None:
+    """Return the error with which the write fence would refuse a write, or the commit after it. Nothing is changed."""
     with raise_refusals(), ExitStack() as undo:
         try:
             if may_write(connection):
-                return False
+                return None
             if getattr(connection.connection.dbapi_connection, "autocommit", None) is True:
                 connection.exec_driver_sql("BEGIN")
                 undo.callback(connection.exec_driver_sql, "ROLLBACK")
@@ -147,41 +200,59 @@ def _is_refused(connection: Connection, write: Callable[[], object]) -> bool:
         except DBAPIError as error:  # the host gets any other error from the write itself
             if error.connection_invalidated:
                 raise
-            return is_refused_write(error)
-        except InvalidRequestError:  # an object with a changed write-only collection cannot be copied
-            return True
-    return False
+            return error if is_refused_write(error) else None
+    return None
 
 
 def _drop_statement(cursor: DBAPICursor, statement: str, *arguments: Any) -> bool:
     """Return True if the statement is refused, and its substitute has run."""
     *parameters, context = arguments
-    if context is None or not _is_dropping() or not _WRITE.search(statement):
+    if context is None or not (writer := _get_writer()) or not statements.WRITE.search(statement):
         return False
     connection: Connection = context.root_connection
     run = partial(connection.exec_driver_sql, statement, execution_options={"no_parameters": not parameters})
-    if not _is_refused(connection, lambda: run(*parameters).close()):
+    if not (refusal := _find_refusal(connection, lambda: run(*parameters).close())):
         return False
-    cursor.execute(*_build_substitute("" if context.executemany else statement, next(iter(parameters), None)))
+    if not _run_substitute(writer, cursor, statement, next(iter(parameters), None), context.executemany, refusal):
+        raise refusal.orig or refusal
     return True
 
 
 def _drop_transaction(connection: Connection) -> None:
     """Drop what was written before a failover, and is committed after it."""
-    if _is_dropping() and _is_refused(connection, lambda: None):
+    if not (writer := _get_writer()):
+        return
+    if (driver := connection.connection.driver_connection) in request.environ.get(_RELIED_ON, ()):
+        request.environ[_RELIED_ON].remove(driver)
+    elif writer is not Writer.VIEW_OR_RECEIVER and _find_refusal(connection, lambda: None):
+        for table in connection.exec_driver_sql(_WRITTEN_TABLES).scalars():
+            _log_once(table)
         connection.connection.rollback()
 
 
 def _drop_changes(session: Session, *_arguments: object) -> None:
     """Take refused changes out of a flush, because the ORM fails if one of its statements matches no row."""
-    if not _is_dropping():
+    writer = _get_writer()
+    if writer is None or writer is Writer.VIEW_OR_RECEIVER:
         return
     for instance in (*session.dirty, *session.deleted, *session.new):
-        connection = session.connection(bind_arguments={"mapper": inspect(instance).mapper})
+        if instance not in session:
+            continue
+        mapper = inspect(instance).mapper
+        connection = session.connection(bind_arguments={"mapper": mapper})
         is_deleted = instance in session.deleted
-        if instance in session and _is_refused(connection, partial(_flush_copy, connection, instance, is_deleted)):
-            forget = session.add if is_deleted else session.expunge if instance in session.new else session.expire
-            forget(instance)
+        refusal: Exception | None
+        try:
+            refusal = _find_refusal(connection, partial(_flush_copy, connection, instance, is_deleted))
+        except InvalidRequestError as error:  # an object with a changed write-only collection cannot be copied
+            refusal = None if writer.relies_on_change(session, instance) else error
+        if refusal is None:
+            continue
+        if writer.relies_on_change(session, instance):
+            raise refusal
+        _log_once(_find_refused_table(refusal) or mapper.local_table.description)
+        forget = session.add if is_deleted else session.expunge if instance in session.new else session.expire
+        forget(instance)
 
 
 def _flush_copy(connection: Connection, instance: object, is_deleted: bool) -> None:
@@ -194,8 +265,8 @@ def _flush_copy(connection: Connection, instance: object, is_deleted: bool) -> N
         session.flush()
 
 
-def _drop_unflushed_changes(_app: Flask, **_extra: object) -> None:
+def drop_unflushed_changes(*_sender: Flask, **_extra: object) -> None:
     """Look at the changes while the request is known. The host may commit them as the app context ends."""
-    if _is_dropping() and (session := getattr(host_database().db, "session", None)) is not None:
+    if is_watching() and (session := getattr(host_database().db, "session", None)) is not None:
         with suppress(SQLAlchemyError):  # a teardown must not fail
             _drop_changes(session)

@@ -8,6 +8,7 @@ from ipaddress import ip_interface
 from typing import Any
 from wsgiref.types import StartResponse, WSGIEnvironment
 
+from blinker import Signal
 from flask import (
     Flask,
     Response,
@@ -27,9 +28,10 @@ from werkzeug.routing import RequestRedirect
 
 from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
+from ..core.web.access import is_own_view
 from ..core.web.layout import render_page
 from ..core.web.page import build_json_error, get_http_status, wants_json
-from ..core.web.state import get_app, state
+from ..core.web.state import EXTENSION_KEY, get_app, state
 from ..errors import ClusterError, NotActive
 from ..replication.scope.host_app import host_database
 from ..replication.storage.migration_config import PAUSED_MESSAGE
@@ -45,6 +47,11 @@ MESSAGE_PREFIX = "This gateway is not the active one"
 _REFUSAL = "hsmx_cluster.refusal"
 #: The key for the response of one of the cluster's views. It stands, whatever the host's database does afterwards.
 _ANSWER = "hsmx_cluster.answer"
+#: The key that is true if a view of the host goes on running while its response is sent.
+HOST_STREAM = "hsmx_cluster.host_stream"
+
+#: Sent with the ``error`` of a refused write that gets its page. This signal is internal.
+refusal_answered = Signal()
 
 ErrorHandler = Callable[[Any], Any]
 
@@ -58,11 +65,14 @@ def is_refused_write(error: BaseException) -> bool:
 
 def is_cluster_view() -> bool:
     """Return whether the request is for a view of the extension, or for a static file, which its pages may need."""
-    if isinstance(request.routing_exception, RequestRedirect):  # the first page's path without its last slash
-        return True
-    endpoint = request.endpoint or ""
-    module: str = getattr(current_app.view_functions.get(endpoint), "__module__", None) or ""
-    return module.startswith("flask_hsmx_cluster.") or endpoint.rpartition(".")[2] == "static"
+    if EXTENSION_KEY not in current_app.extensions or request.environ.get(HOST_STREAM):
+        return False
+    # The first page's path without its last slash is redirected.
+    return isinstance(request.routing_exception, RequestRedirect) or is_own_view() or is_static_file()
+
+
+def is_static_file() -> bool:
+    return request.method in ("GET", "HEAD") and (request.endpoint or "").rpartition(".")[2] == "static"
 
 
 def refused_write(error: BaseException) -> Response | None:
@@ -73,6 +83,7 @@ def refused_write(error: BaseException) -> Response | None:
     if not is_refused_write(error):
         return None
     roll_back()
+    refusal_answered.send(get_app(), error=error)
     refused = _build_not_active_error()
     send_safely(write_refused, get_app(), active=refused.active)
     if request.is_json or wants_json() or _is_flask_restful_view():
@@ -154,7 +165,7 @@ def _blueprint_has_catch_all_handler(error: Exception) -> bool:
 def _replace_server_error(response: Any) -> Any:
     """Change a 500 response in place: Flask drops a new one if a later ``after_request`` function fails."""
     if response.status_code != 500:
-        if is_cluster_view() and not response.is_streamed:  # a stream holds the request, which would never end
+        if is_own_view() and not response.is_streamed:  # a stream holds the request, which would never end
             request.environ[_ANSWER] = response
     elif (refusal := request.environ.get(_REFUSAL)) is not None:
         roll_back()

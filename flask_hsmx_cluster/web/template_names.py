@@ -1,8 +1,10 @@
-"""The names that every template can use. Hosts override templates, so these names stay."""
+"""The names that every template under ``hsmx_cluster/`` can use. Hosts override templates, so these names stay."""
 
 from __future__ import annotations
 
 from types import SimpleNamespace
+
+from flask import current_app
 
 from ..core.health import text as health_text
 from ..core.i18n import formats
@@ -58,6 +60,7 @@ def build_template_context() -> dict[str, object]:
     config = get_config()
     return {
         **TEMPLATE_NAMES,
+        **{name: current_app.jinja_env.globals[name] for name in ("dict", "namespace", "range")},
         "words": WORDS,
         "hsmx_base": config.base_template,
         "network_settings_url": config.network_settings_url,

@@ -7,20 +7,39 @@ from typing import Any
 
 import pytest
 from flask import Flask, request
+from flask_sqlalchemy import SQLAlchemy
 from psycopg import sql
 from sqlalchemy import Engine, create_engine, text
+from werkzeug.security import check_password_hash, generate_password_hash
 
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.replication.failover import write_fence
+from flask_hsmx_cluster.replication.scope.host_app import host_database
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
+from tests.manual.pages import blocks
 from tests.support import writing_host
 from tests.support.writing_host import db
 
 from .conftest import Pair
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"), TableScope("public", "note", "local")))
+HOST_SCOPE = Scope(tuple(TableScope("public", name, "shared") for name in ("operator", "visit", "code")))
+
+
+def configure(pair: Pair, directory: Path) -> dict[str, Any]:
+    return {
+        "SQLALCHEMY_DATABASE_URI": "postgresql+psycopg://",
+        "SQLALCHEMY_ENGINE_OPTIONS": {"creator": lambda: pair.b.connect(autocommit=False)},
+        "HSMX_CLUSTER_STATE_DIR": str(directory),
+    }
+
+
+def make_passive(pair: Pair, scope: Scope) -> None:
+    with pair.b.connect() as agent:
+        schema.install(agent, "b" * 32, "a" * 32)
+        write_fence.arm(agent, scope)
 
 
 def app_on(engine: Engine, directory: Path) -> Any:
@@ -63,11 +82,7 @@ def test_refused_write_renders_an_error_page(pair: Pair, tmp_path: Path) -> None
 def test_the_clusters_views_drop_the_hosts_refused_writes(
     pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
 ) -> None:
-    app = writing_host.create_app(
-        SQLALCHEMY_DATABASE_URI="postgresql+psycopg://",
-        SQLALCHEMY_ENGINE_OPTIONS={"creator": lambda: pair.b.connect(autocommit=False)},
-        HSMX_CLUSTER_STATE_DIR=str(tmp_path),
-    )
+    app = writing_host.create_app(**configure(pair, tmp_path))
     monkeypatch.setitem(
         writing_host.WRITES, "autocommit", lambda: writing_host.use_the_engine(isolation_level="AUTOCOMMIT")
     )
@@ -99,7 +114,7 @@ def test_the_clusters_views_drop_the_hosts_refused_writes(
                 write_fence.revoke_lease(agent)
 
         schema.install(agent, "b" * 32, "a" * 32)
-        write_fence.arm(agent, Scope(tuple(TableScope("public", name, "shared") for name in ("operator", "visit"))))
+        write_fence.arm(agent, HOST_SCOPE)
         writing_host.check_each_write_is_dropped(app)
 
         write_fence.grant_lease(agent, 1, boot_time_s() + 600)
@@ -107,3 +122,70 @@ def test_the_clusters_views_drop_the_hosts_refused_writes(
         assert writing_host.count_rows(app)["seen"] == 0
     with app.app_context():
         db.engine.dispose()
+
+
+def test_a_delete_that_a_login_may_rely_on_is_refused(
+    pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def use_cursor(statement: str) -> Any:
+        return lambda: db.session.connection().connection.cursor().execute(statement, (1,)) and db.session.commit()
+
+    for statement, *expected in (
+        ("DELETE FROM code WHERE id = %s", 200, 409),
+        ("DELETE FROM code WHERE id > %s RETURNING id", 200, 200),
+        ("DELETE FROM code WHERE operator_id = %s RETURNING id", 409, 409),
+        ("DELETE FROM code USING operator o WHERE o.id = %s", 200, 409),
+        ("DELETE FROM code USING operator o WHERE o.id > %s", 200, 200),
+    ):
+        monkeypatch.setitem(writing_host.DELETES, statement, (use_cursor(statement), *expected))
+    app = writing_host.create_app(**configure(pair, tmp_path))
+    make_passive(pair, HOST_SCOPE)
+    with writing_host.unpatched_psycopg():
+        writing_host.check_each_delete(app)
+    with app.app_context():
+        db.engine.dispose()
+
+
+def test_a_request_that_the_fence_surprises_is_repeated_with_psycopg_patched(pair: Pair, tmp_path: Path) -> None:
+    app = writing_host.create_app(**configure(pair, tmp_path))
+    make_passive(pair, HOST_SCOPE)
+    with pair.b.connect() as agent, writing_host.unpatched_psycopg():
+        write_fence.grant_lease(agent, 1, boot_time_s() + 600)
+
+        @app.before_request
+        def lose_the_lease_then_write() -> None:
+            write_fence.revoke_lease(agent)
+            db.session.connection().connection.cursor().execute("UPDATE operator SET seen = 1")
+
+        answer = app.test_client().get("/network/cluster/api/openapi.json", follow_redirects=True)
+        assert [each.status_code for each in (*answer.history, answer)] == [307, 200]
+    with app.app_context():
+        db.engine.dispose()
+
+
+def test_the_manuals_recipe_locks_out_and_uses_up_a_code_on_the_passive_gateway(pair: Pair, tmp_path: Path) -> None:
+    app = Flask("firmware")
+    app.config.update(configure(pair, tmp_path))
+    own = SQLAlchemy(app)
+    recipe: dict[str, Any] = {"db": own, "check_password_hash": check_password_hash}
+    exec(next(block.text for block in blocks("python") if block.page.name == "security.md"), recipe)
+    HSMXCluster(
+        app,
+        own,
+        firmware_version="5",
+        permission=lambda _: recipe["use_code"](*request.authorization.parameters.values()),
+    )
+    with app.app_context():
+        own.create_all()
+        code_hash = generate_password_hash("right", "pbkdf2:sha256:1")
+        own.session.add_all(recipe["Technician"](name=name, code_hash=code_hash) for name in ("ada", "bob"))
+        own.session.commit()
+        make_passive(pair, host_database().declared().scope)
+
+    def log_in(name: str, code: str) -> int:
+        return app.test_client().get("/network/cluster/api/openapi.json", auth=(name, code)).status_code
+
+    assert [log_in("ada", code) for code in ("wrong", "right", "right")] == [403, 200, 403]
+    assert [log_in("bob", code) for code in ["wrong"] * 5 + ["right"]] == [403] * 6
+    with app.app_context():
+        own.engine.dispose()

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from flask import Flask, Response, abort, request
-from sqlalchemy.exc import OperationalError
+from flask import Flask, Response, abort, request, stream_with_context
+from sqlalchemy.exc import InternalError, OperationalError
 
+from flask_hsmx_cluster import signals
 from flask_hsmx_cluster.testing import SimulatedPair
 from tests.support import writing_host
-from tests.support.writing_host import change_attribute, count_rows, db
+from tests.support.writing_host import Hit, Visit, change_attribute, count_rows, db
 
 from .calls import HEADERS
 from .conftest import PREFIX
@@ -32,11 +34,78 @@ def note_presence() -> None:
     db.session.commit()
 
 
-def test_each_kind_of_refused_write_is_dropped_and_the_function_goes_on(host: Flask) -> None:
+def test_each_kind_of_refused_write_is_dropped_and_the_function_goes_on(
+    host: Flask, caplog: pytest.LogCaptureFixture
+) -> None:
     host.before_request(writing_host.write_then_check_login)
     with SimulatedPair(host) as pair:
         pair.fail_over()
         writing_host.check_each_write_is_dropped(host)
+    assert sorted(re.findall(r"table (\w+) was dropped", caplog.text)) == ["code", "operator", "visit"]
+
+
+def test_a_delete_that_a_login_may_rely_on_is_refused(host: Flask) -> None:
+    with SimulatedPair(host) as pair:
+        pair.fail_over()
+        writing_host.check_each_delete(host)
+
+
+def add_visit() -> str:
+    db.session.add(Visit())
+    db.session.commit()
+    return "Saved."
+
+
+def test_a_view_named_static_loses_no_write_and_its_hooks_do(host: Flask) -> None:
+    views = {
+        "commits": add_visit,
+        "adds": lambda: db.session.add(Visit()) or "Saved.",
+        "reads": lambda: str(db.session.query(Visit).count()),
+        "streams": lambda: stream_with_context(add_visit() for _ in range(1)),
+    }
+    for name, view in views.items():
+        host.add_url_rule(f"/{name}", f"{name}.static", view, methods=["GET", "POST"])
+    host.view_functions["static"] = lambda filename: add_visit()
+    host.before_request(change_attribute)
+    host.after_request(lambda response: db.session.commit() or response)
+    client = host.test_client()
+    with SimulatedPair(host) as pair:
+        pair.fail_over()
+        assert client.get("/reads").text == "0"
+        assert client.get("/static/counted.pdf").status_code == 409
+        for path in ("/commits", "/adds"):
+            assert (client.get(path).status_code, client.post(path).status_code) == (409, 409), path
+        with pytest.raises(InternalError, match="not the active one"):
+            client.get("/streams")
+
+
+@pytest.mark.parametrize("write", [add_visit, lambda: db.session.add(Visit())], ids=["commits", "adds"])
+def test_a_receivers_shared_write_fails_and_its_local_write_is_stored(
+    host: Flask, write: Callable[[], object], caplog: pytest.LogCaptureFixture
+) -> None:
+    host.before_request(change_attribute)
+    host.after_request(lambda response: db.session.commit() or response)
+    with (
+        SimulatedPair(host),
+        signals.failover_requested.connected_to(lambda _app, **_: write()),
+        signals.failover_requested.connected_to(lambda _app, **_: db.session.add(Hit()) or db.session.commit()),
+    ):
+        assert host.test_client().post(f"{PREFIX}/failover").status_code == 303
+    assert caplog.text.count("failover-requested has failed") == 1
+    assert count_rows(host) == {"visit": 0, "hit": 1, "seen": 0}
+
+
+@pytest.mark.parametrize("how", ["meets", "causes"])
+def test_psycopg_is_patched_only_when_a_cluster_request_finds_the_gateway_read_only(host: Flask, how: str) -> None:
+    client = host.test_client()
+    with writing_host.unpatched_psycopg() as is_patched, SimulatedPair(host) as pair:
+        assert client.get(f"{PREFIX}/").status_code == 200
+        if how == "meets":
+            pair.fail_over()
+        assert client.get("/").status_code == 200
+        assert not is_patched()
+        client.open(f"{PREFIX}/failover", method="GET" if how == "meets" else "POST")
+        assert is_patched()
 
 
 def test_a_login_check_after_the_writing_function_still_counts(host: Flask) -> None:

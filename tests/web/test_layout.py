@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from flask import Flask
+from flask import Flask, render_template
 from jinja2 import DictLoader
 
 import flask_hsmx_cluster
@@ -56,6 +56,9 @@ def test_variables_of_the_hosts_layout_do_not_change_cluster_pages(make_app: Any
     expected = visible_pages(plain)
     assert len(expected) > 20
     assert visible_pages(make_app_with_layout(make_app, imports + BLOCKS)) == expected
+    crowded = make_app_with_layout(make_app, BLOCKS)
+    crowded.context_processor(partial(dict.fromkeys, names_in_our_templates(plain), "the host's"))
+    assert visible_pages(crowded) == expected
 
 
 @pytest.mark.parametrize(
@@ -84,6 +87,24 @@ def test_the_hosts_layout_sees_its_own_variables(make_app: Any, paired: RealAgen
     text = app.test_client().get(f"{PREFIX}/").text
     assert text.split()[:3] == ["network", "menu", "own"]
     assert "gateway-a is active" in text
+
+
+def test_the_hosts_templates_keep_its_names_and_overrides_keep_ours(make_app: Any, paired: RealAgent) -> None:
+    hosts = "[{{ _('Log in') }} {{ words }} {{ settings_tab }}]"
+    ours = "({{ _('History') }} {{ words.bare('10.0.0.1/8') }} {{ settings_tab }})"
+    override = """{% extends "hsmx_cluster/_page.html" %}
+    {% block head %}OURS{{ super() }}{% endblock %}{% block hsmx_content %}OURS{% endblock %}"""
+    app = make_app_with_layout(
+        make_app,
+        hosts + BLOCKS.replace("head %}", "head %}" + hosts),
+        **{"error.html": hosts, "hsmx_cluster/failover.html": override.replace("OURS", ours)},
+    )
+    app.jinja_env.globals["_"] = str.upper
+    app.context_processor(lambda: {"words": 300, "settings_tab": "mail"})
+    app.register_error_handler(404, lambda _error: render_template("error.html"))
+    assert app.test_client().get(f"{PREFIX}/static/missing").text == "[LOG IN 300 mail]"
+    text = app.test_client().get(f"{PREFIX}/failover").text
+    assert (text.count("[LOG IN 300 mail]"), text.count("(History 10.0.0.1 False)")) == (2, 2)
 
 
 def test_overridden_page_template_can_use_macros_imported_by_the_host_layout(make_app: Any, paired: RealAgent) -> None:

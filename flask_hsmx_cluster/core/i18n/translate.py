@@ -81,7 +81,6 @@ def zone_name() -> str:
 
 
 #: The functions that templates can call.
-#: The host's layout sees these names too, and may have its own ``moment`` or ``language``.
 TEMPLATE_NAMES: dict[str, Any] = {
     "_": gettext,
     "ngettext": ngettext,
@@ -90,10 +89,16 @@ TEMPLATE_NAMES: dict[str, Any] = {
 }
 
 
+def has_flask_babel() -> bool:
+    """Return whether the app uses Flask-Babel. Its forks take the same key in ``extensions``."""
+    classes = type(current_app.extensions.get("babel")).__mro__
+    return any(each.__module__.partition(".")[0] == "flask_babel" for each in classes)
+
+
 def _get_translator() -> Translator:
     if not has_request_context() or (request.endpoint or "").rpartition(".")[2].startswith("api_"):
         return Translator()
-    if "babel" in current_app.extensions:
+    if has_flask_babel():
         from flask_babel import get_domain, get_locale
 
         return Translator(str(get_locale() or "en"), get_domain().get_translations)
@@ -111,7 +116,7 @@ def _get_time_zone() -> tzinfo | None:
     if name := request.cookies.get(ZONE_COOKIE, "")[:64]:
         with suppress(KeyError, ValueError, OSError):
             return ZoneInfo(name)
-    if "babel" in current_app.extensions:
+    if has_flask_babel():
         from flask_babel import get_timezone
 
         zone: tzinfo = get_timezone()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from flask import Response, abort, current_app, request
+from flask import Blueprint, Response, abort, current_app, request
 
 from ...errors import NotAllowed, RequestRefused
 from ..i18n.sentence import Sentence
@@ -34,6 +34,14 @@ def requires_permission(action: Action) -> Callable[[View], View]:
 def peer_endpoint(name: str) -> Callable[[View], View]:
     """Declare a view as a peer endpoint. It is public because the agent authenticates the messages."""
     return _mark_view(hsmx_relay=name)
+
+
+def is_own_view() -> bool:
+    """Return whether the request is for a view of the extension, or for one of its static files."""
+    view = current_app.view_functions.get(request.endpoint or "")
+    blueprint = getattr(view, "__self__", None)
+    module = blueprint.import_name if isinstance(blueprint, Blueprint) else getattr(view, "__module__", None)
+    return str(module).startswith("flask_hsmx_cluster.")
 
 
 def is_peer_request() -> bool:

@@ -16,6 +16,7 @@ from wtforms.validators import Length, StopValidation
 from ...errors import Finding
 from ..i18n.sentence import Sentence
 from ..i18n.translate import gettext as _
+from ..i18n.translate import has_flask_babel
 from .csrf import needs_csrf_token
 from .form_fields import ChoiceField, clean, make_required_validator
 
@@ -35,6 +36,10 @@ class BaseForm(FlaskForm):
                 abort(500, "The cluster's pages cannot protect their forms: the app has no SECRET_KEY. Set one.")
             # Pages always include a CSRF token, because their posts look cross-site behind a proxy that rewrites Host.
             return request.method != "POST" or needs_csrf_token()
+
+        def get_translations(self, form: Form) -> Any:
+            """Flask-WTF would take a fork of Flask-Babel for the original, if both are installed."""
+            return super().get_translations(form) if has_flask_babel() else None
 
         def wrap_formdata(self, form: Form, formdata: Any) -> Any:
             return request.form if request.is_json else super().wrap_formdata(form, formdata)

@@ -11,7 +11,7 @@ from werkzeug.exceptions import ClientDisconnected, RequestEntityTooLarge
 from werkzeug.wsgi import get_input_stream
 
 from ..rpc.client import MAX_MESSAGE
-from .access import is_body_within_limit, is_peer_request
+from .access import is_body_within_limit, is_own_view, is_peer_request
 
 
 def buffer_body(endpoint: str | None, values: dict[str, Any] | None) -> None:
@@ -41,11 +41,11 @@ def exempt_from_browser_checks(endpoint: str | None, values: dict[str, Any] | No
     This runs for each request, because a host may set up its extensions in any order.
     """
     view = current_app.view_functions.get(endpoint or "")
-    if view is None:
+    if not is_own_view() and not is_peer_request():
         return
     # Flask-WTF's CSRFProtect would refuse the REST API, too. Our views check CSRF themselves.
-    if (protection := current_app.extensions.get("csrf")) is not None:
-        protection.exempt(view)
+    if exempt := getattr(current_app.extensions.get("csrf"), "exempt", None):
+        exempt(view)
     if not is_peer_request():
         return
     # Exempt peer requests from Flask-Limiter, because the agent limits their rate itself.

@@ -2,23 +2,30 @@
 
 Jinja gives a page and its layout one namespace. The layout's imports, macros and variables would hide the page's, and
 the page's would hide those of the host's context processors. Only the blocks ``hsmx_*`` have the page's names, so a
-page defines its macros inside them.
+page defines its macros inside them. The common names, such as ``_``, are ours in every template under
+``hsmx_cluster/``. Any other template gets only those that the host has not defined.
 """
 
 from __future__ import annotations
 
 from collections import ChainMap
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
-from flask import Flask, before_render_template, render_template
-from jinja2 import pass_context
+from flask import Blueprint, Flask, before_render_template, render_template
+from jinja2 import Template, pass_context
 from jinja2.runtime import Context, TemplateReference
 
 #: Optional variables of our templates. A host variable that happens to have one of these names must not reach them.
 OPTIONAL_NAMES = frozenset(
     ("checklist", "ending", "first", "heading", "interface_notes", "overtaken", "section", "strip_only", "unmatched")
 )
+_FOLDER = "hsmx_cluster/"
+#: Each context processor puts its common names under a key with this prefix.
+_COMMON = "hsmx_common:"
+
+Block = Callable[[Context], Iterator[str]]
 
 
 def register(app: Flask) -> None:
@@ -26,20 +33,39 @@ def register(app: Flask) -> None:
     before_render_template.connect(_add_page_variables, app)
 
 
+def add_template_names(blueprint: Blueprint, build: Callable[[], Mapping[str, object]]) -> None:
+    """Give common names to our templates. A plain context processor would replace the host's in its error pages."""
+
+    @blueprint.context_processor
+    def add_names() -> dict[str, object]:
+        names = dict(build())
+        prefixed = {name: names.pop(name) for name in list(names) if name.startswith("hsmx")}
+        return {**prefixed, _COMMON + build.__module__: names}
+
+
 def render_page(template: str, /, **names: Any) -> str:
     """Render a template that extends the layout."""
-    return render_template(f"hsmx_cluster/{template}.html", hsmx_names=names)
+    return render_template(f"{_FOLDER}{template}.html", hsmx_names=names)
 
 
-def _add_page_variables(app: Flask, context: dict[str, Any], **_extra: Any) -> None:
+def _add_page_variables(app: Flask, template: Template, context: dict[str, Any], **_extra: Any) -> None:
     """Add the page's template variables after the host's context processors have run.
 
     Host variables of the same name are saved first.
     """
-    names = context.get("hsmx_names", {})
+    is_ours = str(template.name).startswith(_FOLDER)
+    common = dict(ChainMap(*(context.pop(key) for key in list(context) if str(key).startswith(_COMMON))))
+    if not is_ours and not common:
+        return
+    names = common | context.get("hsmx_names", {})
     host_names = ChainMap(context, app.jinja_env.globals)
-    hidden = {name: host_names[name] for name in names if name in host_names}
-    context.update(names, hsmx_names=names, hsmx_hidden=hidden, hsmx_isolate=_bind_blocks_to_page_variables)
+    hidden = {name: host_names[name] for name in names if host_names.get(name, names[name]) is not names[name]}
+    context.update(names if is_ours else names | hidden)
+    if str(context.get("hsmx_base")).startswith(_FOLDER):
+        hidden = {name: value for name, value in hidden.items() if name not in common}
+    context.update(
+        hsmx_names=names, hsmx_common=common, hsmx_hidden=hidden, hsmx_isolate=_bind_blocks_to_page_variables
+    )
 
 
 @pass_context
@@ -50,6 +76,12 @@ def _bind_blocks_to_page_variables(context: Context) -> Callable[..., TemplateRe
     """
     page_names = _drop_optional_template_variables(context.get_all()) | context["hsmx_names"] | context.vars
     context.vars.update(context["hsmx_hidden"])
+    if contested := {name: page_names[name] for name in context["hsmx_common"] if name in context["hsmx_hidden"]}:
+        inherited = context.environment.get_template(context["hsmx_base"]).blocks
+        for name, chain in context.blocks.items():
+            own = [block for block in chain if block is not inherited.get(name)]
+            if own and not name.startswith("hsmx_"):
+                chain.insert(0, partial(_render_with_names, contested, name, own))
 
     @pass_context
     def blocks(layout: Context) -> TemplateReference:
@@ -60,6 +92,15 @@ def _bind_blocks_to_page_variables(context: Context) -> Callable[..., TemplateRe
         return TemplateReference(isolated)
 
     return blocks
+
+
+def _render_with_names(names: dict[str, Any], name: str, own: list[Block], layout: Context) -> Iterator[str]:
+    """Render a page's version of a layout's block, such as ``title``. Its ``super()`` has the layout's names again."""
+    page = layout.derived(names)
+    chain = layout.blocks[name]
+    inherited = chain[chain.index(own[-1]) + 1 :]
+    page.blocks[name] = [*own, lambda _page: inherited[0](layout)] if inherited else own
+    return own[0](page)
 
 
 def _drop_optional_template_variables(names: dict[str, Any]) -> dict[str, Any]:

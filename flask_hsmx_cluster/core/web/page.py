@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from flask import Response, flash, get_flashed_messages, jsonify, make_response, request
+from flask import Response, flash, get_flashed_messages, jsonify, make_response, request, session
 from werkzeug.wrappers import Response as BaseResponse
 
 from ...errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
@@ -79,13 +79,19 @@ def page(template: str, /, **context: Any) -> str:
         }
     context.setdefault("may", may_administer())
     context.setdefault("actions", _build_action_forms())
-    flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
-    context["hsmx_messages"] = [
-        (_SEVERITIES[category], text) for category, text in flashed
-    ] or _get_message_for_unanswered_failover()
+    context["hsmx_messages"] = _take_flashed_messages() or _get_message_for_unanswered_failover()
     context["hsmx_navigation"] = build_menu(context["status"])
     context["ticking"] = live.ticking
     return render_page(template, **context)
+
+
+def _take_flashed_messages() -> list[tuple[str, str]]:
+    """Return our messages. Flask removes all at once, so it is not asked while only the host's are waiting."""
+    waiting = session.get("_flashes")
+    if waiting and not any(category in _SEVERITIES for category, _text in waiting):
+        return []
+    flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
+    return [(_SEVERITIES[category], text) for category, text in flashed]
 
 
 def _get_message_for_unanswered_failover() -> list[tuple[str, str]]:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
+from blinker import Signal
 from flask import Flask, current_app, has_request_context
 
 from ... import signals
@@ -33,6 +35,9 @@ EXTENSION_KEY = "hsmx_cluster"
 PAIR_KEY = "hsmx_cluster.simulated_pair"
 DEVELOPMENT_KEY = "hsmx_cluster.development_pair"
 
+#: Sent after the agent has carried out a request that changes something. This signal is internal.
+change_requested = Signal()
+
 log = logging.getLogger(__name__)
 
 
@@ -53,6 +58,7 @@ class AppState:
     """The extension's state for one Flask app: configuration, current user and connection to the agent.
 
     :param parts: the features' per-app objects. ``init_app`` builds one object of each type.
+    :param receiver_context: returns the context in which a receiver of the host runs.
     """
 
     config: AppConfig
@@ -62,6 +68,7 @@ class AppState:
     user: UserName
     parts: Sequence[object]
     agent_config: Callable[[], AgentConfig]
+    receiver_context: Callable[[], AbstractContextManager[None]]
 
     def part(self, part_type: type[Part]) -> Part:
         """Return the object of this type that ``init_app`` built for a feature."""
@@ -93,6 +100,8 @@ class AppState:
         """Send a request to the agent by its name, then emit the matching Flask signal."""
         with user.act_as(self.user_name() if VERBS[verb].changes else ""):
             result = self.client.call(verb, **arguments)
+        if VERBS[verb].changes:
+            change_requested.send(get_app())
         if VERBS[verb].signal and not arguments.get("dry_run"):
             signal_name, *names = VERBS[verb].signal
             fields = {**arguments, **result}

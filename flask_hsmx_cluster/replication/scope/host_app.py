@@ -73,7 +73,7 @@ class HostDatabase:
     def has_unshared_tables(self) -> bool:
         """Return whether the app has a database of which nothing is replicated, even one that it has not passed."""
         forgotten = getattr(current_app.extensions.get("sqlalchemy"), "metadata", None)
-        tables = self.tables() or forgotten
+        tables = self.tables() or (forgotten if isinstance(forgotten, MetaData) else None)
         has_tables = bool(tables.tables) if tables is not None else self.db is not None
         return has_tables and not self.scope_json()
 
