@@ -2,6 +2,16 @@
 groups:
   - name: hsmx-cluster
     rules:
+      - alert: GuestsOffline
+        expr: max by (site) (hsmx_cluster_verdict{state=~"offline|partly_offline"}) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "Guests of {{ $labels.site }} are offline."}
+      - alert: GuestsMayBeOffline
+        expr: min by (site) (hsmx_cluster_verdict{state="unknown"}) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "No gateway of {{ $labels.site }} can tell whether guests are online."}
       - alert: GatewayDown
         expr: >-
           up{job="gateways"} == 0 unless on (site)

@@ -16,7 +16,7 @@ from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.events import EventJson
 from ..core.health.snapshot import Summary
-from ..core.health.status import AlarmJson, VerdictStatus, provides
+from ..core.health.status import AlarmJson, VerdictState, VerdictStatus, provides
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s, wall_time
 from ..core.node.manager import Manager
@@ -142,6 +142,13 @@ def find_failover_readiness_alarm(status: Summary) -> Alarm | None:
     )
 
 
+def _is_planned(verdict: VerdictStatus, status: Summary) -> bool:
+    """Return whether planned work explains a verdict. A gateway that is worked on may see anything."""
+    if status["node"]["role"] != "active":
+        return status["node"]["maintenance_left_s"] is not None
+    return verdict["state"] == "unprotected" and (status["peer"] is None or status["peer"]["maintenance"])
+
+
 class NotifyManager(AgentPart, Manager):
     """Collects alarms and events, and notifies the targets. Its periodic job never waits for a server.
 
@@ -203,8 +210,9 @@ class NotifyManager(AgentPart, Manager):
         self.is_sender = status["node"]["role"] == "active" or now - self._peer_informed_at >= FORWARD_TIMEOUT_S
         if not self.is_sender:
             return "waiting for the active gateway"
+        verdict = self._get_verdict()
         with self._lock:
-            self._notify_targets(targets, own, status, now)
+            self._notify_targets(targets, own, status, verdict, now)
             self._state_file.save()
             queued = sum(len(state.waiting) for state in self._state_file.targets.values())
             return f"{len(self._senders)} sending, {queued} queued"
@@ -253,7 +261,14 @@ class NotifyManager(AgentPart, Manager):
 
     # -- sending ------------------------------------------------------------------------------------------------
 
-    def _notify_targets(self, targets: dict[str, Target], own: dict[str, Notice], status: Summary, now: float) -> None:
+    def _notify_targets(
+        self,
+        targets: dict[str, Target],
+        own: dict[str, Notice],
+        status: Summary,
+        verdict: VerdictStatus | None,
+        now: float,
+    ) -> None:
         reported, unseen = self._get_peer_alarms(status, now)
         alarms = {**reported, **own}
         timestamp = wall_time()
@@ -262,12 +277,20 @@ class NotifyManager(AgentPart, Manager):
         for name, target in targets.items():
             state = self._state_file.targets[name]
             nodes = {ident.rpartition("@")[2] for ident in state.histories if "@" in ident}
+            if verdict:
+                state.verdict.observe(verdict, now, 60 * target.repeat_min)
             state.add_events(self._events, now, target)
             others = {ident: alarm for ident, alarm in alarms.items() if alarm.key != f"notify_{name}"}
             state.hear(others, now, timestamp, target, unseen=unseen, gone=nodes - known, grace=grace)
+            if name in self._senders:  # its message has an earlier verdict
+                continue
+            if verdict and not grace and not (state.verdict.has_bad_news and _is_planned(verdict, status)):
+                state.add_verdict(verdict, now, timestamp, target, self._config.node_name)
+            if state.waiting:
+                state.verdict.mark_told(now)
             due = state.due(now)
             if due and self._can_start_sender_process(name):
-                self._start_sender(name, target, due, timestamp)
+                self._start_sender(name, target, due, verdict)
         self._events = []
 
     def _get_peer_alarms(self, status: Summary, now: float) -> tuple[dict[str, Notice], set[str]]:
@@ -296,25 +319,24 @@ class NotifyManager(AgentPart, Manager):
             if due is None or state.due(now) or not self._can_start_sender_process(name):
                 continue
             if recipients := tuple(recipient for recipient in due.recipients if recipient in target.recipients):
-                self._start_sender(name, replace(target, recipients=recipients), due.news, wall_time())
+                self._start_sender(name, replace(target, recipients=recipients), due.news, self._get_verdict())
             else:
                 state.deferred.remove(due)
 
-    def _start_sender(self, name: str, target: Target, news: tuple[Notice, ...], timestamp: str) -> None:
+    def _start_sender(self, name: str, target: Target, news: tuple[Notice, ...], verdict: VerdictStatus | None) -> None:
         try:
             self._senders[name] = self._send(
-                target, self._build_message(news, timestamp, self._state_file.targets[name].dropped)
+                target, self._build_message(news, verdict, self._state_file.targets[name].dropped)
             )
         except OSError as error:
             self._state_file.targets[name].failed(_describe_start_failure(error), boot_time_s())
 
-    def _build_message(self, news: tuple[Notice, ...], timestamp: str, dropped: int = 0) -> Message:
+    def _build_message(self, news: tuple[Notice, ...], verdict: VerdictStatus | None, dropped: int = 0) -> Message:
         settings = self._cluster.require_settings()
-        verdict = self._get_verdict()
         return Message(
             self._config.node_name,
             settings.cluster_id,
-            timestamp,
+            wall_time(),
             news,
             dropped,
             self._config.language,
@@ -370,10 +392,11 @@ class NotifyManager(AgentPart, Manager):
                 if name not in self._senders
             }
             events = list(self._events)
+            verdicts = self._list_told_verdicts() if self.is_sender else None
             forwarded_at, forwarded_alarms = self._last_forwarded
         if (
             alarms == forwarded_alarms
-            and not events
+            and not (events or verdicts)
             and not any(waiting.values())
             and now - forwarded_at < FORWARD_INTERVAL_S
         ):
@@ -391,7 +414,7 @@ class NotifyManager(AgentPart, Manager):
             for alarm in alarms
         ]
         try:
-            histories = self._rpc.send(ForwardNotices(events=events, alarms=reported, waiting=waiting))["told"]
+            reply = self._rpc.send(ForwardNotices(events=events, alarms=reported, waiting=waiting, verdicts=verdicts))
         except ClusterError as error:
             log.debug("Notices could not be forwarded to the active gateway: %s", error)
             return False
@@ -399,7 +422,8 @@ class NotifyManager(AgentPart, Manager):
             self._events = [notice for notice in self._events if notice not in events]
             for name, state in self._state_file.targets.items():
                 state.drop_forwarded_notices({notice.id for notice in waiting.get(name, ())})
-                state.adopt(histories.get(name, []), now)
+                state.adopt(reply["told"].get(name, []), now)
+            self._adopt_told_verdicts(reply.get("verdicts", {}))
             self._state_file.save()
         self._last_forwarded = (now, alarms)
         self._peer_informed_at = now
@@ -426,8 +450,17 @@ class NotifyManager(AgentPart, Manager):
             for name, target in targets.items():
                 fresh = [notice for notice in (*events, *waiting.get(name, ())) if notice.id in new]
                 self._state_file.targets[name].add_events(fresh, now, target)
+            self._adopt_told_verdicts(request.verdicts or {})
             self._state_file.save()
-            return {"told": {name: self._state_file.targets[name].export_history(now) for name in targets}}
+            told = {name: self._state_file.targets[name].export_history(now) for name in targets}
+            return {"told": told, "verdicts": self._list_told_verdicts()}
+
+    def _list_told_verdicts(self) -> dict[str, VerdictState]:
+        return {name: state.verdict.told for name, state in self._state_file.targets.items()}
+
+    def _adopt_told_verdicts(self, verdicts: dict[str, VerdictState]) -> None:
+        for name, state in self._state_file.targets.items():
+            state.verdict.told = verdicts.get(name, state.verdict.told)
 
     # -- requests and status------------------------------------------------------------------------------------
 
@@ -449,7 +482,7 @@ class NotifyManager(AgentPart, Manager):
         notice = Notice("test", "test", "test", self._config.node_name, "info", text, at=timestamp).named()
         began = boot_time_s()
         try:
-            result = self._send(target, self._build_message((notice,), timestamp)).wait()
+            result = self._send(target, self._build_message((notice,), self._get_verdict())).wait()
         except OSError as error:
             raise RequestRefused(_describe_start_failure(error)) from None
         complete = result.ok and not result.flaw and not result.later

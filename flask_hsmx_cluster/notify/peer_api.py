@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NotRequired, TypedDict
 
-from ..core.health.status import AlarmJson
+from ..core.health.status import AlarmJson, VerdictState
 from ..core.rpc.request import PeerRequest, SentenceArguments
 from .message import Notice
 from .policy import HistoryEntry
@@ -21,11 +21,16 @@ class NotificationHistory(TypedDict):
     """The record of delivered notices. ``told`` maps each target's name to the alarms sent to that target."""
 
     told: dict[str, list[HistoryEntry]]
+    verdicts: NotRequired[dict[str, VerdictState]]
 
 
 class ForwardNotices(SentenceArguments, PeerRequest[NotificationHistory], name="news", timeout_s=3.0, direct=True):
-    """Forward queued notices to the active gateway. ``waiting`` maps each target's name to its queue."""
+    """Forward queued notices to the active gateway. ``waiting`` maps each target's name to its queue.
+
+    ``verdicts`` has the verdict of each target's newest message, if the sender has notified directly until now.
+    """
 
     events: list[Notice]
     alarms: list[ReportedAlarm]
     waiting: dict[str, list[Notice]]
+    verdicts: dict[str, VerdictState] | None = None

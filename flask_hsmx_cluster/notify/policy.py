@@ -9,10 +9,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Annotated, NotRequired, TypedDict
 
+from ..core.health.status import VerdictState, VerdictStatus
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.settings.notify import SEVERITIES, Target
 from ..core.values import between
 from .message import Notice, is_severity_at_least
+from .verdicts import VERDICT_KEY, VerdictTracker
 
 #: Notices within this time are batched into one message, in seconds.
 BATCH_DELAY_S = 3.0
@@ -52,7 +54,7 @@ class StoredTarget(TypedDict):
     """The stored form of a notification target's state.
 
     ``said`` records the alarms already notified. ``flaw`` is a warning about partial delivery, and ``put_off`` has the
-    messages to retry. Version 0.1 stores neither of the last two.
+    messages to retry. Version 0.1 stores neither of these two. ``verdict`` is that of the newest message.
     """
 
     said: list[HistoryEntry]
@@ -60,6 +62,7 @@ class StoredTarget(TypedDict):
     dropped: int
     flaw: NotRequired[str]
     put_off: NotRequired[list[StoredDeferredMessage]]
+    verdict: NotRequired[VerdictState]
 
 
 @dataclass
@@ -111,6 +114,7 @@ class TargetState:
     delivered_at: float | None = None
     warning: str = ""  #: why messages that count as delivered may not reach everybody
     deferred: list[DeferredMessage] = field(default_factory=list)
+    verdict: VerdictTracker = field(default_factory=VerdictTracker)
 
     # -- queueing ---------------------------------------------------------------------------------------------
 
@@ -132,6 +136,7 @@ class TargetState:
         :param gone: ids of gateways that have left; their alarms end without a notice.
         :param grace: whether this gateway has just started. If so, no alarm counts as cleared yet.
         """
+        grace |= self.verdict.holds_good_news(now)
         current = {
             ident: alarm for ident, alarm in alarms.items() if is_severity_at_least(alarm.severity, target.least)
         }
@@ -154,6 +159,18 @@ class TargetState:
                 self._enqueue(event, now)
         self._trim_queue()
 
+    def add_verdict(self, verdict: VerdictStatus, now: float, timestamp: str, target: Target, gateway: str) -> None:
+        """Queue a notice if no other one brings the present verdict. Whoever got bad news also gets the good."""
+        tracker = self.verdict
+        is_outdated = False
+        if tracker.state != tracker.told:
+            self.next_at = min(self.next_at, now + MIN_MESSAGE_INTERVAL_S)  # the target may be reachable again
+            is_outdated = any(notice.key == VERDICT_KEY for notice in self.waiting)
+            self.waiting = [notice for notice in self.waiting if notice.key != VERDICT_KEY]
+        is_wanted = not tracker.has_bad_news or is_severity_at_least(tracker.severity, target.least)
+        if is_outdated or (is_wanted and tracker.is_notice_due(now, bool(self.waiting))):
+            self._enqueue(tracker.build_notice(verdict, gateway, timestamp), now)
+
     def _on_alarm_present(self, alarm: Notice, now: float, timestamp: str, target: Target) -> None:
         history = self.histories.get(alarm.ident)
         if history is None:
@@ -162,7 +179,7 @@ class TargetState:
             return
 
         escalated = history.open and alarm.is_critical and not history.notice.is_critical
-        rate_limited = now - history.queued_at < 60 * target.repeat_min
+        rate_limited = now - history.queued_at < 60 * target.repeat_min and not self.verdict.has_bad_news
         if alarm.ident not in self.present and not history.open:
             history.recurrences += 1
         if escalated or (not history.open and not rate_limited):
@@ -247,7 +264,7 @@ class TargetState:
 
     def due(self, now: float) -> tuple[Notice, ...]:
         """Return the notices that are due to be sent now."""
-        is_due = self.waiting and now >= self.next_at and now - self.waits_since >= BATCH_DELAY_S
+        is_due = now >= max(self.next_at, self.waits_since + BATCH_DELAY_S, self.verdict.trial_ends_at)
         return tuple(self.waiting) if is_due else ()
 
     def delivered(self, sent: Sequence[Notice], now: float, timestamp: str = "") -> None:
@@ -325,6 +342,7 @@ class TargetState:
             "waiting": self.waiting,
             "dropped": self.dropped,
             "flaw": self.warning,
+            "verdict": self.verdict.told,
             "put_off": [
                 {"news": message.news, "recipients": message.recipients, "attempts": message.attempts}
                 for message in self.deferred
@@ -336,6 +354,7 @@ class TargetState:
         """Restore a state that was stored ``age_s`` ago."""
         state = cls(waiting=stored["waiting"][:MAX_WAITING], dropped=stored["dropped"], waits_since=now)
         state.warning = stored.get("flaw", "")
+        state.verdict.told = stored.get("verdict", "protected")
         for message in stored.get("put_off", ()):
             if message["news"]:
                 state.defer(message["news"], message["recipients"], state.warning, now, max(0, message["attempts"]))

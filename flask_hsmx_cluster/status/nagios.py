@@ -26,7 +26,8 @@ def evaluate_status(status: Status) -> tuple[Level, str]:
     """Return the Nagios level and the message for a cluster status."""
     readiness = status["readiness"]
     causes = alarms.select_root_causes(status["alarms"])
-    problems = [alarm["text"] for alarm in causes]
+    named = get_verdict(status)["alarm"] if status["cluster"] else None
+    problems = [status_text.describe_cause(status) if alarm["key"] == named else alarm["text"] for alarm in causes]
     if not readiness["ready"]:
         problems.insert(0, " ".join(["A failover would not work now.", *status_text.list_obstacles(status)]))
     headline = f"{status_text.describe_headline(status)}."

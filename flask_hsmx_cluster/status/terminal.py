@@ -8,10 +8,10 @@ import click
 
 from ..arbiter import text as arbiter_text
 from ..core.cli.table import Row, print_line, print_table
-from ..core.health import alarms
+from ..core.health.alarms import sort_by_severity
 from ..core.health.status import AlarmStatus, PathStatus, Status
 from ..core.health.text import Kind, describe_heartbeat_path_state, describe_role
-from ..core.health.verdict import is_split_brain
+from ..core.health.verdict import get_verdict, is_split_brain
 from ..core.i18n.formats import format_milliseconds
 from ..dhcp import text as dhcp_text
 from ..files import text as files_text
@@ -30,9 +30,17 @@ _PATHS: dict[str, Kind] = {"up": "ok", "down": "bad"}
 def print_status(status: Status) -> None:
     """Print the status."""
     print_line(f"{status_text.describe_headline(status)}.", bold=True)
+    raised = sort_by_severity(status["alarms"])
     if cause := status_text.describe_cause(status):
-        print_line(cause)
-    _print_alarms(status["alarms"])
+        verdict = get_verdict(status)
+        raised.sort(key=lambda alarm: alarm["key"] != verdict["alarm"])
+        if verdict["alarm"] is None:
+            print_line(cause)
+        elif raised[0]["text"] not in cause:  # the verdict knows both gateways, so its words are better
+            raised[0] = {**raised[0], "text": cause, "remedy": verdict["remedy"]}
+    _print_alarms(raised)
+    if last_served := status_text.describe_last_served(status)[0]:
+        print_line(last_served)
     click.echo()
     if status["cluster"] is not None:
         _print_summary(status)
@@ -57,10 +65,7 @@ def _print_advice(status: Status) -> None:
 
 def _print_alarms(raised: list[AlarmStatus]) -> None:
     """Print each root cause with its remedy, and below it the alarms that follow from it."""
-    raised = alarms.sort_by_severity(raised)
     roots = {alarm["key"] for alarm in raised if not alarm.get("cause")}
-    if raised:
-        click.echo()
     for alarm in raised:
         if alarm.get("cause") in roots:
             continue

@@ -59,6 +59,19 @@ def describe_cause(status: Status) -> str:
     return _(cause) if status["cluster"] and (cause := get_verdict(status)["cause"]) else ""
 
 
+def describe_last_served(status: Status) -> tuple[str, float | None]:
+    """Return when a guest was last served, and the age that the text names. An older agent does not say."""
+    path = get_guest_path(status)
+    if "last_served_s" not in path:
+        return "", None
+    if path.get("served_just_now"):
+        return _("A guest was last served just now."), None
+    if not path["last_served_s"]:
+        return _("No guest traffic has been seen yet, so this rests on cables and tests."), None
+    age_s = min(path["last_served_s"].values())
+    return _("A guest was last served %(age)s ago.", age=format_duration(age_s)), age_s
+
+
 def describe_roles(status: Status) -> str:
     """Return which gateway serves. Both gateways say the same while they reach each other."""
     node = status["node"]
@@ -105,15 +118,8 @@ def list_headline_details(status: Status) -> list[str]:
     is_usual = status["node"]["phase"] in ("leading", "following")
     # The "hold" alarm already shows the gateway's phase, so the phase is not repeated here.
     is_alarmed = any(alarm["key"] == "hold" for alarm in select_root_causes(status["alarms"]))
-    verdict = get_verdict(status)
     phase = "" if is_usual or is_alarmed else status["node"]["phase_text"]
-    is_unseen = verdict["state"] in ("protected", "unprotected") and not get_guest_path(status)["served_s"]
-    details = (
-        _describe_answering_addresses(status),
-        _describe_other_gateway(status),
-        phase and _(phase),
-        _("No guest traffic has been seen yet, so this rests on cables and tests.") if is_unseen else "",
-    )
+    details = (_describe_answering_addresses(status), _describe_other_gateway(status), phase and _(phase))
     return [detail for detail in details if detail and detail != describe_cause(status)]
 
 

@@ -73,6 +73,7 @@ def _build_template_context(status: Status) -> dict[str, object]:
     return {
         "status": status,
         "verdict": get_verdict(status),
+        "last_served": text.describe_last_served(status),
         "repair": find_repair(status) if step == "repair" else None,
         "drawing": draw_diagram(status),
         "drawing_text": describe_diagram(status),

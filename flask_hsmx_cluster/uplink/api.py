@@ -37,5 +37,6 @@ declare_alarms(
         Sentence("way to the internet from %(name)s", name=""),
         caused_by=(*DEAD_PORT, "sysctl_*", "routing_*", "unreachable_*"),
         stops="port",
+        is_doubt=True,
     ),
 )

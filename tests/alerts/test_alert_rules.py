@@ -15,7 +15,10 @@ from ..web.replies import data_status
 RULES = (DOCS / "prometheus-rules.yml").read_text()
 A = 'job="gateways",site="seaside",instance="a"'
 B = 'job="gateways",site="seaside",instance="b"'
+VERDICT = 'hsmx_cluster_verdict{{{},state="{}"}}'
 HEALTHY = {
+    **{VERDICT.format(gateway, state): "0x20" for gateway in (A, B) for state in ("offline", "unknown")},
+    VERDICT.format(A, "protected"): "1x20",
     f"up{{{A}}}": "1x20",
     f'hsmx_cluster_role{{{A},role="active"}}': "1x20",
     f'hsmx_cluster_role{{{B},role="active"}}': "0x20",
@@ -48,8 +51,8 @@ def rules(tmp_path):
     return path
 
 
-def test_the_five_rules_are_valid(rules):
-    assert "5 rules found" in promtool("check", "rules", rules)
+def test_the_seven_rules_are_valid(rules):
+    assert "7 rules found" in promtool("check", "rules", rules)
 
 
 def test_the_metrics_are_valid_and_have_every_name_that_the_rules_use():
@@ -62,6 +65,10 @@ def test_the_metrics_are_valid_and_have_every_name_that_the_rules_use():
     ("changes", "firing"),
     [
         ({}, None),
+        ({VERDICT.format(gateway, "offline"): "1x20" for gateway in (A, B)}, "GuestsOffline"),
+        ({VERDICT.format(A, "partly_offline"): "1x20"}, "GuestsOffline"),
+        ({VERDICT.format(gateway, "unknown"): "1x20" for gateway in (A, B)}, "GuestsMayBeOffline"),
+        ({VERDICT.format(B, "unknown"): "1x20"}, None),
         ({f"up{{{A}}}": "0x20"}, "GatewayDown"),
         ({f'hsmx_cluster_role{{{B},role="active"}}': "1x20"}, "NotOneActiveGateway"),
         ({f'hsmx_cluster_role{{{A},role="active"}}': "0x20"}, "NotOneActiveGateway"),

@@ -30,14 +30,13 @@ def test_status_command_prints_root_cause_alarms_first_and_resulting_alarms_belo
         alarm("files", "warning", cause="cleared"),
     ]
     paired.amend("status", alarms=alarms, readiness={"ready": False})
-    assert status(app).splitlines()[:8] == [
+    assert status(app).splitlines()[:7] == [
         "Guests are online, but without a spare gateway.",
-        "peer.",
-        "",
         "✕ peer. Mend it.",
         "  - degraded.",
         "! disk. Mend it.",
         "! files. Mend it.",
+        "No guest traffic has been seen yet, so this rests on cables and tests.",
         "",
     ]
 

@@ -216,6 +216,9 @@ def build_status(formed_pair: SimulatedPair, *alarms: tuple[str, str], served_s:
         ("uplink_lan0", "critical", {"lan1": 1}, "partly_offline"),
         ("uplink_lan0", "critical", {"lan0": 1, "lan1": 1}, "partly_offline"),
         ("uplink_lan0", "warning", {}, "unknown"),
+        ("uplink_lan0", "warning", {"lan0": 1}, "protected"),
+        ("unseen_lan0", "critical", {"lan0": 25}, "unknown"),
+        ("unreachable_lan0", "critical", {"lan0": 1}, "protected"),
         ("carrier_lan1", "critical", {}, "partly_offline"),
         ("conflict_lan0", "critical", {"lan0": 1}, "protected"),
         ("conflict_lan0", "critical", {"lan0": 25, "lan1": 1}, "unknown"),
@@ -243,6 +246,15 @@ def test_the_status_names_unreplicated_tables_right_below_its_headline(
         formed_pair.active.status() | {"verdict": None, "alarms": [alarm("data_unshared", "warning", text, "")]}
     )
     assert capsys.readouterr().out.splitlines()[1].endswith(text)
+
+
+def test_the_status_names_the_cause_once(pair: SimulatedPair, capsys: pytest.CaptureFixture[str]) -> None:
+    pair.b.power_off()
+    pair.wait(3)
+    status = pair.a.status()
+    print_status(status)
+    for text in (capsys.readouterr().out, evaluate_status(status)[1]):
+        assert text.count(status["verdict"]["cause"]) == 1
 
 
 def test_the_picture_does_not_blame_a_gateway_for_its_provider(formed_pair: SimulatedPair) -> None:

@@ -22,6 +22,7 @@ class AlarmKind(NamedTuple):
     :param caused_by: the alarms that can cause it, the likeliest first. ``*`` is the port that the subject uses.
     :param stops: what guests lose while the active gateway has it as a critical alarm: the subject's port, the
         internet, or some function such as logins.
+    :param is_doubt: guests may be cut off while the active gateway has it, unless one of them is served.
     :param is_shared: both gateways raise it for one cause, so neither shows it as the other's.
     :param is_threat: it threatens guests, data or the cluster, so maintenance never explains it.
     :param topic: the name of the :class:`.Topic` whose page helps with it.
@@ -32,6 +33,7 @@ class AlarmKind(NamedTuple):
     delay_s: float = 0.0
     caused_by: tuple[str, ...] = ()
     stops: Literal["port", "internet", "some"] | None = None
+    is_doubt: bool = False
     is_shared: bool = False
     is_threat: bool = False
     topic: str = "events"
@@ -73,7 +75,7 @@ PEER_DATABASE_DOWN = ("peer_database", "peer_data_problem")
 PEER_NOT_APPLYING = ("peer_not_following", "peer_apply_blocked", "peer_apply_stopped")
 #: This cause counts only while the backup link is down too.
 NO_CABLE = "path_sync"
-DEAD_LINK = (*DEAD_PORT, "peer_carrier_*", "peer_unseen_*")
+DEAD_LINK = (*DEAD_PORT, "peer_carrier_*", "peer_unseen_*", "silence_*", "peer_silence_*")
 
 declare_alarms(
     "links",
@@ -94,7 +96,14 @@ declare_alarms(
     #: The interface has no carrier. Fix: Plug it in.
     AlarmKind("carrier_*", Sentence("no carrier on %(name)s", name=""), caused_by=DEAD_PORT[:1], stops="port"),
     #: The other gateway doesn't reach the virtual IP, and no guest is served there. Fix: Check switch and VLAN.
-    AlarmKind("unseen_*", Sentence("virtual IP on %(name)s", name=""), caused_by=DEAD_PORT[:3], stops="port"),
+    AlarmKind("unseen_*", Sentence("virtual IP on %(name)s", name=""), caused_by=DEAD_PORT[:3], is_doubt=True),
+    #: No guest has been served since a fault or a trial. Fix: Try a guest's device. Check the guest switch.
+    AlarmKind(
+        "silence_*",
+        Sentence("silent guests on %(name)s", name=""),
+        caused_by=(*DEAD_PORT, "peer", "peer_carrier_*", "uplink_*"),
+        is_doubt=True,
+    ),
     #: The gateways' arbiter keys differ. Fix: Set the same on both.
     AlarmKind("arbiter_differs", Sentence("arbiter settings differ"), is_shared=True),
 )
@@ -127,7 +136,9 @@ declare_alarms(
 declare_alarms(
     "settings",
     #: Another device uses a virtual IP. Fix: Find it by its MAC and change its address.
-    AlarmKind("conflict_*", Sentence("address conflict on %(name)s", name=""), is_shared=True, is_threat=True),
+    AlarmKind(
+        "conflict_*", Sentence("address conflict on %(name)s", name=""), is_doubt=True, is_shared=True, is_threat=True
+    ),
     #: The kernel rejects an address. Fix: Check whether IPv6 is disabled.
     AlarmKind("refused", Sentence("addresses rejected by the kernel"), stops="some"),
     #: Something keeps setting a shared address. Fix: Remove it from local network settings and scripts.

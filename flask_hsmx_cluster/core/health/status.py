@@ -139,11 +139,14 @@ class GuestPathStatus(TypedDict):
     """The active gateway's ports towards the guests and towards the internet.
 
     ``served_s`` is the time since a guest was last served on each port; None if the active gateway has not told.
+    It begins anew with each failover. ``last_served_s`` covers both gateways, and ``served_just_now`` the last 10 s.
     """
 
     ports: list[str]
     uplinks: list[str]
     served_s: dict[str, float] | None
+    last_served_s: NotRequired[dict[str, float]]
+    served_just_now: NotRequired[bool]
 
 
 class VerdictStatus(TypedDict):

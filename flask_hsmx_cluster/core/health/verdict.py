@@ -2,27 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 
 from ..i18n.sentence import Sentence
-from .alarm_kinds import KINDS, PEER_PREFIX, identify
+from .alarm_kinds import PEER_PREFIX, identify
 from .alarms import WEB_APP, select_root_causes
 from .cause_wording import describe_cause
 from .status import AlarmStatus, GuestPathStatus, Status, VerdictState, VerdictStatus
 
+#: The worst comes first.
 HEADLINES: Mapping[VerdictState, Sentence] = {
     "offline": Sentence("Guests are offline"),
     "partly_offline": Sentence("Some guests are offline"),
+    "unknown": Sentence("This gateway cannot tell whether guests are online"),
     "unprotected": Sentence("Guests are online, but without a spare gateway"),
     "protected": Sentence("Guests are online and protected"),
-    "unknown": Sentence("This gateway cannot tell whether guests are online"),
 }
 #: The states in which guests lose something.
 OUTAGES = ("offline", "partly_offline")
 #: With one of these alarms a failover would work, but guests would lose the portal or their data.
 _NO_SPARE = (WEB_APP, "data_unshared")
 #: An answer is noticed this many seconds late at most.
-_OBSERVATION_LAG_S = 2.0
+OBSERVATION_LAG_S = 2.0
 #: An answer outranks an alarm for this many seconds.
 _MAX_ANSWER_AGE_S = 20.0
 
@@ -47,15 +48,12 @@ def judge(status: Status) -> VerdictStatus:
         cause = Sentence("This gateway is cut off from the guests and from %(peer)s.", peer=peer["name"])
         remedy = Sentence("%(peer)s may be active. Open its page, and check this gateway's cables.", peer=peer["name"])
         return _explain("unknown", status, alarms[f"carrier_{path['ports'][0]}"]) | {"cause": cause, "remedy": remedy}
-    if outage := _find_outage(alarms, path):
-        return _explain(outage[0], status, outage[1])
-    for key, alarm in alarms.items():
-        if _leaves_doubt(key, alarm, path):
-            return _explain("unknown", status, alarm)
-    if peer and node["role"] != "active" and path["served_s"] is None:  # the active gateway has not reported
-        fails_here = any(_is_about_uplink(alarm["key"]) for alarm in list_root_causes(status))
-        if peer["health"] or WEB_APP in alarms or fails_here:
-            return _explain("unknown", status, alarms.get(WEB_APP) or _find_worst_alarm(status))
+    if trouble := _find_trouble(alarms, path):
+        return _explain(trouble[0], status, trouble[1])
+    is_unreported = node["role"] != "active" and path["served_s"] is None
+    if peer and is_unreported and (peer["health"] or WEB_APP in alarms or not status["readiness"]["ready"]):
+        verdict = _explain("unknown", status, alarms.get(WEB_APP) or _find_worst_alarm(status))
+        return verdict | {"cause": verdict["cause"] or Sentence("%(peer)s has not reported yet.", peer=peer["name"])}
     return _judge_spare_gateway(status)
 
 
@@ -65,12 +63,8 @@ def is_split_brain(status: Status) -> bool:
 
 def is_cause_upstream(verdict: VerdictStatus) -> bool:
     """Return whether the cause lies beyond the gateways, at the modem or the provider."""
-    key = verdict["alarm"] or ""
-    return _is_about_uplink(key) or identify(key).kind.stops == "internet"
-
-
-def _is_about_uplink(key: str) -> bool:
-    return identify(key).kind.name == "uplink_*"
+    kind = identify(verdict["alarm"] or "").kind
+    return kind.name == "uplink_*" or kind.stops == "internet"
 
 
 def get_guest_path(status: Status) -> GuestPathStatus:
@@ -93,55 +87,33 @@ def list_unplugged(keys: Collection[str]) -> set[str]:
     return {port for kind, port, _ in map(identify, keys) if kind.name == "carrier_*"}
 
 
-def _is_critical(alarm: AlarmStatus) -> bool:
-    return alarm["severity"] == "critical"
-
-
-def _find_outage(alarms: Mapping[str, AlarmStatus], path: GuestPathStatus) -> tuple[VerdictState, AlarmStatus] | None:
-    """Return how many guests the active gateway fails, and the alarm that says so."""
-    critical = {key: alarm for key, alarm in alarms.items() if _is_critical(alarm)}
-    dead: dict[str, AlarmStatus] = {}
-    for ports, alarm in _list_cut_off_ports(critical, path):
-        served = _list_served_since(alarm, path) - list_unplugged(critical)  # no cable, no traffic
-        dead = dict.fromkeys(set(ports) - served, alarm) | dead
-    if dead:
-        alarm = dead[min(dead)]
-        # Guests who try get nothing, and nobody tries in the other networks.
-        nobody_is_served = any(map(_is_about_uplink, critical)) and not _list_served_since(alarm, path)
-        return "offline" if nobody_is_served or dead.keys() >= set(path["ports"]) else "partly_offline", alarm
-    # A port can have several networks, of which only one gets no answers.
-    partial = (alarm for key, alarm in critical.items() if identify(key).kind.stops == "some" or _is_about_uplink(key))
-    return next((("partly_offline", alarm) for alarm in partial), None)
-
-
-def _leaves_doubt(key: str, alarm: AlarmStatus, path: GuestPathStatus) -> bool:
-    """Return whether an alarm may cut guests off, and no guest's traffic has shown whether it does."""
-    kind, port, _ = identify(key)
-    if kind.name == "conflict_*":  # one guest can claim the address without deceiving any other
-        served = {name for name, ago_s in (path["served_s"] or {}).items() if ago_s < _MAX_ANSWER_AGE_S}
-        return served.isdisjoint([port] if port in path["ports"] else path["ports"])
-    return _is_about_uplink(key) and not _is_critical(alarm)
-
-
-def _list_cut_off_ports(
-    critical: Mapping[str, AlarmStatus], path: GuestPathStatus
-) -> Iterator[tuple[list[str], AlarmStatus]]:
-    """Yield the guest ports that each alarm cuts off, in the order in which a technician would look."""
-    if path["uplinks"] and list_unplugged(critical) >= set(path["uplinks"]):
-        yield path["ports"], critical[f"carrier_{path['uplinks'][0]}"]
-    lost_uplinks = [alarm for key, alarm in critical.items() if identify(key).kind.stops == "internet"]
-    if lost_uplinks and len(lost_uplinks) >= len(path["uplinks"]):
-        yield path["ports"], lost_uplinks[0]
-    for kind in (kind for kind in KINDS.values() if kind.stops == "port"):
-        keys = {port: kind.name.replace("*", port) for port in path["ports"]}
-        yield from (([port], critical[key]) for port, key in keys.items() if key in critical)
-
-
-def _list_served_since(alarm: AlarmStatus, path: GuestPathStatus) -> set[str]:
-    """Return the ports whose guests were served despite an alarm. Real traffic outranks it."""
-    served = path["served_s"] or {}
-    within_s = min(alarm["since_s"] - _OBSERVATION_LAG_S, _MAX_ANSWER_AGE_S)
-    return {port for port, ago_s in served.items() if ago_s < within_s}
+def _find_trouble(alarms: Mapping[str, AlarmStatus], path: GuestPathStatus) -> tuple[VerdictState, AlarmStatus] | None:
+    """Return the worst that the active gateway's alarms mean for guests, and the alarm that says so."""
+    ports = set(path["ports"])
+    critical = [identify(key) for key, alarm in alarms.items() if alarm["severity"] == "critical"]
+    cut_off = {port for kind, port, _ in critical if kind.stops == "port"}
+    lost_lines = sum(kind.stops == "internet" for kind, _, _ in critical)
+    has_uplink = not cut_off.issuperset(path["uplinks"]) and lost_lines < len(path["uplinks"])
+    found: dict[VerdictState, AlarmStatus] = {}
+    for key in sorted(alarms, key=lambda key: identify(key).kind.is_doubt):  # a fact explains more than a guess
+        kind, port, _ = identify(key)
+        alarm = alarms[key]
+        stops = kind.stops if alarm["severity"] == "critical" else None
+        within_s = min(alarm["since_s"] - OBSERVATION_LAG_S, _MAX_ANSWER_AGE_S)
+        served = {name for name, ago_s in (path["served_s"] or {}).items() if ago_s < within_s}
+        if kind.name == "unreachable_*" and port in served:  # forwarding may be off for IPv6 only
+            continue
+        if stops == "port" and port in ports:
+            # If the guests who try get nothing, the idle networks are no better off.
+            is_total = not served and (cut_off >= ports or kind.name == "uplink_*")
+            found.setdefault("offline" if is_total else "partly_offline", alarm)
+        elif (stops == "internet" or (stops == "port" and port in path["uplinks"])) and not (has_uplink or served):
+            found.setdefault("offline", alarm)
+        elif stops == "some":
+            found.setdefault("partly_offline", alarm)
+        elif kind.is_doubt and served.isdisjoint(ports & {port} or ports):
+            found.setdefault("unknown", alarm)
+    return next(((state, found[state]) for state in HEADLINES if state in found), None)
 
 
 def _judge_without_active_gateway(status: Status) -> VerdictStatus:
@@ -176,7 +148,7 @@ def _judge_spare_gateway(status: Status) -> VerdictStatus:
         name = peer["name"] if peer["maintenance"] else node["name"]
         remedy = Sentence("Finish the work there, and then end the maintenance.")
         return _build("unprotected", Sentence("%(name)s is in maintenance.", name=name), remedy)
-    if worst and _is_critical(worst):
+    if worst and worst["severity"] == "critical":
         return _explain("unprotected", status, worst)
     if alarm := flaw or _find_alarm_of_failing_proof(status):
         return _explain("unprotected", status, alarm)

@@ -25,6 +25,7 @@ from .part import AgentCore
 from .peer import PeerRPC
 from .readiness import ReadinessManager
 from .session_keys import SessionKeyMonitor
+from .silence import SilenceMonitor
 from .state_disk import StateDiskManager
 from .status import StatusReporter
 
@@ -90,6 +91,7 @@ class Agent(AgentCore):
             self.failover,
             self.failover.peer_maintenance,
             self.newest_data,
+            SilenceMonitor(self, readiness.last_served, self.failover.peer_maintenance),
             self.status,
             session_keys,
             NodeRequestHandlers(self, session_keys),

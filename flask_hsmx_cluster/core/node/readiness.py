@@ -11,9 +11,10 @@ from typing import NamedTuple, TypeGuard
 
 from ...errors import ClusterError, RequestRefused
 from ..health.alarms import Alarm, sort_by_severity
+from ..health.last_served import LastServed
 from ..health.proofs import READY_TIMEOUT_S, Evidence, Proof, Readiness
 from ..health.snapshot import Snapshot
-from ..health.status import AlarmStatus, PeerStatus, RoleStatus
+from ..health.status import AlarmStatus, GuestPathStatus, PeerStatus, RoleStatus
 from ..heartbeat.proofs import HEALTH, PEER, ROLES
 from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
@@ -67,6 +68,7 @@ class ReadinessManager(AgentPart, Manager):
         super().__init__(core)
         self._session_keys = session_keys
         self._list_alarms = list_alarms
+        self.last_served = LastServed()
         self._answer: _PeerReport | None = None
         self._answered = threading.Event()
         self._requested_at = float("-inf")
@@ -76,9 +78,17 @@ class ReadinessManager(AgentPart, Manager):
     def periodic_jobs(self) -> Periodic:
         return {JOB: (lambda: REFRESH_AGE_S if self._failure else POLL_INTERVAL_S, self.fetch_peer_readiness_checks)}
 
+    def on_role_change(self) -> None:
+        """After a fault, learn at once whom the peer has served. A planned failover keeps the processors."""
+        if self._heartbeat.alarms():
+            self._wake(JOB)
+
     def await_recent_report(self, peer: PeerStatus | None) -> None:
-        """Fetch the peer's report if nobody has watched lately, and wait briefly for it."""
-        if _is_peer_alive(peer) and boot_time_s() - self._requested_at > 2 * REFRESH_AGE_S:
+        """Fetch the peer's report if nobody has watched lately or the roles have changed, and wait briefly for it."""
+        if not _is_peer_alive(peer):
+            return
+        is_outdated = self._answer and not self._failure and not _is_peer_report_current(self._answer, peer)
+        if boot_time_s() - self._requested_at > (2 * REPORT_TIMEOUT_S if is_outdated else 2 * REFRESH_AGE_S):
             self._requested_at = boot_time_s()
             self._answered.clear()
             self._wake(JOB)
@@ -90,6 +100,16 @@ class ReadinessManager(AgentPart, Manager):
         if answer is None or not _is_peer_alive(peer) or self._is_web_app_silent():
             return None
         return answer.report if _is_peer_report_current(answer, peer) else None
+
+    def describe_guest_path(self, snapshot: Snapshot) -> GuestPathStatus | None:
+        """Return the active gateway's guest path if it is known, with the last answers of both gateways."""
+        if (path := snapshot["guest_path"]) is None:
+            return None
+        now = boot_time_s()
+        self.last_served.record(path, now)
+        if snapshot["node"]["role"] != "active" and (report := self.get_report(snapshot["peer"])):
+            path = report.guest_path or path
+        return self.last_served.add_to(path, now)
 
     def get_peer_term(self, peer: PeerStatus) -> tuple[float | None, str]:
         """Return for how many seconds the peer has been active, and why. Heartbeats carry only the role."""
@@ -199,6 +219,8 @@ class ReadinessManager(AgentPart, Manager):
                 term = self._rpc.send(api.GetActiveTerm())
         self._answer = _PeerReport(snapshot["peer"]["id"], report, requested_at, term)
         self._session_keys.peer = report.session_keys if report else None
+        if report and report.guest_path:
+            self.last_served.record(report.guest_path, requested_at)
         self._answered.set()
         if report is None:
             return "the other gateway's version reports no proofs"
@@ -220,7 +242,7 @@ class ReadinessManager(AgentPart, Manager):
             declared=self._list_declared_components(),
             untested=tuple(line for line in evidence if line.state == "untested"),
             alarms=tuple(sort_by_severity(self._list_alarms(snapshot))[: api.MAX_REPORTED_ALARMS]),
-            guest_path=snapshot["guest_path"],
+            guest_path=self.describe_guest_path(snapshot),
             active_term=_describe_term(node),
             session_keys=self._session_keys.own,
         )

@@ -126,8 +126,6 @@ class StatusReporter(AgentPart, Manager):
     def _build_core_status(self, snapshot: Snapshot, readiness: Readiness) -> Status:
         node = self._describe_node(snapshot)
         peer = self._describe_peer(snapshot)
-        report = self._readiness.get_report(peer)
-        guest_path = (report.guest_path if report and node["role"] != "active" else None) or snapshot["guest_path"]
         refusals = {f"peer_refused_{refusal.value}": count for refusal, count in self._rpc.refused.items()}
         return {
             "node": node,
@@ -138,7 +136,7 @@ class StatusReporter(AgentPart, Manager):
             "virtual_ips": snapshot["virtual_ips"],
             "router_advertisements": snapshot["router_advertisements"],
             "preference": snapshot["preference"],
-            "guest_path": guest_path,
+            "guest_path": self._readiness.describe_guest_path(snapshot),
             "readiness": readiness.as_dict(),
             "alarms": self._list_pair_alarms(self.list_own_alarms(snapshot), snapshot),
             "jobs": [],

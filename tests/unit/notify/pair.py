@@ -8,10 +8,11 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.health.verdict import HEADLINES
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.notify import manager, state
 from flask_hsmx_cluster.notify.manager import NotifyManager
-from flask_hsmx_cluster.notify.message import Message, SendResult
+from flask_hsmx_cluster.notify.message import Layout, Message, SendResult
 from flask_hsmx_cluster.notify.policy import STARTUP_GRACE_S
 from tests.unit.gateways import World
 
@@ -31,6 +32,8 @@ class FakeTarget:
     """Records which gateway has sent which message."""
 
     got: list[str] = field(default_factory=list)
+    subjects: list[str] = field(default_factory=list)
+    texts: list[str] = field(default_factory=list)
     refuses: str = ""
     warning: str = ""
     deferred_recipients: tuple[str, ...] = ()
@@ -40,6 +43,8 @@ class FakeTarget:
         def send(target: Target, message: Message) -> FakeSender:
             self.to.append(target.recipients)
             if not self.refuses:
+                self.subjects.append(Layout(message).subject())
+                self.texts.append(Layout(message).body())
                 self.got.extend(f"{gateway}: {notice.kind} {notice.key}" for notice in message.news)
             return FakeSender(message, self.refuses, self.warning, self.deferred_recipients)
 
@@ -71,6 +76,8 @@ class Pair:
     clock: Clock
     post: FakeTarget = field(default_factory=FakeTarget)
     alarms: dict[str, list[str]] = field(default_factory=lambda: {"A": [], "B": []})
+    verdicts: dict[str, str] = field(default_factory=lambda: {"A": "protected", "B": "protected"})
+    maintenance: bool = False
     dead: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
@@ -80,13 +87,20 @@ class Pair:
         notifier = self.world.gateways[name].agent.get(NotifyManager)
         notifier._send = self.post.by(name)
         notifier._get_summary = lambda: self.status(name)
+        notifier._get_verdict = lambda: self.verdict(name)
         return notifier
+
+    def verdict(self, name: str) -> dict[str, Any]:
+        state = self.verdicts[name]
+        alarm = next(iter(self.alarms[name]), None)
+        return {"state": state, "text": HEADLINES[state], "cause": "", "remedy": "", "alarm": alarm}
 
     def status(self, name: str) -> dict[str, Any]:
         status = self.world.gateways[name].service.status()
         other = "B" if name == "A" else "A"
         deaf = self.world.cut or other in self.dead
         status["peer"] |= {"role": "unknown" if deaf else self.world.gateways[other].heartbeat.role}
+        status["peer"]["maintenance"] = self.maintenance
         status["alarms"] = [
             {"key": key, "severity": "critical", "text": f"{key} is wrong.", "remedy": "", "since_s": 0.0}
             for key in self.alarms[name]

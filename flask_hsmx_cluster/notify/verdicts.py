@@ -1,0 +1,107 @@
+"""Decides when the verdict itself needs a message, so that a target's newest message has the present one.
+
+Pure, like :mod:`.policy`. Times are boot time in s.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+
+from ..core.health.alarm_journal import QUIET_S
+from ..core.health.alarm_kinds import identify
+from ..core.health.status import VerdictState, VerdictStatus
+from ..core.health.verdict import HEADLINES
+from ..core.i18n.sentence import Sentence, join_sentences
+from .message import Notice, clean
+
+#: The key of the notice about a new verdict.
+VERDICT_KEY = "verdict"
+#: A new verdict waits this many seconds for an alarm that carries it. A missing spare has its alarm after a minute.
+CHANGE_DELAY_S = 6.0
+NO_SPARE_DELAY_S = 70.0
+#: Messages wait this many seconds for a trial and its return, so that one message has their result.
+TRIAL_DELAY_S = 15.0
+#: The verdict flaps once a state was lost this often, with no calm of a repeat interval in between.
+FLAPPING_LOSSES = 4
+_CAUSES_OF_TRIALS = ("uplink_*", "unseen_*", "silence_*")
+_ONLINE = ("protected", "unprotected")
+
+
+class VerdictTracker:
+    """Compares the present verdict with the one that a target has."""
+
+    def __init__(self) -> None:
+        #: The state in the newest message, or in the one that is queued.
+        self.told: VerdictState = "protected"
+        self.state: VerdictState = "protected"
+        #: No message is sent before this time.
+        self.trial_ends_at = -math.inf
+        self._changed_at = -math.inf
+        self._doubted_at = -math.inf
+        self._told_at = -math.inf
+        self._repeat_s = 0.0
+        self._losses: Counter[VerdictState] = Counter()  # how often each good state was lost since the last calm
+        self._relapses = 0  # how often the trouble has returned while its all-clear was waiting
+
+    def observe(self, verdict: VerdictStatus, now: float, repeat_s: float) -> None:
+        """Note the present verdict. ``repeat_s`` is the target's repeat interval."""
+        state = verdict["state"]
+        self._repeat_s = repeat_s
+        if state not in _ONLINE and identify(verdict["alarm"] or "").kind.name in _CAUSES_OF_TRIALS:
+            if now - self._doubted_at >= QUIET_S:
+                self.trial_ends_at = now + TRIAL_DELAY_S
+            self._doubted_at = now
+        if state == self.state:
+            return
+        if now - self._changed_at >= repeat_s:
+            self._losses.clear()
+        if _is_worse(state, self.state):
+            if self.holds_good_news(now):
+                self._relapses += 1
+            self._losses[self.state] += 1
+        self.state = state
+        self._changed_at = now
+
+    @property
+    def has_bad_news(self) -> bool:
+        return _is_worse(self.state, self.told)
+
+    def holds_good_news(self, now: float) -> bool:
+        """Return whether an all-clear must wait, because the verdict flaps."""
+        is_flapping = self._losses[self.state] >= FLAPPING_LOSSES and now - self._changed_at < QUIET_S
+        return is_flapping and _is_worse(self.told, self.state)
+
+    def is_notice_due(self, now: float, has_message: bool) -> bool:
+        """Return whether the verdict needs a notice of its own.
+
+        :param has_message: other notices are queued, whose message will have the verdict.
+        """
+        if self._relapses and (has_message or now - self._told_at >= self._repeat_s):
+            return True
+        if has_message or self.state == self.told or self.holds_good_news(now):
+            return False
+        return now - self._changed_at >= (NO_SPARE_DELAY_S if self.severity == "warning" else CHANGE_DELAY_S)
+
+    @property
+    def severity(self) -> str:
+        if self.state not in _ONLINE:
+            return "critical"
+        return "warning" if self.has_bad_news else "info"
+
+    def build_notice(self, verdict: VerdictStatus, gateway: str, timestamp: str) -> Notice:
+        """Return the notice about the present verdict. Its text has the headline, because syslog has no subject."""
+        summary = Sentence("Returns of the fault since the last message: %(n)s.", n=self._relapses)
+        headline = join_sentences([verdict["text"], "."], "")
+        text = join_sentences([headline, verdict["cause"], verdict["remedy"], summary if self._relapses else ""])
+        return Notice("event", VERDICT_KEY, VERDICT_KEY, gateway, self.severity, clean(text), at=timestamp)
+
+    def mark_told(self, now: float) -> None:
+        self.told = self.state
+        self._told_at = now
+        self._relapses = 0
+
+
+def _is_worse(state: VerdictState, other: VerdictState) -> bool:
+    worst_first = list(HEADLINES)
+    return worst_first.index(state) < worst_first.index(other)

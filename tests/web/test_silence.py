@@ -1,0 +1,95 @@
+"""A silence that began together with a fault is not a quiet night."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from flask import Flask
+
+from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster.core.web.live import hash_status
+from flask_hsmx_cluster.status.nagios import Level, evaluate_status
+from flask_hsmx_cluster.status.text import describe_last_served
+from flask_hsmx_cluster.testing import SimulatedPair
+from flask_hsmx_cluster.testing.machine.loader import load
+
+from .conftest import PREFIX
+
+
+@pytest.fixture
+def firmware() -> Flask:
+    app = Flask("firmware")
+    app.config.update(SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="6.0")
+    HSMXCluster(app, permission=lambda action: True)
+    return app
+
+
+@pytest.fixture
+def pair(firmware: Flask) -> Iterator[SimulatedPair]:
+    """A pair that has just served a guest."""
+    with SimulatedPair(firmware) as pair:
+        report_traffic(pair, served=True)
+        yield pair
+
+
+def report_traffic(pair: SimulatedPair, **counts: int) -> None:
+    traffic = load("core.decision.model").Traffic("lan0", **counts)
+    event = load("core.decision.events").TrafficObserved((traffic,), False)
+    pair.active.inspector._call(lambda agent: agent.heartbeat.report_guests(event))
+    pair.wait(0.5)
+
+
+def read_states(pair: SimulatedPair, after_s: float = 7) -> set[str]:
+    pair.wait(after_s)
+    return {gateway.status()["verdict"]["state"] for gateway in pair.gateways if gateway.is_on}
+
+
+def test_neither_gateway_can_tell_behind_a_hung_switch_until_a_guest_is_served(pair: SimulatedPair) -> None:
+    read_states(pair, 0)
+    pair.cut("lan")
+    for _ in range(12):
+        assert read_states(pair) == {"unknown"}
+    pair.active.call("restart")
+    assert read_states(pair, 20) == {"unknown"}
+    assert "fallen silent" in pair.passive.status()["verdict"]["cause"]
+    report_traffic(pair, served=True)
+    assert read_states(pair) <= {"protected", "unprotected"}
+
+
+def test_a_takeover_is_not_called_online_until_a_guest_is_served(pair: SimulatedPair) -> None:
+    read_states(pair)
+    pair.a.power_off()
+    assert read_states(pair) == {"unknown"}
+    report_traffic(pair, served=True)
+    assert read_states(pair, 30) == {"unprotected"}
+
+
+def test_a_trial_is_not_called_online_until_a_guest_is_served(pair: SimulatedPair) -> None:
+    for _ in range(60):
+        report_traffic(pair, trying=3, unanswered=3, formerly_served=3)
+        if pair.active is pair.b:
+            break
+    assert read_states(pair, 0) == read_states(pair) == {"unknown"}
+    report_traffic(pair, served=True)
+    assert read_states(pair) <= {"protected", "unprotected"}
+
+
+def test_the_spares_cable_explains_no_silence(pair: SimulatedPair) -> None:
+    pair.b.cut("lan")
+    assert read_states(pair) == {"unprotected"}
+
+
+def test_an_empty_hotel_is_healthy_and_says_when_a_guest_was_last_served(firmware: Flask, pair: SimulatedPair) -> None:
+    busy = pair.a.status()
+    assert describe_last_served(busy) == ("A guest was last served just now.", None)
+    pair.wait(60)
+    assert hash_status(pair.a.status()) != hash_status(busy), "an open page must notice it"
+    pair.fail_over()
+    assert read_states(pair) == {"protected"}
+    for gateway in pair.gateways:
+        assert evaluate_status(gateway.status())[0] is Level.OK
+        with gateway.serve():
+            assert "A guest was last served <span data-age=" in firmware.test_client().get(f"{PREFIX}/").text
+    pair.cut("lan")
+    assert read_states(pair) == {"unprotected"}
