@@ -19,6 +19,7 @@ from ..core.health.snapshot import Summary
 from ..core.health.status import AlarmJson, VerdictState, VerdictStatus, provides
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s, wall_time
+from ..core.node import readiness
 from ..core.node.manager import Manager
 from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
@@ -288,6 +289,8 @@ class NotifyManager(AgentPart, Manager):
                 state.add_verdict(verdict, now, timestamp, target, self._config.node_name)
             if state.waiting:
                 state.verdict.mark_told(now)
+                if state.next_at < now + 2 * POLL_INTERVAL_S:  # the subject's verdict needs the peer's latest report
+                    self._wake(readiness.JOB)
             due = state.due(now)
             if due and self._can_start_sender_process(name):
                 self._start_sender(name, target, due, verdict)

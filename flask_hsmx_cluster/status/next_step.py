@@ -36,7 +36,8 @@ def next_step(status: Status) -> str:
         is_urgent = verdict["state"] in OUTAGES and cause == "repair"
         return cause if is_urgent else _advise_step_for_unreachable_peer(status, peer)
     is_fault_of_the_site = is_on_both_gateways(status, verdict["alarm"] or "") or is_cause_upstream(verdict)
-    if (node["maintenance_left_s"] is not None or peer["maintenance"]) and not is_fault_of_the_site:
+    needs_repair = is_fault_of_the_site or (cause == "repair" and verdict["state"] not in OUTAGES)
+    if (node["maintenance_left_s"] is not None or peer["maintenance"]) and not needs_repair:
         return "end_maintenance"
     if verdict["state"] in OUTAGES or cause == "repair":
         return cause

@@ -95,7 +95,12 @@ STATES: dict[str, tuple[Callable[[SimulatedPair], object], str, str, str]] = {
         "gateway-a is unreachable",
         "Bring gateway-a back",
     ),
-    "maintenance and a cable": (cut_during_maintenance, "offline", "The WAN cable of gateway-a", "End maintenance"),
+    "maintenance and a cable": (
+        cut_during_maintenance,
+        "unprotected",
+        "The WAN cable of gateway-a",
+        "Reconnect wan0 of gateway-a",
+    ),
 }
 
 
@@ -124,7 +129,7 @@ def test_both_gateways_show_the_same_verdict_cause_and_button(firmware: Flask, p
             filled = primary_buttons(firmware.test_client())
         assert [label.partition(" …")[0] for label in filled] == ([button] if button else [])
         assert (f">Show the steps: {button}<" in page) == (button not in ("", "End maintenance"))
-        assert ("End the maintenance, so that" in page) == (name == "maintenance and a cable")
+        assert "End the maintenance, so that" not in page
         assert f'hsmx_cluster_verdict{{state="{state}"}} 1' in render_metrics(status)
         level, line = evaluate_status(status)
         assert line.startswith(HEADLINES[state])

@@ -144,12 +144,12 @@ def _judge_spare_gateway(status: Status) -> VerdictStatus:
         return _build("unprotected", Sentence("The other gateway has not joined yet."))
     if status["readiness"]["ready"] and not flaw:
         return _explain("protected", status, worst)
-    if peer["maintenance"] or (node["maintenance_left_s"] is not None and peer["role"] != "unknown"):
+    if worst and worst["severity"] == "critical":  # maintenance has folded the alarms that it causes
+        return _explain("unprotected", status, worst)
+    if peer["maintenance"] or node["maintenance_left_s"] is not None:
         name = peer["name"] if peer["maintenance"] else node["name"]
         remedy = Sentence("Finish the work there, and then end the maintenance.")
         return _build("unprotected", Sentence("%(name)s is in maintenance.", name=name), remedy)
-    if worst and worst["severity"] == "critical":
-        return _explain("unprotected", status, worst)
     if alarm := flaw or _find_alarm_of_failing_proof(status):
         return _explain("unprotected", status, alarm)
     return _build("unprotected", next(iter(status["readiness"]["reasons"]), ""))
