@@ -18,12 +18,7 @@ SHORT = Pace(steps=6, repeats=4, longest_s=40.0)
 CELLS = list_cells(1, simulated.TABLE_SITE, simulated.PACE)
 #: The cells in which the cores still miss a limit for guests. Their books and their control must hold all the same.
 MISSES = {
-    # A gateway in maintenance takes over only from a dead one.
-    "peer_in_maintenance/?an_out_*/active": "offline",
-    # A trial bars the next one.
-    "after_*/dead_wan_port/active": "offline",
-    "episode 1": "offline",
-    # A gateway that is behind gets no trial.
+    # A gateway that is behind gets a trial only after a failed test. Here the test passes.
     **{
         f"{state}/dead_wan_port/active": "offline"
         for state in ("sync_cable_out", "held_by_lock", "joined_without_copy", "one_migrated", "slow_portal")
@@ -43,8 +38,7 @@ def list_marks(episode: Episode) -> list[pytest.MarkDecorator]:
 def test_guests_are_served_whenever_either_gateway_could_serve(number: int, tmp_path: Path) -> None:
     result = play_episode(simulated.open_pair, draw_episode(1, number, simulated.SITES, SHORT), tmp_path)
     assert result["faults"]
-    known = {MISSES.get(f"episode {number}")}
-    assert {each["name"] for each in result["findings"] if not each["apart"]} <= known, list_violations(result)
+    assert not list_violations(result)
 
 
 @pytest.mark.parametrize("episode", [pytest.param(each, id=each.cell, marks=list_marks(each)) for each in CELLS])
