@@ -17,6 +17,7 @@ from flask import Blueprint, Flask, Response, appcontext_pushed, current_app
 from sqlalchemy import Engine, MetaData
 from werkzeug.routing import BuildError
 
+from . import jobs
 from .config import Config, ConfigVars, FirmwareVersion
 from .control import VERBS as VERBS
 from .control import ControlClient
@@ -282,9 +283,14 @@ class HSMXCluster:
         return self.role() == "active"
 
     def on_active_gateway(self, job: Callable[_Arguments, _Result]) -> Callable[_Arguments, _Result | None]:
-        """Decorator: run a job only if :meth:`role` is ``active`` or ``standalone``. Otherwise it returns None."""
+        """Decorator: run a job only if :meth:`role` is ``active`` or ``standalone``. Otherwise it returns None.
+
+        In a ``flask cluster`` command, a call from a background thread is skipped too.
+        """
 
         def is_due() -> bool:
+            if jobs.is_skipped():
+                return False
             if (role := self.role()) == "unknown":
                 log.warning("%s is skipped, because this gateway's role is unknown", getattr(job, "__name__", job))
             return role in ("active", "standalone")

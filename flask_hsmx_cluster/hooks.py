@@ -9,14 +9,17 @@ import os
 import select
 import signal
 import socket
+import sys
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from io import FileIO
 from typing import Literal, NoReturn, TypedDict
 
 from flask import Flask
 from sqlalchemy import Engine
 
+from . import jobs
 from .core import logs
 from .core.i18n.sentence import Sentence, add_translation_keys
 from .core.redaction import redact_output
@@ -126,6 +129,7 @@ class HookRunner:
 
     def _call(self, message: _Call) -> NoReturn:
         os.setsid()
+        jobs.skip_in_background("gevent.monkey" in sys.modules)  # only gevent's threads outlive a fork
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
         signal.setitimer(signal.ITIMER_REAL, message["limit_s"])
         for engine in self._engines:
@@ -155,6 +159,32 @@ class HookRunner:
 
     def _reply(self, call_id: int, error: str) -> None:
         self._connection.send(json.dumps(add_translation_keys({"id": call_id, "error": error})).encode())
+
+
+def leave_threads_behind() -> None:
+    """Go on in a fork, which has none of the threads that the app has started, such as its scheduler's.
+
+    The loader ends by becoming ``cat``, which waits for the fork's end. The agent and systemd watch its process id.
+    """
+    import fcntl  # Windows lacks it, and loads this module
+
+    sys.stdout.flush()
+    sys.stderr.flush()
+    waiting, alive = os.pipe()
+    descriptors = list(map(int, os.listdir("/proc/self/fd")))
+    if os.fork():
+        signal.alarm(0)
+        os.dup2(waiting, 0)
+        for descriptor in descriptors:
+            with contextlib.suppress(OSError):
+                os.set_inheritable(descriptor, descriptor <= 2)
+        os.execv("/bin/cat", ["cat"])
+    os.close(waiting)
+    os.register_at_fork(after_in_child=FileIO(alive, "w").close)
+    # An app may elect its one scheduler with a lock. This process has no scheduler, so it must not keep that lock.
+    for descriptor in descriptors:
+        with contextlib.suppress(OSError):
+            fcntl.flock(descriptor, fcntl.LOCK_UN)
 
 
 def _list_engines(app: Flask) -> set[Engine]:

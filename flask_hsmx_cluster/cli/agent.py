@@ -38,7 +38,7 @@ from ..core.linux.interpreter import module_command
 from ..core.node.api import GetStatus, RepairResult, RepairStore, RestartAgent
 from ..core.rpc.request import get_arguments
 from ..errors import AgentUnavailable, ConfigError
-from ..hooks import HookRunner
+from ..hooks import HookRunner, leave_threads_behind
 from ..installation import host_app
 from ..services.config import RUNNER_FD
 from ..settings.cli_options import DurationType
@@ -271,5 +271,6 @@ def _load_app(info: ScriptInfo) -> None:
 
 
 def _serve_hooks(app: Flask, descriptor: int) -> None:
+    leave_threads_behind()
     with app.app_context(), socket.socket(fileno=descriptor) as connection:
         HookRunner(app, extension.state().hooks, connection).serve()

@@ -6,6 +6,7 @@ import click
 from flask import current_app
 from flask.cli import ScriptInfo
 
+from .. import jobs
 from ..entry_point import build_cluster_command
 from ..installation import host_app
 from .agent import prepare_process
@@ -13,6 +14,8 @@ from .group import cluster
 
 
 def choose_command(context: click.Context, args: list[str]) -> click.Command:
+    if host_app.is_own_command(args) and host_app.is_program(args):
+        jobs.skip_in_background()
     if prepare_process(context.ensure_object(ScriptInfo), args):
         return cluster
     app = host_app.try_load_app(context, args)

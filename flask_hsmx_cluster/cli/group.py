@@ -6,12 +6,11 @@ from functools import partial
 from typing import Any
 
 import click
-from flask import Flask, current_app
+from flask import current_app
 from flask.cli import AppGroup, ScriptInfo
 
 from ..core.cli.base import APP_VARIABLES, COMMANDS, HELP_POSITIONS, HelpSection, get_login_name, print_error
 from ..core.rpc import user
-from ..core.web.state import DEVELOPMENT_KEY
 from ..entry_point import HELP, NAME
 from ..errors import ClusterError
 from ..installation import host_app
@@ -38,9 +37,9 @@ class _ClusterGroup(AppGroup):
         if args[0] in ("agent", "check", "setup"):
             info = ctx.ensure_object(ScriptInfo)
             load_app = info.load_app
-            info.load_app = lambda: _end_simulation(load_app())  # type: ignore[method-assign]
+            info.load_app = lambda: host_app.end_simulation(load_app())  # type: ignore[method-assign]
             if current_app:
-                _end_simulation(current_app)
+                host_app.end_simulation(current_app)
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -54,13 +53,6 @@ class _ClusterGroup(AppGroup):
             if rows:
                 with formatter.section(title):
                     formatter.write_dl(rows)
-
-
-def _end_simulation(app: Flask) -> Flask:
-    if pair := app.extensions.get(DEVELOPMENT_KEY):
-        pair.close()
-        click.echo("The simulated pair has ended, because this command works on the machine itself.", err=True)
-    return app
 
 
 def _group_by_section(names: list[str]) -> dict[str, list[str]]:

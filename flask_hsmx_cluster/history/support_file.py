@@ -140,7 +140,7 @@ def collect() -> SupportFile:
 def _add_parts_readable_without_agent(content: SupportFile, failure: ClusterError) -> None:
     """Add the agent's error to the support file, and the parts that can be collected without the agent."""
     own = content["gateways"][0]
-    secrets = _find_secrets()
+    secrets = find_app_secrets()
     added = set()
     if own["versions"] is None:
         own["versions"] = redact(machine.versions(_read_firmware_version()), secrets)
@@ -164,7 +164,7 @@ def _read_firmware_version() -> str:
         return error.message
 
 
-def _find_secrets() -> set[str]:
+def find_app_secrets() -> set[str]:
     """Return the secrets of the app's configuration. The journal may quote them, if the app failed to load."""
     config = {key: value for key, value in current_app.config.items() if isinstance(value, str)}
     secrets = find_secrets([config, {"secret": current_app.secret_key}])

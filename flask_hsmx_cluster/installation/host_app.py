@@ -28,12 +28,15 @@ from ..core.health.status import Status
 from ..core.i18n.sentence import replace_unprintable
 from ..core.linux.interpreter import module_command
 from ..core.redaction import find_secrets, redact
-from ..core.web.state import EXTENSION_KEY
+from ..core.values import Json, read, write
+from ..core.web.state import DEVELOPMENT_KEY, EXTENSION_KEY
 from ..errors import ClusterError, ConfigError, Finding
 from ..startup.config import LAST_GOOD, AppConfig, read_saved_config
 from ..startup.loader import APP_TIMEOUT_S, Failure
 from ..web.read_only import is_refused_write
 from . import environment_file, unit, web_app
+from .app_process import AppProcess, ChildExit
+from .app_proxy import Answers, make_proxy_app
 from .footprint import Footprint, find_package
 from .web_app import WebApp
 
@@ -146,6 +149,16 @@ def _redacted_first_line(text: str) -> str:
     return replace_unprintable(line)[:MAX_CAUSE_LENGTH].rstrip(".")
 
 
+def is_own_command(args: Sequence[str]) -> bool:
+    """Return False for a command that the host has added to ``flask cluster``."""
+    return bool(args) and (args[0] in COMMANDS or (list(args) == ["--help"] and is_program(args)))
+
+
+def is_program(args: Sequence[str]) -> bool:
+    """Return whether this process was started for the command. A test may run one within itself."""
+    return sys.argv[-len(args) :] == list(args)
+
+
 def command_needs_app(args: Sequence[str]) -> bool:
     """Return whether the command with these arguments cannot work without the app."""
     return " ".join(args[:1]) not in WITHOUT_APP and " ".join(args[:2]) not in WITHOUT_APP
@@ -161,8 +174,15 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
     has_agent = any(os.path.exists(state_dir / name) for name in (LAST_GOOD, "agent.sock"))
     optional = has_agent and not command_needs_app(args)
     try:
+        web = info.data[WEB_APP_KEY] = _choose_circumstances(context, args)
+        if list(args) == ["--help"] and web.uid and os.getuid() == 0:  # it needs the host's commands, and no rights
+            web.enter_for_good()
+            return _import_app(info, web)
+        child = _fork(context, web, args) if web.uid and os.getuid() == 0 else None  # before the timer's thread starts
         with _limit_load_time(args) if optional else nullcontext():
-            return _load_as_web_server(info, _choose_circumstances(context, args))
+            return _load_in_child(info, web, child) if child else _load_as_web_server(info, web)
+    except ChildExit:
+        raise
     except (Exception, SystemExit) as error:
         shown = _ask_for_app(error) if _installs(args) else error
 
@@ -192,7 +212,7 @@ def _ask_for_app(error: BaseException) -> BaseException:
 def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp:
     """Return the user, directory and variables with which a command loads the app."""
     given = context.ensure_object(ScriptInfo).app_import_path or ""
-    if not args or args[0] not in COMMANDS or args in (["agent"], ["hooks"]):
+    if not is_own_command(args) or args in (["agent"], ["hooks"]):
         return WebApp(app=given)  # the host's own command, or a process that the agent's unit has set up
     parser = ArgumentParser(add_help=False, allow_abbrev=False)  # Click parses these only after the app has loaded
     parser.add_argument("--web-unit", nargs="?")
@@ -226,18 +246,60 @@ def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp
 
 
 def _load_as_web_server(info: ScriptInfo, web: WebApp) -> Flask:
-    info.data[WEB_APP_KEY] = web
     if web.uid is None and not web.files:
         app = info.load_app()
         info.data[WEB_APP_KEY] = replace(web, footprint=Footprint.take(app))
         return app
     info.data[AS_APP_KEY] = web.entered
     with web.entered():
-        info.app_import_path = web.app or os.environ.get("FLASK_APP")
-        app = load(info.load_app)  # here the secrets that an error must not show are still in the environment
+        app = _import_app(info, web)
         info.data[WEB_APP_KEY] = replace(web, footprint=Footprint.take(app))
     if state := app.extensions.get(EXTENSION_KEY):  # the host's function for its version runs in there
         app.extensions[EXTENSION_KEY] = replace(state, agent_config=web.entered()(state.agent_config))
+    return app
+
+
+def _import_app(info: ScriptInfo, web: WebApp) -> Flask:
+    """Load the app in a process that has its variables. They also tell which secrets an error must not show."""
+    paths = map(os.path.abspath, filter(None, os.environ.get("PYTHONPATH", "").split(":")))
+    sys.path[:0] = [path for path in paths if path not in sys.path]
+    info.app_import_path = web.app or os.environ.get("FLASK_APP")
+    return load(info.load_app)
+
+
+def _fork(context: click.Context, web: WebApp, args: Sequence[str]) -> AppProcess:
+    def load_as_user() -> Json | None:
+        try:
+            web.enter_for_good()
+            app = end_simulation(_import_app(context.ensure_object(ScriptInfo), web))
+            context.with_resource(app.app_context())
+        except (AppNotLoaded, click.ClickException, OSError) as error:
+            return {"failure": write(describe_failure(error)), "is_missing": isinstance(error, NoAppException)}
+        return None
+
+    child = AppProcess(Answers(load_as_user), prints=args[0] == "watch", is_program=is_program(args))
+    context.call_on_close(child.close)
+    return child
+
+
+def _load_in_child(info: ScriptInfo, web: WebApp, child: AppProcess) -> Flask:
+    if failed := child.ask(Answers.load):
+        failure = read(Failure, failed["failure"])
+        raise NoAppException(f"{failure.cause}.") if failed.get("is_missing") else AppNotLoaded(failure)
+    # On a gateway the app has the extension, and must not get back into this process by denying that.
+    if not unit.INSTALLED.exists() and child.ask(Answers.is_hosts_command):
+        return _load_as_web_server(info, web)
+    info.data[WEB_APP_KEY] = replace(web, footprint=read(Footprint, child.ask(Answers.footprint)))
+    info.data[AS_APP_KEY] = web.entered
+    app = make_proxy_app(child)
+    info.load_app = lambda: app  # type: ignore[method-assign]
+    return app
+
+
+def end_simulation(app: Flask) -> Flask:
+    if pair := app.extensions.get(DEVELOPMENT_KEY):
+        pair.close()
+        click.echo("The simulated pair has ended, because this command works on the machine itself.", err=True)
     return app
 
 

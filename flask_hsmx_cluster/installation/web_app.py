@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, chdir, contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -122,14 +121,18 @@ class WebApp:
         """Let root have only the user's rights for a while. This is no barrier: the code inside can become root."""
         with ExitStack() as undo:
             if self.uid is not None and os.getuid() == 0:
-                gid = self.groups[0] if self.groups else self.account.pw_gid
                 undo.callback(os.setgroups, os.getgroups())
                 undo.callback(os.setresgid, *os.getresgid())
                 undo.callback(os.setresuid, *os.getresuid())
-                os.setgroups([*os.getgrouplist(self.account.pw_name, gid), *self.groups[1:]])
-                os.setresgid(gid, gid, -1)
-                os.setresuid(self.uid, self.uid, -1)
+                self._switch_user(for_good=False)
             yield
+
+    def _switch_user(self, for_good: bool) -> None:
+        account = self.account
+        gid = self.groups[0] if self.groups else account.pw_gid
+        os.setgroups([*os.getgrouplist(account.pw_name, gid), *self.groups[1:]])
+        os.setresgid(gid, gid, gid if for_good else -1)
+        os.setresuid(account.pw_uid, account.pw_uid, account.pw_uid if for_good else -1)
 
     @contextmanager
     def entered(self) -> Iterator[None]:
@@ -141,14 +144,22 @@ class WebApp:
         environment = self.read_environment()
         with chdir(self.directory or "."), self.act_as_user():
             try:
-                _replace_environment(environment)
-                if self.uid is not None and not environment.get(_SKIP_DOTENV):
-                    load_dotenv()  # as `flask` does in this directory
-                paths = map(os.path.abspath, filter(None, environment.get("PYTHONPATH", "").split(":")))
-                sys.path[:0] = [path for path in paths if path not in sys.path]
+                self._set_variables(environment)
                 yield
             finally:
                 _replace_environment(own)
+
+    def enter_for_good(self) -> None:
+        """Give a process of root's the app's user, directory and variables, with no way back."""
+        environment = self.read_environment()
+        os.chdir(self.directory or ".")
+        self._switch_user(for_good=True)
+        self._set_variables(environment)
+
+    def _set_variables(self, environment: Mapping[str, str]) -> None:
+        _replace_environment(environment)
+        if self.uid is not None and not environment.get(_SKIP_DOTENV):
+            load_dotenv()  # as `flask` does in this directory
 
     def render_private_file(self) -> str:
         """Return the environment file with what may be secret. It is empty if none is needed."""

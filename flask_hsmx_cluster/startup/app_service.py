@@ -62,17 +62,21 @@ def delegate_hooks(descriptor: int) -> NoReturn:
 
 def accept() -> tuple[bytes, int]:
     """Return the agent's task and its file descriptor. systemd passes the connection as standard input."""
-    import fcntl  # Windows lacks it, and loads this module
-
     try:
         with socket.fromfd(0, socket.AF_UNIX, socket.SOCK_STREAM) as connection:
             task, (descriptor,), *_ = socket.recv_fds(connection, len(REPORT), 1)
     except (OSError, ValueError):
         sys.exit("This process is started by the agent.")
     os.set_inheritable(descriptor, False)
-    # The end of the connection raises SIGIO, which ends this process even while the app is blocked.
-    fcntl.fcntl(0, fcntl.F_SETOWN, os.getpid())
-    fcntl.fcntl(0, fcntl.F_SETFL, os.O_ASYNC)
-    if select.select([0], [], [], 0)[0]:
-        sys.exit()
+    end_with(0)
     return task, descriptor
+
+
+def end_with(connection: int) -> None:
+    """End this process when a silent connection ends. That raises SIGIO, which works even while the app is blocked."""
+    import fcntl  # Windows lacks it, and loads this module
+
+    fcntl.fcntl(connection, fcntl.F_SETOWN, os.getpid())
+    fcntl.fcntl(connection, fcntl.F_SETFL, os.O_ASYNC)
+    if select.select([connection], [], [], 0)[0]:
+        sys.exit()

@@ -529,7 +529,7 @@ def test_hook_runner_exit_is_detected_even_if_its_child_processes_survive(
         assert within(60, lambda: hooks.status()["ready"])
         [program] = find_top_level_processes(f"{tmp_path}:app")
         hooks.after_active()
-        assert within(20, lambda: len(find_marked_processes(f"{tmp_path}:app")) == 2)
+        assert within(20, lambda: len(find_marked_processes(f"{tmp_path}:app")) == 3), "loader, runner and child"
         os.kill(program, signal.SIGKILL)
         assert within(20, lambda: hooks.tick(boot_time_s()) or not hooks.status()["ready"])
         with pytest.raises(AppNotLoaded):
