@@ -105,6 +105,19 @@ def in_order(lab: Lab) -> Gateway:
     return active_gateway
 
 
+def wait_until_in_step(lab: Lab, active: Gateway) -> None:
+    """Call this just before a death that must cost no sale. Under load, the standby may be behind for a moment."""
+    wait_for_roles(lab, active)
+
+
+def start_postgres_if_stopped(gateway: Gateway) -> None:
+    """Start a server that a full disk has stopped. It may still be in the crash recovery that will fail."""
+    server = gateway.postgres_in_place()
+    wait_until(lambda: server.ready() or not server.running())
+    if not server.running():
+        server.start()
+
+
 def connect(gateway: Gateway) -> psycopg.Connection[tuple[Any, ...]]:
     """Return a connection of the firmware's own user, who is nobody special."""
     return gateway.postgres_in_place().connect(user="hsmx")

@@ -12,7 +12,7 @@ from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, connect, in_order, needs_postgres, sell, synchronous, vouchers, writable
+from .hotel import Writers, connect, in_order, needs_postgres, sell, synchronous, vouchers, wait_until_in_step, writable
 
 pytestmark = needs_postgres
 
@@ -75,6 +75,7 @@ def test_power_off_under_load_loses_nothing_that_was_acknowledged(lab: Lab, acti
     survivor = lab.other(active)
     with Writers(lab) as writers:
         wait_until(lambda: len(writers.acknowledged) > 100)
+        wait_until_in_step(lab, active)
         before = len(writers.acknowledged)
         lab.faults.power_off(active)
         wait_until(lambda: survivor.role() == "active")

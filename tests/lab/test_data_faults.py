@@ -21,8 +21,10 @@ from .hotel import (
     rejoined,
     same,
     sell,
+    start_postgres_if_stopped,
     synchronous,
     vouchers,
+    wait_until_in_step,
     writable,
 )
 
@@ -58,6 +60,7 @@ def more(writers: Writers) -> None:
 def test_the_pair_recovers_when_postgresql_is_killed_on_the_active_gateway(lab: Lab, active: Gateway) -> None:
     with Writers(lab) as writers:
         more(writers)
+        wait_until_in_step(lab, active)
         lab.faults.kill_postmaster(active)
         wait_until(lambda: lab.other(active).role() == "active")
         more(writers)
@@ -95,8 +98,7 @@ def test_the_pair_recovers_from_a_full_disk_on_the_active_gateway(lab: Lab, acti
             wait_until(lambda: "disk" in alarms(active))
         finally:
             lab.faults.empty_disk(active)
-        if not active.postgres_in_place().running():
-            active.postgres_in_place().start()
+        start_postgres_if_stopped(active)
         wait_until(lambda: synchronous(survivor))
     nothing_lost(writers, lab)
     wait_until(lambda: "disk" not in alarms(active))
@@ -146,8 +148,7 @@ def test_the_pair_recovers_from_a_full_disk_on_the_passive_gateway(lab: Lab, act
                 more(writers)
         finally:
             lab.faults.empty_disk(passive)
-        if not passive.postgres_in_place().running():
-            passive.postgres_in_place().start()
+        start_postgres_if_stopped(passive)
         wait_until(lambda: synchronous(active))
     assert nothing_lost(writers, lab) is active
 
@@ -247,6 +248,7 @@ def test_a_database_restored_to_an_earlier_state_is_resynchronised(lab: Lab, act
     assert in_order(lab) is restored
     with Writers(lab) as writers:
         more(writers)
+        wait_until_in_step(lab, restored)
         lab.faults.power_off(restored)
         more(writers)
         subprocess.run(f"rm -rf {data}/* && cp -a {saved}/. {data}", shell=True, check=True)

@@ -6,7 +6,7 @@ from flask_hsmx_cluster.replication.server_proofs import assess_server_readiness
 from sample_app.lab import Gateway, wait_for_roles
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, alarms, hotel, in_order, needs_postgres, vouchers
+from .hotel import Writers, alarms, hotel, in_order, needs_postgres, vouchers, wait_until_in_step
 
 pytestmark = needs_postgres
 
@@ -41,6 +41,7 @@ def test_no_voucher_sale_is_lost_after_both_postgresql_servers_were_reset() -> N
             for gateway in lab.gateways:
                 reset_settings(gateway)
             wait_until(lambda: proven(second, first) and not alarms(first) | alarms(second))
+            wait_until_in_step(lab, second)
             lab.faults.power_off(second)
             wait_until(lambda: first.role() == "active")
             sold = len(writers.acknowledged)

@@ -21,7 +21,7 @@ from tests.support.waiting import wait_until
 
 from ..fuzz.targets.frame import arp
 from ..support.fault_table import RECORDINGS, Row, read_rows
-from .hotel import alarms, hotel, in_order, needs_postgres
+from .hotel import alarms, hotel, in_order, needs_postgres, start_postgres_if_stopped
 
 pytestmark = needs_postgres
 ROWS = read_rows()
@@ -45,9 +45,8 @@ def kill_database(lab: Lab, undo: ExitStack, gateway: Gateway) -> None:
 
 
 def fill_disk(lab: Lab, undo: ExitStack) -> None:
-    server = lab.b.postgres_in_place()
     lab.faults.fill_disk(lab.b)
-    undo.callback(lambda: server.running() or server.start())
+    undo.callback(start_postgres_if_stopped, lab.b)
     undo.callback(lab.faults.empty_disk, lab.b)
 
 
