@@ -13,6 +13,7 @@ from flask_hsmx_cluster.agent.wiring import register_features
 from flask_hsmx_cluster.core.health.alarms import Alarm
 from flask_hsmx_cluster.core.health.proofs import Proof
 from flask_hsmx_cluster.core.heartbeat.proofs import build_missing_peer_readiness_check
+from flask_hsmx_cluster.core.heartbeat.selector import LoopEnded
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ServicesClient
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
@@ -336,3 +337,10 @@ def test_an_alarm_in_the_peers_report_explains_this_gateways_without_a_second_no
     run_job(world.a, readiness.JOB)
     summary = world.a.agent.status.get_summary()
     assert (summary["alarms"], summary["has_critical_alarm"]) == ([], True)
+
+
+def test_manager_that_asks_the_ended_heartbeat_loop_logs_no_failure(world, caplog):
+    asked = FakeFeature(world.a).alarms = Mock(side_effect=LoopEnded("The agent is stopping."))
+    run_job(world.a, "alarms")
+    assert asked.called
+    assert "cannot be checked" not in caplog.text
