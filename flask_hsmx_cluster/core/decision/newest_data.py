@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
+from .comparison import would_peer_sell
 from .evidence import QUIET_S
 from .model import DATABASE_DOWN, NEVER, HandoverReason, Heartbeat, MessageType, Phase, Position, Role
 
@@ -274,7 +275,7 @@ class NewestData:
             return False
         # By then the networks in use are known, and a quick fetch is over.
         if self.writes_wait() and core.now - core.since >= QUIET_S:
-            return core.faults.would_peer_sell(peer)
+            return would_peer_sell(core, peer)
         return (
             peer.causes <= core.health.causes
             and not (core.faults.began_in_doubt() or core.lan.ports_without_peer())
