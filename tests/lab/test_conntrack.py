@@ -71,9 +71,10 @@ def test_open_connections_survive_a_failover(lab: Lab, how: str) -> None:
 
 
 def list_translations(gateway: Gateway) -> set[str]:
-    """Return the open TCP connections to the outside, without those that are about to expire."""
+    """Return guests' open TCP connections to the outside, without those that are about to expire."""
     listing = gateway.namespace.run("conntrack", "-L", "-p", "tcp", "--state", "ESTABLISHED", "-d", Lab.outside)
-    return {" ".join(fields[4:12]) for fields in map(str.split, listing.splitlines()) if int(fields[2]) > 90}
+    entries = (line.split() for line in listing.splitlines() if f"dport={_UPDATES} " not in line)
+    return {" ".join(fields[4:12]) for fields in entries if int(fields[2]) > 90}
 
 
 def test_former_gateway_keeps_its_connections_without_the_peer_and_lets_closed_ones_expire(lab: Lab) -> None:

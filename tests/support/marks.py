@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import shutil
+
 import pytest
+
+needs_a_kernel = pytest.mark.skipif(
+    os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and Debian's nftables"
+)
 
 
 def first_and_thorough(first: object, *others: object) -> list[object]:

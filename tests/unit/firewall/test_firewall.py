@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import shutil
 import subprocess
 from collections.abc import Callable
 from ipaddress import ip_address
@@ -19,6 +17,7 @@ from flask_hsmx_cluster.firewall import check
 from flask_hsmx_cluster.firewall import rules as firewall_rules
 from flask_hsmx_cluster.firewall.rules import MOST_PEERS, Peer, Rule, Use, peers_of, rules, services
 from tests.support.imports import PACKAGE
+from tests.support.marks import needs_a_kernel
 from tests.web.real_agent import OWN_ID, PEER_ID
 from tests.web.replies import make_cluster_settings
 
@@ -174,11 +173,6 @@ def test_malformed_host_rule_is_named_in_the_error(rule: Any) -> None:
 
 
 # The kernel's rules. These tests run nft in their own network namespace.
-
-
-needs_a_kernel = pytest.mark.skipif(
-    os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and Debian's nftables"
-)
 
 
 @pytest.fixture

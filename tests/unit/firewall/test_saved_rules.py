@@ -17,8 +17,7 @@ from flask_hsmx_cluster.network import proxy_guard, steering
 from flask_hsmx_cluster.network.shared_ports import SharedPort
 from flask_hsmx_cluster.services import conntrackd_config, drain, passive_internet
 from flask_hsmx_cluster.services.worker_api import ConntrackSetup, DirectLink
-
-from .test_firewall import needs_a_kernel
+from tests.support.marks import needs_a_kernel
 
 HOST_RULES = "table inet hsmx_portal {\n\tchain input {\n\t}\n}\n"
 ADD_PORT = "ip link add lan0 type veth peer name other"
