@@ -208,7 +208,7 @@ class GuestTraffic:
         # A login that has expired is no outage, but several at once may be one.
         logged_out = self._captured if count_guests(unanswered) < SEVERAL_GUESTS else ()
         for guest in (trying if fails_test else unanswered) | (owed & lost.keys()):
-            if guest.address in self.known and guest.address not in logged_out:
+            if guest.kind is not Kind.LOCAL and guest.address in self.known and guest.address not in logged_out:
                 lost[guest] = waiting[guest], waits[guest].last_at
         self.lost = dict(lost.values())
         self._owed_count = 0 if Kind.CONNECTION in answers else len(owed)

@@ -11,7 +11,7 @@ from flask_hsmx_cluster.uplink.model import Step
 from flask_hsmx_cluster.uplink.peer_api import ShareServedGuests
 
 from . import test_manager
-from .test_manager import OWN_RESOLVER, SITES, TWELVE, failing
+from .test_manager import GATEWAY, OWN_RESOLVER, SITES, TWELVE, failing
 
 pair = test_manager.pair
 SITE, MAKER = SITES[:2]
@@ -157,6 +157,14 @@ def test_a_gateway_on_trial_blames_the_provider_only_once_it_has_failed_too(pair
     assert "provider" in pair.b.alarms()
     pair.fail_over()
     assert "provider" in pair.a.alarms()
+
+
+def test_pings_to_the_former_gateway_leave_no_alarm_behind(pair):
+    pair.run(1, served=[1])
+    pair.a.result = failing(Step.ROUTE)
+    pair.run(to=[GATEWAY], stopped=[1])
+    pair.fail_over()
+    assert not pair.b.alarms()
 
 
 def test_a_router_that_fails_both_gateways_names_the_provider(pair):
