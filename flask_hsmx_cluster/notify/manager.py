@@ -459,11 +459,12 @@ class NotifyManager(AgentPart, Manager):
             return {"told": told, "verdicts": self._list_told_verdicts()}
 
     def _list_told_verdicts(self) -> dict[str, VerdictState]:
-        return {name: state.verdict.told for name, state in self._state_file.targets.items()}
+        return {name: state.verdict.delivered for name, state in self._state_file.targets.items()}
 
     def _adopt_told_verdicts(self, verdicts: dict[str, VerdictState]) -> None:
         for name, state in self._state_file.targets.items():
-            state.verdict.told = verdicts.get(name, state.verdict.told)
+            if name in verdicts:
+                state.verdict.adopt(verdicts[name])
 
     # -- requests and status------------------------------------------------------------------------------------
 

@@ -264,7 +264,7 @@ class TargetState:
 
     def due(self, now: float) -> tuple[Notice, ...]:
         """Return the notices that are due to be sent now."""
-        is_due = now >= max(self.next_at, self.waits_since + BATCH_DELAY_S, self.verdict.trial_ends_at)
+        is_due = now >= max(self.next_at, self.waits_since + BATCH_DELAY_S) and not self.verdict.is_settling(now)
         return tuple(self.waiting) if is_due else ()
 
     def delivered(self, sent: Sequence[Notice], now: float, timestamp: str = "") -> None:
@@ -284,6 +284,7 @@ class TargetState:
         self.error = ""
         self.dropped = 0
         self.delivered_at = now
+        self.verdict.delivered = self.verdict.told
         self.next_at = now + MIN_MESSAGE_INTERVAL_S
         self.waits_since = now
 
@@ -354,7 +355,7 @@ class TargetState:
         """Restore a state that was stored ``age_s`` ago."""
         state = cls(waiting=stored["waiting"][:MAX_WAITING], dropped=stored["dropped"], waits_since=now)
         state.warning = stored.get("flaw", "")
-        state.verdict.told = stored.get("verdict", "protected")
+        state.verdict.adopt(stored.get("verdict", "protected"))
         for message in stored.get("put_off", ()):
             if message["news"]:
                 state.defer(message["news"], message["recipients"], state.warning, now, max(0, message["attempts"]))

@@ -20,11 +20,11 @@ VERDICT_KEY = "verdict"
 #: A new verdict waits this many seconds for an alarm that carries it. A missing spare has its alarm after a minute.
 CHANGE_DELAY_S = 6.0
 NO_SPARE_DELAY_S = 70.0
-#: Messages wait this many seconds for a trial and its return, so that one message has their result.
-TRIAL_DELAY_S = 15.0
+#: Messages wait this many seconds for a trial and its return, or for the proofs of a new spare.
+SETTLE_S = 15.0
 #: The verdict flaps once a state was lost this often, with no calm of a repeat interval in between.
 FLAPPING_LOSSES = 4
-_CAUSES_OF_TRIALS = ("uplink_*", "unseen_*", "silence_*")
+_CAUSES_OF_TRIALS = ("uplink_*", "unseen_*", "silence_*", "guests_*")
 _ONLINE = ("protected", "unprotected")
 
 
@@ -34,9 +34,11 @@ class VerdictTracker:
     def __init__(self) -> None:
         #: The state in the newest message, or in the one that is queued.
         self.told: VerdictState = "protected"
+        #: The state in the newest delivered message. The peer gets this one, because a failover drops queued alarms.
+        self.delivered: VerdictState = "protected"
         self.state: VerdictState = "protected"
-        #: No message is sent before this time.
-        self.trial_ends_at = -math.inf
+        self._lacks_proofs = False
+        self._trial_ends_at = -math.inf
         self._changed_at = -math.inf
         self._doubted_at = -math.inf
         self._told_at = -math.inf
@@ -48,9 +50,10 @@ class VerdictTracker:
         """Note the present verdict. ``repeat_s`` is the target's repeat interval."""
         state = verdict["state"]
         self._repeat_s = repeat_s
+        self._lacks_proofs = state == "unprotected" and not verdict["alarm"]
         if state not in _ONLINE and identify(verdict["alarm"] or "").kind.name in _CAUSES_OF_TRIALS:
             if now - self._doubted_at >= QUIET_S:
-                self.trial_ends_at = now + TRIAL_DELAY_S
+                self._trial_ends_at = now + SETTLE_S
             self._doubted_at = now
         if state == self.state:
             return
@@ -62,6 +65,10 @@ class VerdictTracker:
             self._losses[self.state] += 1
         self.state = state
         self._changed_at = now
+
+    def is_settling(self, now: float) -> bool:
+        """Return whether messages wait, because a second one would soon have to correct the verdict."""
+        return now < self._trial_ends_at or (self._lacks_proofs and now - self._changed_at < SETTLE_S)
 
     @property
     def has_bad_news(self) -> bool:
@@ -95,6 +102,10 @@ class VerdictTracker:
         headline = join_sentences([verdict["text"], "."], "")
         text = join_sentences([headline, verdict["cause"], verdict["remedy"], summary if self._relapses else ""])
         return Notice("event", VERDICT_KEY, VERDICT_KEY, gateway, self.severity, clean(text), at=timestamp)
+
+    def adopt(self, state: VerdictState) -> None:
+        """Note the state of a message that the peer or an earlier agent has sent."""
+        self.told = self.delivered = state
 
     def mark_told(self, now: float) -> None:
         self.told = self.state

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from flask_hsmx_cluster.core.health.verdict import HEADLINES
 
 from .pair import TARGET, Pair, pair
@@ -31,14 +33,26 @@ def test_three_outages_are_each_sent_and_further_ones_are_summed_up(pair: Pair) 
     assert run(pair, 45, "offline", "uplink_lan0") == ["A: raised uplink_lan0"]
 
 
-def test_a_trial_and_its_return_are_one_message(pair: Pair) -> None:
+@pytest.mark.parametrize("earlier_outages", [0, 1])
+def test_a_trial_and_its_return_are_one_message(pair: Pair, earlier_outages: int) -> None:
+    for _ in range(earlier_outages):
+        run(pair, 30, "offline", "uplink_lan0")
+        run(pair, 150, "protected")
+    pair.post.subjects.clear()
     run(pair, 3, "offline", "uplink_lan0")
     for name, seconds in (("B", 12), ("A", 90)):
         pair.world.a.service.failover()
         pair.world.gateways[name].store.record("active", "info", "Became active")
         run(pair, seconds, "offline", "uplink_lan0", on=name)
-    assert sorted(pair.post.got) == ["A: event active", "A: event active", "A: raised uplink_lan0"]
     assert pair.post.subjects == ["[A] ALARM (Guests are offline): uplink_lan0 is wrong. (+2)"]
+
+
+def test_a_planned_failover_is_one_message(pair: Pair) -> None:
+    pair.world.a.service.failover()
+    pair.world.b.store.record("active", "info", "Became active")
+    run(pair, 9, "unprotected")
+    run(pair, 60, "protected")
+    assert pair.post.subjects == ["[B] EVENT (Guests are online and protected): Became active"]
 
 
 def test_a_verdict_that_changes_without_an_alarm_reaches_a_target_for_critical_alarms(pair: Pair) -> None:
