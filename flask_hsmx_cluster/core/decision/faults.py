@@ -177,9 +177,8 @@ class FaultRules:
         self.began_by = _infer_move(grant) if grant else Move.FACT
         self._may_return = self.core.peer_was_active and not resumed and self.began_by is not Move.RETURN
         theirs = grant.causes if grant else frozenset()
-        self.unanswered_by_peer = name_ports(
-            self.core, theirs if self.began_in_doubt() else (), [CauseKind.UNREACHABLE]
-        )
+        unanswered = name_ports(self.core, theirs, [CauseKind.UNREACHABLE])
+        self.unanswered_by_peer = unanswered if self.began_in_doubt() else set()
         self._accepted = frozenset() if self.began_by is Move.TRIAL else theirs & {REFUSED}
         if self.unanswered_by_peer:
             self._accepted |= select(self.core.health.causes - theirs, DEAD_PORT)
