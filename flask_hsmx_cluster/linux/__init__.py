@@ -1,1 +1,1 @@
-"""Holds one program under the name by which a running agent of version 0.2.0 starts it."""
+"""The program that builds gratuitous ARP and neighbour advertisements with scapy."""
