@@ -141,6 +141,27 @@ def test_port_that_dies_during_an_outage_of_the_provider_loses_the_role_for_good
     assert (active(world), len(world.terms)) == (["b"], 4), world.log
 
 
+def test_outage_of_the_provider_does_not_undo_a_trial_that_has_helped() -> None:
+    world, internet = form_hotel()
+    internet.unanswered.add("a")
+    world.run(10)
+    internet.unanswered.add("b")
+    world.run(40)
+    internet.unanswered.remove("b")
+    world.run(2)
+    assert internet.serves_everybody(), world.log
+
+
+def test_line_that_comes_back_only_for_the_peer_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("flask_hsmx_cluster.core.decision.faults.RETRIAL_S", 60)
+    world, internet = form_hotel()
+    internet.unanswered.update("ab")
+    world.run(40)
+    internet.unanswered.remove("b")
+    world.run(60)
+    assert internet.serves_everybody(), world.log
+
+
 def test_flapping_line_causes_two_trials_in_ten_minutes() -> None:
     world, internet = form_hotel()
     for _ in range(10):

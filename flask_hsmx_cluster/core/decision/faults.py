@@ -37,6 +37,8 @@ PROBATION_S = 20.0
 MIN_TRIAL_INTERVAL_S = 15.0
 #: A flapping line or a forging guest must cause no row of trials. Each gateway guesses twice in this many seconds.
 GUESS_INTERVAL_S = 600.0
+#: The line may come back for the peer only. So an outage gets another trial after this many seconds.
+RETRIAL_S = 3600.0
 #: These doubts compare the two gateways. The others are guesses.
 _COMPARED = frozenset({Doubt.OWN_FAULT, Doubt.GUESTS_UNHEARD})
 
@@ -111,13 +113,14 @@ class FaultRules:
         served = core.doubts.served_ports(NEVER)
         if not self._has_peer_writes():  # a guess must not stop sales
             doubts &= _COMPARED if core.newest.is_strict() and doubted & served else {Doubt.GUESTS_UNHEARD}
+        elif served & self.unanswered_by_peer and doubted <= self.unanswered_by_peer:
+            pass  # the failover has helped, so the peer is no safe place to return to
         elif self.is_on_probation() or (self._may_return and self.unanswered_by_peer and not served):
-            if served & self.unanswered_by_peer:  # the failover has helped
-                doubts.discard(Doubt.COMMON_OUTAGE)
             by_failover = doubts & {Doubt.ADDRESS_SILENT, Doubt.GUESTS_DROPPED, Doubt.GUESTS_UNHEARD}
             if by_failover or (doubts - {Doubt.GUESTS_VANISHED} and self.began_by is Move.TRIAL):
                 return Move.RETURN
-        doubts.discard(Doubt.COMMON_OUTAGE)
+        if served or core.now - core.since < RETRIAL_S:
+            doubts.discard(Doubt.COMMON_OUTAGE)
         if self.unanswered_by_peer and self.began_by is Move.RETURN and not core.doubts.reached:
             doubts.discard(Doubt.GUESTS_UNHEARD)  # the peer has failed them during this same fault
         if self.unanswered_by_peer and core.now - core.since < GUESS_INTERVAL_S:

@@ -66,9 +66,13 @@ class WebAppMonitor(AgentPart, Manager):
         elif self._refused_since is None:
             self._refused_since = boot_time_s()
         self._heartbeat.report_app(bool(answers))
-        moves_role = self._fails_guests() and self._readiness.watch(self._heartbeat.snapshot()).ready
-        self._heartbeat.report_health(WEB_APP_DOWN, moves_role)
+        self._heartbeat.report_health(WEB_APP_DOWN, self._fails_guests() and self._is_peer_ready())
         return {True: "it answers", False: "it refuses", None: "unknown"}[answers]
+
+    def _is_peer_ready(self) -> bool:
+        snapshot = self._heartbeat.snapshot()
+        has_app = self._readiness.get_report(snapshot["peer"]) is not None  # its proofs outlive its app
+        return self._readiness.watch(snapshot).ready and has_app
 
     def _fails_guests(self) -> bool:
         since = self._refused_since

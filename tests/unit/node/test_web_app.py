@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 import threading
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -24,16 +24,18 @@ DIES = [True, *[False] * 7]
         ([False] * 20, "", False, False),
         ([True, *[False, False, None] * 9], "", False, False),
         (DIES, "peer not ready", True, False),
+        (DIES, "both dead", True, False),
         (DIES, "migrating", False, False),
         (DIES, "passive", False, False),
     ],
 )
 def test_app_is_dead_after_30_s_of_refusals_where_it_answered(answers, situation, alarmed, moves, monkeypatch) -> None:
-    agent, readiness, probe = Mock(), Mock(), Mock()
+    agent, readiness, probe = MagicMock(), Mock(), Mock()
     agent.rpc.peer().routes = [PeerRoute("10.99.0.1", "10.99.0.2")]
     agent.managers = [Mock(is_migrating=lambda: situation == "migrating" and probe.called)]
     agent.heartbeat.role = "passive" if situation == "passive" else "active"
     readiness.watch().ready = situation != "peer not ready"
+    readiness.get_report.return_value = None if situation == "both dead" else Mock()
     monitor = web_app.WebAppMonitor(agent, readiness, probe)
     for number, probe.return_value in enumerate(answers):
         monkeypatch.setattr(web_app, "boot_time_s", Mock(return_value=number * web_app.INTERVAL_S))
