@@ -10,10 +10,8 @@ from flask_hsmx_cluster.uplink.flows import Destination, Kind
 from flask_hsmx_cluster.uplink.model import Step
 from flask_hsmx_cluster.uplink.peer_api import ShareServedGuests
 
-from . import test_manager
-from .test_manager import GATEWAY, OWN_RESOLVER, SITES, TWELVE, failing
+from .pair import GATEWAY, OWN_RESOLVER, SITES, TWELVE, failing
 
-pair = test_manager.pair
 SITE, MAKER = SITES[:2]
 RESOLVER = Destination(bytes((192, 0, 2, 53)), Kind.LOOKUP, 53)
 QUIC = Destination(bytes((192, 0, 2, 44)), Kind.DATAGRAM, 443)
