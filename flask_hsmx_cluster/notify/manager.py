@@ -272,6 +272,7 @@ class NotifyManager(AgentPart, Manager):
     ) -> None:
         reported, unseen = self._get_peer_alarms(status, now)
         alarms = {**reported, **own}
+        critical = {alarm.key for alarm in alarms.values() if alarm.severity == "critical"}
         timestamp = wall_time()
         grace = now - self._started_at < policy.STARTUP_GRACE_S
         known = {self._cluster.node_id, *unseen, *([status["peer"]["id"]] if status["peer"] else [])}
@@ -279,7 +280,7 @@ class NotifyManager(AgentPart, Manager):
             state = self._state_file.targets[name]
             nodes = {ident.rpartition("@")[2] for ident in state.histories if "@" in ident}
             if verdict:
-                state.verdict.observe(verdict, now, 60 * target.repeat_min)
+                state.verdict.observe(verdict, now, 60 * target.repeat_min, critical)
             state.add_events(self._events, now, target)
             others = {ident: alarm for ident, alarm in alarms.items() if alarm.key != f"notify_{name}"}
             state.hear(others, now, timestamp, target, unseen=unseen, gone=nodes - known, grace=grace)

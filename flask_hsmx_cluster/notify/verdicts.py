@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from collections.abc import Collection
 
 from ..core.health.alarm_journal import QUIET_S
-from ..core.health.alarm_kinds import identify
+from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from ..core.health.status import VerdictState, VerdictStatus
 from ..core.health.verdict import HEADLINES
 from ..core.i18n.sentence import Sentence, join_sentences
@@ -38,6 +39,7 @@ class VerdictTracker:
         self.delivered: VerdictState = "protected"
         self.state: VerdictState = "protected"
         self._lacks_proofs = False
+        self._is_mild_doubt = False
         self._trial_ends_at = -math.inf
         self._changed_at = -math.inf
         self._doubted_at = -math.inf
@@ -46,10 +48,16 @@ class VerdictTracker:
         self._losses: Counter[VerdictState] = Counter()  # how often each good state was lost since the last calm
         self._relapses = 0  # how often the trouble has returned while its all-clear was waiting
 
-    def observe(self, verdict: VerdictStatus, now: float, repeat_s: float) -> None:
-        """Note the present verdict. ``repeat_s`` is the target's repeat interval."""
+    def observe(self, verdict: VerdictStatus, now: float, repeat_s: float, critical: Collection[str]) -> None:
+        """Note the present verdict.
+
+        :param repeat_s: the target's repeat interval.
+        :param critical: the keys of both gateways' critical alarms.
+        """
         state = verdict["state"]
         self._repeat_s = repeat_s
+        key = (verdict["alarm"] or "").removeprefix(PEER_PREFIX)
+        self._is_mild_doubt = state == "unknown" and bool(key) and key not in critical
         self._lacks_proofs = state == "unprotected" and not verdict["alarm"]
         if state not in _ONLINE and identify(verdict["alarm"] or "").kind.name in _CAUSES_OF_TRIALS:
             if now - self._doubted_at >= QUIET_S:
@@ -88,12 +96,13 @@ class VerdictTracker:
             return True
         if has_message or self.state == self.told or self.holds_good_news(now):
             return False
-        return now - self._changed_at >= (NO_SPARE_DELAY_S if self.severity == "warning" else CHANGE_DELAY_S)
+        has_lost_spare = self.state in _ONLINE and self.has_bad_news
+        return now - self._changed_at >= (NO_SPARE_DELAY_S if has_lost_spare else CHANGE_DELAY_S)
 
     @property
     def severity(self) -> str:
         if self.state not in _ONLINE:
-            return "critical"
+            return "warning" if self._is_mild_doubt else "critical"
         return "warning" if self.has_bad_news else "info"
 
     def build_notice(self, verdict: VerdictStatus, gateway: str, timestamp: str) -> Notice:

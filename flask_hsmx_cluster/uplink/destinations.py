@@ -15,6 +15,8 @@ ANSWERING_S = 30.0
 LAG_S = 2.0
 #: A destination's last answers may arrive this many seconds after it has failed.
 ROUND_TRIP_S = 0.5
+#: The UDP ports that devices call without a person: time, TFTP, NTP, SNMP, syslog, RADIUS, STUN, SIP and CoAP.
+BACKGROUND_PORTS = frozenset({37, 69, 123, 161, 162, 514, 1812, 1813, 3478, 19302, 5060, 5683, 5684})
 
 
 class Destinations:
@@ -65,17 +67,26 @@ class Destinations:
         """Return whether a destination has ever answered, or may have answered through an older peer."""
         return self.is_incomplete or destination in self.answered_at
 
-    def find_suspects(self, silent: Collection[Destination], now: float) -> set[Destination]:
+    def is_missed(self, destination: Destination) -> bool:
+        """Return whether a guest would miss an answer. Much UDP expects none, or runs in the background."""
+        if destination.kind is not Kind.DATAGRAM:
+            return True
+        return destination in self.answered_at and destination.port not in BACKGROUND_PORTS
+
+    def find_suspects(self, silent: Collection[Destination], were_served: bool, now: float) -> set[Destination]:
         """Return those of a network's silent destinations that are more likely down than the line is.
 
-        They are few, and either they have never answered, or another address still does.
+        They are few, and either they have never answered, or another address still does. Many need both reasons.
+
+        :param were_served: one of their callers used to get answers, so many silent addresses are never excused.
         """
         addresses = {destination.address for destination in silent}
-        if not 0 < len(addresses) <= FEW_ADDRESSES:
+        unknown = set() if self.is_incomplete else {one for one in addresses if one not in self._addresses}
+        are_few = len(addresses) <= FEW_ADDRESSES
+        if not addresses or (not are_few and (were_served or unknown != addresses)):
             return set()
         answering = {len(one) for one, at in self._addresses.items() if now - at < ANSWERING_S and one not in addresses}
-        unknown = () if self.is_incomplete else {one for one in addresses if one not in self._addresses}
-        return {one for one in silent if len(one.address) in answering or one.address in unknown}
+        return {one for one in silent if len(one.address) in answering or (are_few and one.address in unknown)}
 
     def _get_answered_at(self, destination: Destination) -> float:
         return self.answered_at.get(destination, -math.inf)

@@ -114,7 +114,7 @@ def describe_success(path: GuestInternetPath, trace: UplinkTestResult) -> str:
 def build_outage_alarm(watch: PathWatch, line_works: bool) -> Alarm:
     """Return the active gateway's alarm about guests who try and get nothing.
 
-    :param line_works: other guests get answers, so the provider is not to blame.
+    :param line_works: some answers arrive from outside, so the provider is not to blame.
     """
     port = watch.path.port
     step = _find_first(watch.fails_only_here or watch.failures)

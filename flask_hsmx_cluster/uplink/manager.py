@@ -24,12 +24,10 @@ from ..errors import ClusterError
 from ..firewall.named_ports import find_broken_references, read_references
 from ..services.config import read_services_config
 from .findings import build_outage_alarm, build_warning, summarise_tests
-from .flows import Kind
 from .model import Step, UplinkTestResult, find_dialled_port, list_guest_paths
 from .peer_api import MAX_RETRACED, ExchangeUplinkReports, UplinkReport
 from .tracer import Tracer
-from .traffic import PATIENCE_S
-from .watch import PathWatch
+from .watch import PathWatch, is_line_answering
 
 UPLINK_JOB = "uplink"
 #: Seconds between uplink tests: normally, and while a path's result is still uncertain.
@@ -233,9 +231,8 @@ class UplinkManager(AgentPart, Manager):
             yield Alarm("uplink", "warning", text, self._problem.remedy)
         failing = sorted((watch for watch in watches if watch.has_failing_guests(now)), key=lambda one: one.is_offline)
         outages = {watch.path.port: watch for watch in failing}  # the last of a port counts
-        line_works = any(now - watch.traffic.answered_at[Kind.CONNECTION] < PATIENCE_S for watch in watches)
         for watch in outages.values():
-            yield build_outage_alarm(watch, line_works)
+            yield build_outage_alarm(watch, is_line_answering(watches, now))
         for watch in watches:
             if watch.path.port not in outages and (step := watch.find_lasting_fault(now)):
                 yield build_warning(step, watch)

@@ -105,7 +105,9 @@ class TrafficObserver:
             kinds = answers.get(number, set()) - {Kind.PING}
             if kinds and Kind.CONNECTION not in kinds and (watch.is_separated or watch.path.port in list_unreached()):
                 kinds = set()
-            watch.traffic.count(now, kinds, served_by_peer, self.destinations, bool(watch.fails_only_here))
+            watch.traffic.count(
+                now, kinds, served_by_peer, self.destinations, bool(watch.fails_only_here), bool(watch.failures)
+            )
         _fall_back_to_ipv4(watches, now)
         self._observed_at = now
 

@@ -80,6 +80,7 @@ class NetworkSample:
     known: _Addresses
     lost: Annotated[tuple[LostGuest, ...], max_length(MAX_SAMPLE)]
     is_offline: bool
+    awaits_answer: bool = False
 
 
 class ShareServedGuests(PeerRequest[None], name="served_guests", timeout_s=3.0):

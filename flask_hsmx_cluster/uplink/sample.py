@@ -45,7 +45,7 @@ def _describe_network(watch: PathWatch, share: int) -> NetworkSample:
     known = sorted(islice(reversed(watch.traffic.known), share))
     flows = {flow.source: flow for flow in sorted(watch.traffic.lost)}.values()
     lost = (LostGuest(flow.source, _describe(flow.destination)) for flow in islice(flows, SEVERAL_GUESTS))
-    return NetworkSample(watch.path.key, tuple(known), tuple(lost), watch.is_offline)
+    return NetworkSample(watch.path.key, tuple(known), tuple(lost), watch.is_offline, watch.awaits_answer)
 
 
 def _describe(destination: Destination) -> Endpoint:
@@ -64,7 +64,9 @@ def adopt_sample(
     destinations.is_incomplete = sample.networks is None
     networks = {network.key: network for network in sample.networks or ()}
     for watch in watches:
-        if network := networks.get(watch.path.key):
+        network = networks.get(watch.path.key)
+        watch.awaits_answer = bool(network and network.awaits_answer)
+        if network:
             lost = [Flow(guest.address, one) for guest in network.lost for one in _read(guest.destination)]
             watch.traffic.adopt(network.known, lost, now)
             watch.is_offline = network.is_offline and bool(watch.traffic.lost)

@@ -7,8 +7,9 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 
 from ..core.decision.model import Traffic
-from .destinations import Destinations
+from .destinations import FEW_ADDRESSES, LAG_S, Destinations
 from .flows import Destination, Flow, Flows, Guest, Kind, remember
+from .kernel import identify_devices
 from .model import GuestInternetPath
 
 #: A guest is trying if nobody in its network has had an answer for this many seconds since its first attempt.
@@ -89,6 +90,8 @@ class GuestTraffic:
         self._captured: dict[bytes, None] = {}
         self._failing_since: Flows = {}
         self._left: set[Flow] = set()
+        #: The formerly answering destinations that have fallen silent since this network's last answer.
+        self._silent_since: dict[Destination, float] = {}
         self._waits: dict[Guest, _Wait] = {}
 
     @property
@@ -152,12 +155,11 @@ class GuestTraffic:
         tried = {
             flow: min(at, now)  # the sets were read after the counters
             for flow, at in notes.tried.items()
-            if flow.kind is not Kind.DATAGRAM or flow.destination in destinations.answered_at
+            if destinations.is_missed(flow.destination)
         }
         self._failing_since = {flow: self._failing_since.get(flow, at) for flow, at in tried.items()}
         self._left = notes.left
-        for flow in notes.left & tried.keys():
-            destinations.record_failure(flow.destination, self._failing_since[flow], tried[flow])
+        self._record_failures({flow: at for flow, at in tried.items() if flow in notes.left}, destinations)
         lost = {flow.guest for flow in self.lost}
         outweighed_at = {kind: max(self._begins_at, self._get_outweighed_at(kind)) for kind in Kind}
         waits: dict[Guest, _Wait] = {}
@@ -177,6 +179,22 @@ class GuestTraffic:
             wait.is_owed |= is_admitted or at - served_at < ANSWER_MEMORY_S or guest in lost
         self._waits = waits
 
+    def _record_failures(self, left: Flows, destinations: Destinations) -> None:
+        """Find the dead destinations. Another network's answers excuse only a few addresses that used to answer."""
+        for flow, at in left.items():
+            one = flow.destination
+            if flow.kind is not Kind.LOOKUP and destinations.is_known(one) and one not in destinations.dead:
+                remember(self._silent_since, one, self._failing_since[flow])
+            destinations.record_failure(one, self._failing_since[flow], at)
+        self._silent_since = {
+            one: since
+            for one, since in self._silent_since.items()
+            if self._get_outweighed_at(one.kind) <= since + LAG_S and not destinations.has_answered(one, since)
+        }
+        if len({one.address for one in self._silent_since}) > FEW_ADDRESSES:
+            for one in self._silent_since:
+                destinations.dead.pop(one, None)
+
     def count(
         self,
         now: float,
@@ -184,13 +202,15 @@ class GuestTraffic:
         served_by_peer: Collection[Guest],
         destinations: Destinations,
         fails_test: bool,
+        has_fault: bool,
     ) -> None:
         """Conclude what the guests get.
 
         :param answers: the kinds of flow that were answered from outside since the last call.
+        :param has_fault: a test of the path fails, whatever the peer's result is.
         """
         waits = self._waits  # the test's thread may replace them
-        suspects = () if fails_test else self._find_suspects(destinations, now)
+        suspects = () if fails_test else self._find_suspects(destinations, served_by_peer, now)
         waiting = {guest: flow for guest in waits for flow in waits[guest].flows if flow.destination not in suspects}
         owed = {guest for guest in waiting if waits[guest].is_owed or guest in served_by_peer}
         for guest in owed:
@@ -207,7 +227,10 @@ class GuestTraffic:
         unanswered = trying & owed
         # A login that has expired is no outage, but several at once may be one.
         logged_out = self._captured if count_guests(unanswered) < SEVERAL_GUESTS else ()
-        for guest in (trying if fails_test else unanswered) | (owed & lost.keys()):
+        affected = (trying if fails_test else unanswered) | (owed & lost.keys())
+        if not has_fault and count_guests(unanswered | lost.keys()) < SEVERAL_GUESTS:
+            affected = {guest for guest in affected if not self._left.isdisjoint(waits[guest].flows)}
+        for guest in affected:
             if guest.kind is not Kind.LOCAL and guest.address in self.known and guest.address not in logged_out:
                 lost[guest] = waiting[guest], waits[guest].last_at
         self.lost = dict(lost.values())
@@ -217,13 +240,15 @@ class GuestTraffic:
             self.latest = Traffic(self.path.port, served=True)
         else:
             dropped = trying.intersection(served_by_peer) if trying else ()
-            cut_off = (
-                guest
+            cut_off = {
+                guest.address
                 for guest in unanswered
                 if any(one.destination in destinations.answered_at for one in waits[guest].flows)
-            )
+            }
+            if len(cut_off) >= SEVERAL_GUESTS:  # one device may forge several guests
+                cut_off = identify_devices(self.path.port, cut_off)
             counts = count_guests(trying), count_guests(unanswered), count_guests(dropped)
-            self.latest = Traffic(self.path.port, False, *counts, cut_off=count_guests(cut_off))
+            self.latest = Traffic(self.path.port, False, *counts, cut_off=len(cut_off))
 
     def _record_refusal(self, guest: Guest, at: float) -> None:
         """Take a guest out of the sample. In one outage it may fail at a name here, and at a connection on the peer."""
@@ -243,7 +268,9 @@ class GuestTraffic:
             and flow.destination not in destinations.dead
         }
 
-    def _find_suspects(self, destinations: Destinations, now: float) -> set[Destination]:
+    def _find_suspects(
+        self, destinations: Destinations, served_by_peer: Collection[Guest], now: float
+    ) -> set[Destination]:
         """Return the waiting guests' destinations that are more likely at fault than the gateway or the line."""
         flows = {flow for wait in self._waits.values() for flow in wait.flows}
         resolvers = {flow.destination for flow in flows if flow.kind is Kind.LOOKUP}
@@ -253,7 +280,8 @@ class GuestTraffic:
             if not destinations.has_answered(flow.destination, self._failing_since[flow])
         }
         unknown = {resolver for resolver in resolvers if not destinations.is_known(resolver)}
-        return unknown | destinations.find_suspects(silent - resolvers, now)
+        were_served = any(guest in self._served or guest in served_by_peer for guest in self._waits)
+        return unknown | destinations.find_suspects(silent - resolvers, were_served, now)
 
     def _has_lasted(self, wait: _Wait, now: float) -> bool:
         patience_s = PATIENCE_S + (0 if wait.first_at <= self.tested_at else TEST_TIMEOUT_S)

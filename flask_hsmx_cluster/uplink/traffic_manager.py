@@ -26,6 +26,7 @@ from .observer import SAMPLE_INTERVAL_S, TrafficObserver
 from .peer_api import ShareServedGuests
 from .sample import adopt_sample, build_sample
 from .traffic_table import TrafficTable
+from .watch import is_line_answering
 
 TRAFFIC_JOB = "guest traffic"
 SAMPLE_JOB = "share served guests"
@@ -128,9 +129,10 @@ class TrafficManager(AgentPart, Manager):
         lost = {flow.source for watch in site.watches for flow in watch.traffic.lost}
         # A guest may have an address of each IP version.
         lost_in_site = max(Counter(map(len, lost)).values(), default=0)
+        line_works = is_line_answering(site.watches, now)
         for watch in site.watches:
             watch.is_inherited = watch.path.port in inherited
-            watch.note_outage(now, lost_in_site)
+            watch.note_outage(now, lost_in_site, line_works)
 
     def _report(self, site: Site, dialling: bool, now: float) -> None:
         results = {watch.judge(now) for watch in site.watches}
@@ -152,7 +154,7 @@ class TrafficManager(AgentPart, Manager):
 
     def _update_sample(self, site: Site, now: float) -> None:
         """Renew the sample in turn. The peer learns at once of the first guests, and of an outage."""
-        outline = [(watch.is_offline, watch.traffic.build_outline()) for watch in site.watches]
+        outline = [(watch.is_offline, watch.awaits_answer, watch.traffic.build_outline()) for watch in site.watches]
         if outline == self._outline and now - self._sampled_at < SAMPLE_INTERVAL_S:
             return
         self._outline, self._sampled_at = outline, now

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 
 from ..core.decision.model import CheckResult, Traffic
 from .api import GuestTrafficStatus, TrafficState
@@ -33,6 +34,8 @@ class PathWatch:
         self.traffic: GuestTraffic = GuestTraffic(path, now, former.traffic if former else None)
         #: Whether the lost guests are evidence of an outage. That holds until none is left.
         self.is_offline: bool = bool(former and former.is_offline and self.traffic.lost)
+        #: Whether guests were offline, and nothing has shown a repair. Guests who give up show none.
+        self.awaits_answer: bool = bool(former and former.awaits_answer)
         #: Whether this gateway has seen guests fail during the outage, rather than only been told by the peer.
         self.is_witness: bool = bool(former and former.is_witness and self.traffic.lost)
         #: Whether the peer handed over for this port's guests, and none has been served since.
@@ -174,12 +177,13 @@ class PathWatch:
         )
         return self.traffic.latest._replace(is_silent=is_silent, guests=count_guests(self.traffic.list_served(now)))
 
-    def note_outage(self, now: float, lost_in_site: int) -> None:
+    def note_outage(self, now: float, lost_in_site: int, line_works: bool) -> None:
         """Note whether guests are not served.
 
         If the peer has failed them and a test fails here too, those who try are not taken for phones behind a portal.
 
         :param lost_in_site: how many formerly served guests get nothing, in all networks together.
+        :param line_works: a guest of any network has just got an answer.
         """
         traffic = self.traffic.latest
         waiting = traffic.trying if self.is_inherited and self.failures else traffic.unanswered
@@ -188,15 +192,16 @@ class PathWatch:
             self._unserved_at = now
         is_evident = self.is_offline or has_failed_test or lost_in_site >= SEVERAL_GUESTS
         self.is_offline = is_evident and bool(self.traffic.lost)
+        self.awaits_answer = self.is_offline or (self.awaits_answer and not line_works)
         self.is_witness = (self.is_witness or traffic.trying > 0) and self.has_failing_guests(now)
 
     def forget_outage(self) -> None:
         self._unserved_at = -math.inf
-        self.is_offline = False
+        self.is_offline = self.awaits_answer = False
         self.traffic.lost = {}
 
     def has_failing_guests(self, now: float) -> bool:
-        return self.active and (bool(self.traffic.lost) or self.get_state(now) == "not_served")
+        return self.active and (self.awaits_answer or bool(self.traffic.lost) or self.get_state(now) == "not_served")
 
     def get_state(self, now: float) -> TrafficState:
         if self.is_offline or self._unserved_at > max(self.traffic.served_at, now - DOUBT_MEMORY_S):
@@ -230,3 +235,8 @@ class PathWatch:
 
     def _is_served_lately(self, now: float) -> bool:
         return now - self.traffic.served_at < ANSWER_MEMORY_S
+
+
+def is_line_answering(watches: Iterable[PathWatch], now: float) -> bool:
+    """Return whether any guest has just got an answer of any kind from outside."""
+    return any(now - at < PATIENCE_S for watch in watches for at in watch.traffic.answered_at.values())

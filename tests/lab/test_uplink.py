@@ -115,6 +115,7 @@ def test_a_router_that_is_dead_for_both_gateways_causes_no_failover(own_wan: Lab
 def test_the_table_comes_back_after_a_flush_and_goes_when_the_gateway_leaves() -> None:
     with hotel(shared_wan=True) as lab:
         active = wait_for_roles(lab)
+        wait_until(lambda: "hsmx_traffic" in active.namespace.run("nft", "list tables"))
         active.namespace.run("nft", "delete table inet hsmx_traffic")
         wait_until(lambda: browse(lab) and get_traffic_state(active) == "served")
         lab.other(active).call("leave")

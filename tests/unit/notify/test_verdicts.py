@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.core.health.verdict import HEADLINES
+from flask_hsmx_cluster.notify.verdicts import VerdictTracker
 
 from .pair import TARGET, Pair, pair
 
@@ -63,6 +64,13 @@ def test_a_verdict_that_changes_without_an_alarm_reaches_a_target_for_critical_a
     for state in ("unknown", "offline", "protected"):
         assert run(pair, 45, state) == ["A: event verdict"]
         assert HEADLINES[state] in pair.post.subjects[-1]
+
+
+@pytest.mark.parametrize(("critical", "severity"), [("disk", "warning"), ("uplink_lan0", "critical")])
+def test_a_doubt_is_as_severe_as_its_alarm(critical: str, severity: str) -> None:
+    tracker = VerdictTracker()
+    tracker.observe({"state": "unknown", "alarm": "uplink_lan0"}, 0, 60, {critical})
+    assert tracker.severity == severity
 
 
 def test_the_active_gateway_corrects_what_the_passive_one_said_while_it_was_cut_off(pair: Pair) -> None:

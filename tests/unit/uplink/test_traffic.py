@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from flask_hsmx_cluster.uplink.flows import Destination, Kind
+from flask_hsmx_cluster.uplink.kernel import Kernel
 from flask_hsmx_cluster.uplink.model import Step
 from flask_hsmx_cluster.uplink.peer_api import ShareServedGuests
 
@@ -15,6 +17,8 @@ from .pair import GATEWAY, OWN_RESOLVER, SITES, TWELVE, failing
 SITE, MAKER = SITES[:2]
 RESOLVER = Destination(bytes((192, 0, 2, 53)), Kind.LOOKUP, 53)
 QUIC = Destination(bytes((192, 0, 2, 44)), Kind.DATAGRAM, 443)
+BANK = Destination(bytes((192, 0, 2, 9)), Kind.CONNECTION, 443)
+TILL = ("served", [9], 1, BANK)
 GUESTS = [1, 2, 3]
 TELEVISIONS = [11, 12, 13]
 BROWSING = ("served", GUESTS, 0, SITE)
@@ -179,3 +183,90 @@ def test_the_sample_of_version_0_4_needs_no_destinations(pair, destination):
     pair.fail_over()
     pair.run(6, to=[destination], left=[1])
     assert pair.b.observed.networks[0].formerly_served == 1
+
+
+@pytest.mark.parametrize("fails_over", [False, True])
+@pytest.mark.parametrize("one_by_one", [False, True])
+def test_another_network_excuses_only_a_few_lost_destinations(pair, fails_over, one_by_one):
+    pair.play(10, TILL, *(("served", GUESTS, 0, one) for one in SITES))
+    if fails_over:
+        pair.fail_over()
+    losses = [("left", GUESTS, 0, one) for one in SITES]
+    for loss in losses[:3] * one_by_one:
+        pair.play(4, TILL, loss)
+    pair.play(8, TILL, *losses)
+    assert (pair.reports[-1][1].unanswered, pair.reports[-1][1].formerly_served) == (3, 3 * fails_over)
+    assert pair.alarms().startswith("critical")
+
+
+def test_a_networks_own_answers_excuse_many_lost_destinations(pair):
+    pair.run(10, served=TELEVISIONS)
+    pair.play(15, ("served", GUESTS, 0, BANK), *(("left", TELEVISIONS, 0, one) for one in SITES))
+    pair.run(60, left=TELEVISIONS)
+    assert (pair.reports, pair.alarms()) == ([], "")
+
+
+@pytest.mark.parametrize(("macs", "devices"), [("aaa", 1), ("abc", 3), ("aa", 2), ("", 3)])
+def test_guests_who_are_cut_off_are_counted_by_device(pair, monkeypatch, macs, devices):
+    known = {number: mac.encode() * 6 for number, mac in enumerate(macs, 1)}
+    monkeypatch.setattr(Kernel, "get_link", lambda *_: SimpleNamespace(device=1))
+    monkeypatch.setattr(Kernel, "get_neighbour_mac", lambda _self, address, _device: known.get(address[-1], b""))
+    pair.run(5, served=GUESTS)
+    pair.run(8, left=GUESTS)
+    assert (pair.reports[-1][1].unanswered, pair.reports[-1][1].cut_off) == (3, devices)
+
+
+@pytest.mark.parametrize(("port", "counts"), [(123, False), (3478, False), (443, True), (500, True), (51820, True)])
+def test_background_udp_counts_for_nothing(pair, port, counts):
+    pair.run(5, to=[QUIC._replace(port=port)], served=GUESTS)
+    pair.run(to=[QUIC._replace(port=port)], left=GUESTS)
+    assert bool(pair.reports) == bool(pair.alarms()) == counts
+
+
+def test_the_provider_is_not_named_while_names_are_answered(pair):
+    pair.play(5, BROWSING)
+    pair.play(20, NAMES, ("left", GUESTS, 0, SITE))
+    assert pair.alarms() == "critical: Guests on lan0 are not served: Their requests get no answer."
+
+
+@pytest.mark.parametrize("served", [[], GUESTS])
+def test_many_new_addresses_count_in_a_pause_only_for_served_guests(pair, served):
+    pair.play(5, TILL, ("served", served, 0, BANK))
+    pair.run(15, left=GUESTS)
+    assert bool(pair.reports) == bool(served)
+
+
+@pytest.mark.parametrize("guests", [[1], [1, 2]])
+@pytest.mark.parametrize("others", [[], [TILL]])
+def test_a_blocked_device_raises_no_alarm(pair, guests, others):
+    pair.run(5, served=guests)
+    for _ in range(100):
+        pair.play(1, *others, ("stopped", guests, 0, SITE))
+        assert not pair.alarms()
+
+
+@pytest.mark.parametrize("failovers", [0, 1, 2])
+def test_guests_who_give_up_leave_a_warning_until_any_is_answered(pair, failovers):
+    pair.run(5, served=GUESTS)
+    pair.run(10, left=GUESTS)
+    pair.run(200)
+    for _ in range(failovers):
+        pair.fail_over()
+        pair.run()
+    assert pair.alarms().startswith("warning")
+    pair.play(1, TILL)
+    assert not pair.alarms()
+    pair.fail_over()
+    assert not pair.alarms()
+
+
+def test_a_stopped_guest_and_a_failed_test_leave_a_warning_until_it_passes(pair):
+    pair.run(5, served=[1])
+    pair.a.result = pair.b.result = failing(Step.ROUTE)
+    pair.run(stopped=[1])
+    assert pair.alarms().startswith("critical")
+    pair.run(100)
+    assert pair.alarms().startswith("warning")
+    pair.a.result = pair.b.result = failing()
+    pair.run(30)
+    assert not pair.alarms()
