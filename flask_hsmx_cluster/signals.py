@@ -48,19 +48,25 @@ write_refused = _signals.signal("write-refused")
 #: Sent for every event, in addition to the specific signals below.
 event_recorded = _signals.signal("event-recorded")
 
-#: This gateway became active, or passive.
+#: This gateway became active.
 became_active = _signals.signal("became-active")
+
+#: This gateway became passive.
 became_passive = _signals.signal("became-passive")
 
-#: Sent when commits stop waiting for the passive gateway, and when they wait for it again.
+#: Commits no longer wait for the passive gateway.
 data_degraded = _signals.signal("data-degraded")
+
+#: Commits wait for the passive gateway again.
 data_synchronous = _signals.signal("data-synchronous")
 
 #: Sent when this gateway is active although its data may be older than the peer's.
 data_stale = _signals.signal("data-stale")
 
-#: Sent when the initial copy of the database begins, and when it is complete.
+#: The initial copy of the database has begun.
 copy_begun = _signals.signal("copy-begun")
+
+#: The initial copy of the database is complete.
 copy_done = _signals.signal("copy-done")
 
 #: This gateway has caught up after an absence; ``evidence`` has the figures.
@@ -69,8 +75,10 @@ rejoined = _signals.signal("rejoined")
 #: Sent when writes of this gateway that never reached the peer are set aside for review (quarantined).
 quarantined = _signals.signal("quarantined")
 
-#: The data of both gateways was compared: it is the same, or differs.
+#: A comparison found the same data on both gateways.
 verified = _signals.signal("verified")
+
+#: A comparison found a difference between the gateways' data.
 verify_differs = _signals.signal("verify-differs")
 
 #: Sent when this gateway's own IP addresses have changed. ``evidence`` lists them by port.

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import re
 
-from flask_hsmx_cluster.core.decision.bounds import Fault, Site, Step, bound
+from flask_hsmx_cluster.core.decision.bounds import Fault, Site, bound
 from flask_hsmx_cluster.core.decision.model import NEVER, Timing
-from flask_hsmx_cluster.status import guarantees as words
 from tests.simulation.hard_cases import HARD_CASES
 
 from .markdown import anchor, generated, render_table
@@ -39,23 +38,9 @@ the source cite a hard case by its key. *Judge* names the [faults](../judge/READ
 STEPS_TEXT = """\
 ## Steps of each time
 
-Times are in ms, with the default settings and the slowest database and services that a takeover waits for. The formulas
-are in `flask_hsmx_cluster/core/decision/bounds.py`, and `tests/simulation/test_bounds.py` compares the sums with the
-decision code.
+`flask_hsmx_cluster/core/decision/bounds.py` adds these steps up for each fault, and `tests/simulation/test_bounds.py`
+compares the sums with the decision code.
 """
-
-
-def render_bound_sums() -> str:
-    rows = []
-    for promise in words.list_guarantees(SHARED):
-        for what, parts, total in (
-            ("outage", promise.bound.none, promise.bound.none_s),
-            ("split-brain", promise.bound.two, promise.bound.two_s),
-        ):
-            if parts and total != NEVER:
-                steps = " + ".join(f"{step.name} {format_ms(step)}" for step in parts)
-                rows.append([promise.title, what, steps, words.format_worst_case_duration(total)])
-    return render_table(["fault", "bound", "steps", "sum"], rows)
 
 
 def render_step_formulas() -> str:
@@ -65,10 +50,6 @@ def render_step_formulas() -> str:
             if step.seconds != NEVER:
                 formulas.setdefault(re.sub(r"^\d+ (\w+)s$", r"\1", step.name), step.formula)
     return render_table(["step", "at most"], [[name, formula] for name, formula in formulas.items()])
-
-
-def format_ms(step: Step) -> str:
-    return f"{step.seconds * 1000:.0f}"
 
 
 def render_hard_cases() -> str:
@@ -95,6 +76,4 @@ def render_page() -> str:
     parts = [HEAD, render_contents()]
     for decision in TABLES:
         parts += [f"### {decision.title}", f"{decision.text} ({decision.states} combinations.)", decision.to_markdown()]
-    return generated(
-        *parts, HARD_CASES_TEXT, render_hard_cases(), STEPS_TEXT, render_bound_sums(), render_step_formulas()
-    )
+    return generated(*parts, HARD_CASES_TEXT, render_hard_cases(), STEPS_TEXT, render_step_formulas())

@@ -19,15 +19,15 @@ OTHERS = {
 HEAD = """\
 # Guarantees
 
-While one healthy gateway is left, guests get an answer again within these times. They are the worst cases of a hotel
-with a shared database and services, at the default settings. They allow the services and hooks all the time that they
-may take, so the [measured times](../measurements.md) are much shorter. In the last two columns, a dash means "the
-same". The page **Guarantees** and `flask cluster promise` give the times for your pair.
+While one healthy gateway is left, guests reach the virtual IP again within these times. They are calculated for a hotel
+with a shared database and services, at the default settings, under the assumptions below. They don't limit how long
+[writes wait](../data.md#when-writes-wait), or how long a TCP stream needs to recover. They allow services and hooks all
+their time, so the [measured times](../measurements.md) are usually much shorter. In the last two columns, a dash means
+"the same". The page **Guarantees** (`flask cluster promise`) gives the times for your pair.
 """
 
 NOTES = """\
-After an agent crashes or hangs, only its addresses keep working. Its services stop earlier, so they are down
-for longer. The time for a gateway that comes back is that of a failback. One that stays passive causes no outage.
+The time for a gateway that comes back is that of a failback. One that stays passive causes no outage.
 """
 
 ASSUMPTIONS = """\
@@ -51,8 +51,8 @@ def render_bounds() -> str:
     rows = [
         [
             f"**{promise.title}.** {promise.why}",
-            promise.none,
-            promise.two,
+            promise.none if promise.bound.none_s else "none",
+            promise.two if promise.bound.two_s else "none",
             *(describe_difference(promise.bound, bound(Fault(promise.fault), site)) for site in OTHERS.values()),
         ]
         for promise in words.list_guarantees(HOTEL)
