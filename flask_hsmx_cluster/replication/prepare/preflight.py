@@ -1,6 +1,6 @@
 """Preflight checks of both databases. As in :mod:`...settings.checks`, facts are collected first, then evaluated.
 
-``replication/README.md`` lists the requirements for PostgreSQL.
+:mod:`.requirements` lists the requirements for PostgreSQL.
 """
 
 from __future__ import annotations
