@@ -12,6 +12,7 @@ import shlex
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..errors import Finding
 from .rules import OWN_TABLES
 
@@ -61,13 +62,17 @@ def _read_tables_and_loaded_files(path: str) -> tuple[list[str], list[str]]:
 def _describe(path: str, tables: list[str]) -> Finding:
     names_interface = any(table.startswith("netdev ") for table in tables)
     result = (
-        "If one of their interfaces is missing at boot, NO firewall rule is loaded."
+        Sentence("If one of their interfaces is missing at boot, NO firewall rule is loaded.")
         if names_interface
-        else "Loading it brings outdated rules back."
+        else Sentence("Loading it brings outdated rules back.")
     )
+    found = Sentence(
+        "%(path)s has tables that only the agent may set: %(tables)s.", path=path, tables=", ".join(tables)
+    )
+    command = f"sed -i -E '{WITHOUT_OWN_TABLES}' {shlex.quote(path)}"
     return Finding(
         "saved_rules",
-        f"{path} has tables that only the agent may set: {', '.join(tables)}. {result}",
-        f"Remove them, also after each save: sed -i -E '{WITHOUT_OWN_TABLES}' {shlex.quote(path)}",
+        join_sentences([found, result]),
+        Sentence("Remove them, also after each save: %(command)s", command=command),
         blocking=names_interface,
     )
