@@ -38,6 +38,19 @@ def build_cluster_command(app: Flask) -> click.Command:
     return _MergedGroup(host_command)
 
 
+def has_command(app: Flask, args: list[str]) -> bool:
+    """Return whether these arguments may run a command of the app's ``cluster``, and not just print its usage."""
+    command = build_cluster_command(app)
+    if isinstance(command, _LazyGroup) and args and args[0] in command.commands:
+        return True
+    if isinstance(command, _MergedGroup):
+        command = command.hosts
+    if not isinstance(command, click.Group) or command.invoke_without_command:
+        return True
+    names = args if command.params else args[:1]  # the group's own options come first
+    return any(command.get_command(click.Context(command), name) for name in names)
+
+
 def _load_cluster_group() -> click.Group:
     group: click.Group = resolve_name(_GROUP)
     return group
@@ -69,25 +82,25 @@ class _MergedGroup(_LazyGroup):
 
     def __init__(self, hosts: click.Command) -> None:
         super().__init__(NAME, help=HELP)
-        self._hosts = hosts
+        self.hosts = hosts
 
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
-        if args == ["--help"] or (not args and (self._hosts.no_args_is_help or extra.get("resilient_parsing"))):
+        if args == ["--help"] or (not args and (self.hosts.no_args_is_help or extra.get("resilient_parsing"))):
             return super().make_context(info_name, ["--help"], parent, **extra)
         # The extension's commands take precedence, because the agent's unit and operators' scripts rely on them.
-        chosen = _load_cluster_group() if args and args[0] in _load_cluster_group().commands else self._hosts
+        chosen = _load_cluster_group() if args and args[0] in _load_cluster_group().commands else self.hosts
         return chosen.make_context(info_name, args, parent, **extra)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        hosts = self._hosts.shell_complete(click.Context(self._hosts, resilient_parsing=True), incomplete)
+        hosts = self.hosts.shell_complete(click.Context(self.hosts, resilient_parsing=True), incomplete)
         items = [*hosts, *super().shell_complete(ctx, incomplete)]
         return list({item.value: item for item in items}.values())
 
     def get_help(self, ctx: click.Context) -> str:
-        parts = [_load_cluster_group().get_help(ctx), "The app's own commands:", self._hosts.get_help(ctx)]
-        if hidden := sorted(_load_cluster_group().commands.keys() & getattr(self._hosts, "commands", ())):
+        parts = [_load_cluster_group().get_help(ctx), "The app's own commands:", self.hosts.get_help(ctx)]
+        if hidden := sorted(_load_cluster_group().commands.keys() & getattr(self.hosts, "commands", ())):
             parts.append(
                 f"Hidden by the extension's commands of the same name: {', '.join(hidden)}.\n"
                 'Give the app\'s group a second name: app.cli.add_command(group, "NAME").'

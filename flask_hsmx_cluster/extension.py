@@ -287,9 +287,11 @@ class HSMXCluster:
 
         In a ``flask cluster`` command, a call from a background thread is skipped too.
         """
+        name = getattr(job, "__name__", type(job).__name__)
+        jobs.guarded.add(name)
 
         def is_due() -> bool:
-            if jobs.is_skipped():
+            if jobs.is_skipped(name):
                 return False
             if (role := self.role()) == "unknown":
                 log.warning("%s is skipped, because this gateway's role is unknown", getattr(job, "__name__", job))

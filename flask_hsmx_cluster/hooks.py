@@ -10,6 +10,7 @@ import select
 import signal
 import socket
 import sys
+import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -33,6 +34,8 @@ log.addFilter(logs.sanitise)  # Add the filter here, because this process uses t
 REAP_EVERY_S = 0.02
 #: Grace period after the time limit before a process is killed, in seconds.
 KILLED_AFTER_S = 0.1
+#: How long the app's threads get to finish their start-up work, in seconds. A scheduler's never ends.
+START_UP_TIMEOUT_S = 1.0
 
 Step = Literal["before_active", "after_active", "before_passive", "after_passive"]
 
@@ -166,8 +169,8 @@ def leave_threads_behind() -> None:
 
     The loader ends by becoming ``cat``, which waits for the fork's end. The agent and systemd watch its process id.
     """
-    import fcntl  # Windows lacks it, and loads this module
-
+    jobs.resign()  # at once, because the web server may be starting too
+    _wait_for_threads()
     sys.stdout.flush()
     sys.stderr.flush()
     waiting, alive = os.pipe()
@@ -181,10 +184,14 @@ def leave_threads_behind() -> None:
         os.execv("/bin/cat", ["cat"])
     os.close(waiting)
     os.register_at_fork(after_in_child=FileIO(alive, "w").close)
-    # An app may elect its one scheduler with a lock. This process has no scheduler, so it must not keep that lock.
-    for descriptor in descriptors:
-        with contextlib.suppress(OSError):
-            fcntl.flock(descriptor, fcntl.LOCK_UN)
+    jobs.resign()  # a thread may have won the election since
+
+
+def _wait_for_threads() -> None:
+    """A lock that a thread holds at the fork stays locked for good."""
+    deadline = time.monotonic() + START_UP_TIMEOUT_S
+    while threading.active_count() > 1 and time.monotonic() < deadline:
+        time.sleep(REAP_EVERY_S)
 
 
 def _list_engines(app: Flask) -> set[Engine]:

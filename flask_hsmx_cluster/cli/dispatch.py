@@ -15,12 +15,13 @@ from .group import cluster
 
 def choose_command(context: click.Context, args: list[str]) -> click.Command:
     if host_app.is_own_command(args) and host_app.is_program(args):
-        jobs.skip_in_background()
+        jobs.skip_in_background(logs=args[0] in ("watch", "hooks", "load-app"))
     if prepare_process(context.ensure_object(ScriptInfo), args):
         return cluster
     app = host_app.try_load_app(context, args)
     if app is None:
         return cluster
+    jobs.resign_if_skipping()
     if not current_app:  # Push an app context, as Flask does for an app's own commands.
         context.with_resource(app.app_context())
     return build_cluster_command(app)

@@ -75,10 +75,17 @@ class AppProcess:
         raise ConfigError(error["message"], error["remedy"]) if is_config else error_from_dict(error)
 
     def close(self) -> None:
+        if self._replies.closed:
+            return
         self._replies.close()
         self._connection.close()
         with self._lifeline, suppress(OSError), FileIO(os.pidfd_open(self._pid)) as process:
-            select.select([process], [], [], self.exit_timeout_s)
+            if not select.select([process], [], [], self.exit_timeout_s)[0]:
+                log.warning(
+                    "This command's copy of the app is killed, because its threads or exit handlers still ran after "
+                    "%g s. The web server is not affected.",
+                    self.exit_timeout_s,
+                )
         os.kill(self._pid, signal.SIGKILL)
         os.waitpid(self._pid, 0)
 

@@ -16,7 +16,7 @@ from ..config import Config, ConfigVars
 from ..core.agent_config import AgentConfig
 from ..core.values import Json, read, write
 from ..core.web.state import EXTENSION_KEY, get_app
-from ..entry_point import NAME
+from ..entry_point import NAME, has_command
 from ..errors import ClusterError
 from ..firewall.host_app import HostFirewall
 from ..history.support_file import find_app_secrets
@@ -40,7 +40,10 @@ class Answers:
     def load(self) -> Json | None:
         return self._load()
 
-    def is_hosts_command(self) -> bool:
+    def has_command(self, args: list[str]) -> bool:
+        return has_command(get_app(), args)
+
+    def has_only_hosts_commands(self) -> bool:
         return EXTENSION_KEY not in current_app.extensions and NAME in current_app.cli.commands
 
     def footprint(self) -> object:

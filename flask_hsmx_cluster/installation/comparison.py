@@ -15,7 +15,7 @@ from ..config import ConfigVars
 from ..core.agent_config import AgentConfig
 from ..core.database_address import parse_database_url
 from ..errors import Finding
-from . import processes, unit
+from . import environment_file, processes, unit
 from .footprint import Footprint
 from .web_app import WebApp
 
@@ -64,9 +64,18 @@ def check_circumstances(web: WebApp, config: AgentConfig, was_told: bool) -> Ite
             yield Finding(
                 "web_differs",
                 f"{web.service} uses the database {', '.join(sorted(used))}, but {name} would be replicated.",
-                _GIVE_VARIABLES,
-                blocking=not was_told,
+                f"{_GIVE_VARIABLES} That file must have the database's URL.",
+                blocking=not (was_told and _is_named_in_files(web, name)),
             )
+
+
+def _is_named_in_files(web: WebApp, database: str) -> bool:
+    """Return whether an environment file chooses a database, by its URL or by a variable such as ``DB_NAME``."""
+    url = re.compile(rf"postgres[^/]*://[^/]*/{re.escape(database)}(\?.*)?")
+    return any(
+        url.fullmatch(value) or (value == database and re.search(r"(DATABASE|DB)(_?NAME)?$", name))
+        for name, value in environment_file.read(web.files).items()
+    )
 
 
 def _list_differing_variables(web: WebApp, loaded: Footprint, own_files: list[Path]) -> list[str]:

@@ -23,10 +23,15 @@ _ASSIGNMENT = re.compile(
 _SHELL_PART = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(?:\\.|[^\s;'"\\])++""", re.DOTALL)
 _SHELL_WORD = rf"(?:{_SHELL_PART.pattern})++"
 _STATEMENT = re.compile(
-    rf"^[ \t]*(?:export(?P<exported>(?:(?:[ \t]|\\\n)++(?!#){_SHELL_WORD})++)|(?P<before>\w+={_SHELL_WORD});\s*export )"
-    f"|{_ASSIGNMENT.pattern}",
+    rf"[ \t]*+(?:export(?P<exported>(?:(?:[ \t]|\\\n)++(?!#){_SHELL_WORD})++)[ \t]*;?"
+    rf"|(?P<before>\w+={_SHELL_WORD});(?=\s*export )"
+    rf"|{_ASSIGNMENT.pattern.removeprefix('^')}|[#;][^\n]*|(?P<command>[^\n]*))",
     _ASSIGNMENT.flags,
 )
+_SHELL_ASSIGNMENT = re.compile(rf"\s*(\w+=(?:{_SHELL_WORD})?);?(?:\s+#.*|\s*)", re.DOTALL)
+#: A command that sets variables, or decides which lines count. Other lines are ignored, as systemd does.
+_SHELL_LOGIC = re.compile(r"^(?:\.|source|eval|unset)\s|\bexport\s|&&|\|\||(?:^|;)\s*(?:then|do|esac|\})(?!\w)")
+_EXPORT_ALL = re.compile(r"^[ \t]*set +(?:-\w*a|-o allexport)", re.MULTILINE)
 _EXPORT = re.compile(r"^[ \t]*(?:\w+=.*; *)?export[ \t]", re.MULTILINE)
 #: The ``PATH`` with which systemd starts a service.
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -101,33 +106,58 @@ def _unquote(quoted: str, plain: str) -> str:
 
 
 def _read_script(path: Path) -> dict[str, str]:
-    """Read ``export`` lines as a shell does, and other lines as systemd does, but without trailing comments."""
+    """Read what is exported as a shell does, and other lines as systemd does, but without trailing comments."""
+    text = _read_text(path)
+    for_shell = _find_shell_variables(text)
     variables: dict[str, str] = {}
-    for match in _STATEMENT.finditer(_read_text(path)):
-        if match["name"]:
-            before = match.string[match.start("plain") - 1]  # a comment begins after a space
+    for match in _STATEMENT.finditer(text):
+        if _SHELL_LOGIC.search((match["command"] or "").partition(" #")[0]):
+            line = text.count("\n", 0, match.start()) + 1
+            raise _needs_shell(f"the effect of line {line}", path)
+        words = match["exported"] or match["before"] or ""
+        if match["name"] in for_shell:
+            if not (assignment := _SHELL_ASSIGNMENT.fullmatch(match[0])):
+                raise _needs_shell(f"the value of {match['name']}", path)
+            words = assignment[1]
+        elif match["name"]:
+            before = text[match.start("plain") - 1]  # a comment begins after a space
             plain = re.split(r"(?<=[ \t])(?<!\\.)#", before + match["plain"])[0][1:]
             variables[match["name"]] = _unquote(match["quoted"], plain)
-            continue
-        for name, word in re.findall(rf"\b(\w+)=({_SHELL_WORD})?", match["exported"] or match["before"], re.DOTALL):
+        for name, word in re.findall(rf"\b(\w+)=({_SHELL_WORD})?", words, re.DOTALL):
             known = ChainMap(variables, {name: "", "PATH": _PATH})  # a line may extend a list, even an empty one
             try:
                 variables[name] = "".join(_expand(part, known) for part in _SHELL_PART.findall(word))
             except KeyError:
-                raise ConfigError(
-                    f"Only a shell can tell the value of {name} in {path}.",
-                    "Write the value out in the file that you pass with --environment-file.",
-                ) from None
+                raise _needs_shell(f"the value of {name}", path) from None
     return variables
+
+
+def _find_shell_variables(text: str) -> set[str]:
+    """Return the names that a file exports, or may use for an exported value."""
+    if _EXPORT_ALL.search(text):
+        return set(re.findall(r"\w+", text))
+    if not _EXPORT.search(text):
+        return set()
+    exports = " ".join(re.findall(r"^(?:[^#\n]*;)?[ \t]*export[ \t](.*)", text.replace("\\\n", ""), re.MULTILINE))
+    return {*re.findall(r"\w+", exports), *re.findall(r"\$\{?(\w+)", text)}
+
+
+def _needs_shell(what: str, path: Path) -> ConfigError:
+    return ConfigError(
+        f"Only a shell can tell {what} in {path}.",
+        "Write the value out in the file that you pass with --environment-file.",
+    )
 
 
 def _expand(part: str, variables: Mapping[str, str]) -> str:
     """Return the value of a part of a shell's word.
 
-    :raises KeyError: it runs a command, or needs another variable than these.
+    :raises KeyError: it runs a command, or needs a home directory or another variable than these.
     """
     if part.startswith("'"):
         return part[1:-1]
+    if not part.startswith('"') and re.search(r"(?:^|:)~[\w-]*(?:[/:]|$)", part):
+        raise KeyError("~")
     text, escaped = (part[1:-1], r'["\\`$]') if part.startswith('"') else (part, ".")
     return re.sub(
         rf"\\(?:\n|({escaped}))|(\$\w+|\$\{{\w+\}}|\$[({{]|`)",

@@ -7,7 +7,7 @@ import sys
 import threading
 from argparse import ArgumentParser
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -19,7 +19,7 @@ from click.core import ParameterSource
 from flask import Flask, current_app
 from flask.cli import NoAppException, ScriptInfo
 
-from .. import extension
+from .. import extension, jobs
 from ..config import DEFAULT_STATE_DIR, ConfigVars
 from ..core.agent_config import AgentConfig
 from ..core.cli.base import AS_APP_KEY, COMMANDS
@@ -30,6 +30,7 @@ from ..core.linux.interpreter import module_command
 from ..core.redaction import find_secrets, redact
 from ..core.values import Json, read, write
 from ..core.web.state import DEVELOPMENT_KEY, EXTENSION_KEY
+from ..entry_point import NAME
 from ..errors import ClusterError, ConfigError, Finding
 from ..startup.config import LAST_GOOD, AppConfig, read_saved_config
 from ..startup.loader import APP_TIMEOUT_S, Failure
@@ -156,7 +157,8 @@ def is_own_command(args: Sequence[str]) -> bool:
 
 def is_program(args: Sequence[str]) -> bool:
     """Return whether this process was started for the command. A test may run one within itself."""
-    return sys.argv[-len(args) :] == list(args)
+    last = list(args) or [NAME]
+    return sys.argv[-len(last) :] == last
 
 
 def command_needs_app(args: Sequence[str]) -> bool:
@@ -174,13 +176,17 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
     has_agent = any(os.path.exists(state_dir / name) for name in (LAST_GOOD, "agent.sock"))
     optional = has_agent and not command_needs_app(args)
     try:
-        web = info.data[WEB_APP_KEY] = _choose_circumstances(context, args)
-        if list(args) == ["--help"] and web.uid and os.getuid() == 0:  # it needs the host's commands, and no rights
+        is_own = is_own_command(args)
+        web = _choose_circumstances(context, args) if is_own else _choose_for_unknown_command(context, args)
+        info.data[WEB_APP_KEY] = web
+        prints_usage = not is_own or list(args) == ["--help"]
+        if prints_usage and web.uid and os.getuid() == 0:  # it needs the host's commands, and no rights
+            jobs.skip_in_background()
             web.enter_for_good()
             return _import_app(info, web)
         child = _fork(context, web, args) if web.uid and os.getuid() == 0 else None  # before the timer's thread starts
         with _limit_load_time(args) if optional else nullcontext():
-            return _load_in_child(info, web, child) if child else _load_as_web_server(info, web)
+            return _load_in_child(info, web, child, args) if child else _load_as_web_server(info, web)
     except ChildExit:
         raise
     except (Exception, SystemExit) as error:
@@ -209,11 +215,23 @@ def _ask_for_app(error: BaseException) -> BaseException:
     return ConfigError(f"The app's module is not known: {cause}. Nothing was changed.", f"Run this command {_OPTIONS}")
 
 
+def _choose_for_unknown_command(context: click.Context, args: Sequence[str]) -> WebApp:
+    """Return the caller's circumstances for what may be the host's command, and the web server's for a mistake."""
+    if os.getuid() == 0 and is_program(args):
+        with suppress(ClusterError):
+            if (web := _choose_circumstances(context, args)).uid:
+                with closing(_fork(context, web, args)) as child:
+                    has_loaded = child.ask(Answers.load) is None
+                    if has_loaded and not child.ask(Answers.has_command, args):
+                        return web
+    return WebApp(app=context.ensure_object(ScriptInfo).app_import_path or "")
+
+
 def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp:
     """Return the user, directory and variables with which a command loads the app."""
     given = context.ensure_object(ScriptInfo).app_import_path or ""
-    if not is_own_command(args) or args in (["agent"], ["hooks"]):
-        return WebApp(app=given)  # the host's own command, or a process that the agent's unit has set up
+    if args in (["agent"], ["hooks"]):
+        return WebApp(app=given)  # a process that the agent's unit has set up
     parser = ArgumentParser(add_help=False, allow_abbrev=False)  # Click parses these only after the app has loaded
     parser.add_argument("--web-unit", nargs="?")
     parser.add_argument("--environment-file", nargs="?", action="append", default=[])
@@ -221,9 +239,10 @@ def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp
     options, _others = parser.parse_known_args(args if installs else [])
     new_files = [os.path.realpath(file) for file in options.environment_file if file]
     files = [] if new_files else unit.list_environment_files()
-    named = given if context.find_root().get_parameter_source("app") is ParameterSource.COMMANDLINE else ""
+    is_typed = context.find_root().get_parameter_source("app") is ParameterSource.COMMANDLINE
+    named = given if is_typed or not is_own_command(args) else ""
     has_run = unit.INSTALLED.exists() and os.path.exists(find_state_dir() / "agent.lock")
-    is_settled = has_run and not (args[0] == "setup" and unit.is_provisional())
+    is_settled = has_run and not ("setup" in args[:1] and unit.is_provisional())
     web = WebApp(files=tuple(files), loaded_by_agent=is_settled and not unit.APP_SERVICE.exists())
     try:
         if unit.SYSTEMD.is_dir() and (options.web_unit or not web.loaded_by_agent):
@@ -268,26 +287,35 @@ def _import_app(info: ScriptInfo, web: WebApp) -> Flask:
 
 
 def _fork(context: click.Context, web: WebApp, args: Sequence[str]) -> AppProcess:
+    is_watch = "watch" in args[:1]
+
     def load_as_user() -> Json | None:
+        jobs.skip_in_background(logs=is_watch)
         try:
             web.enter_for_good()
             app = end_simulation(_import_app(context.ensure_object(ScriptInfo), web))
+            jobs.resign_if_skipping()
             context.with_resource(app.app_context())
         except (AppNotLoaded, click.ClickException, OSError) as error:
             return {"failure": write(describe_failure(error)), "is_missing": isinstance(error, NoAppException)}
         return None
 
-    child = AppProcess(Answers(load_as_user), prints=args[0] == "watch", is_program=is_program(args))
+    child = AppProcess(Answers(load_as_user), prints=is_watch, is_program=is_program(args))
     context.call_on_close(child.close)
     return child
 
 
-def _load_in_child(info: ScriptInfo, web: WebApp, child: AppProcess) -> Flask:
+def _load_in_child(info: ScriptInfo, web: WebApp, child: AppProcess, args: Sequence[str]) -> Flask:
     if failed := child.ask(Answers.load):
         failure = read(Failure, failed["failure"])
         raise NoAppException(f"{failure.cause}.") if failed.get("is_missing") else AppNotLoaded(failure)
     # On a gateway the app has the extension, and must not get back into this process by denying that.
-    if not unit.INSTALLED.exists() and child.ask(Answers.is_hosts_command):
+    if (
+        not unit.INSTALLED.exists()
+        and child.ask(Answers.has_only_hosts_commands)
+        and child.ask(Answers.has_command, args)
+    ):
+        child.close()
         return _load_as_web_server(info, web)
     info.data[WEB_APP_KEY] = replace(web, footprint=read(Footprint, child.ask(Answers.footprint)))
     info.data[AS_APP_KEY] = web.entered

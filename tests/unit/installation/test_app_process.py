@@ -7,6 +7,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -51,6 +52,7 @@ def create_app():
     cluster.health_check("own thread", lambda: ThreadPoolExecutor().submit(job).result() is True)
     signals.became_active.connect(report, app)
     pool.submit(print, "loaded").result()
+    os.write(2, f"loaded by {os.getuid()}.".encode())
     atexit.register(print, "exit handler")
     if "LOCK" in os.environ:
         fcntl.flock(os.open(os.environ["LOCK"], os.O_RDONLY), fcntl.LOCK_EX)
@@ -126,3 +128,53 @@ def test_a_command_gets_the_same_from_the_proxy_as_from_the_app() -> None:
         assert describe() == expected
         with pytest.raises(ConfigError, match="ended without an answer"):
             child.ask(Answers.load)
+
+
+@needs_root
+@pytest.mark.parametrize("command", ["", "stauts", "--json status"])
+def test_a_mistake_does_not_load_the_app_as_root(command: str) -> None:
+    result = subprocess.run([*CLUSTER, *command.split()], capture_output=True, text=True, timeout=120, check=False)
+    assert "Usage:" in result.stdout + result.stderr
+    assert "loaded by 65534." in result.stderr
+    assert "loaded by 0." not in result.stderr
+
+
+ELECTED = """
+import fcntl, os, socket, threading
+from flask_hsmx_cluster import hooks, jobs
+
+bound = socket.create_server(("127.0.0.1", 0))
+address, pair = bound.getsockname(), socket.socketpair()
+files = [open(name, "w") for name in "abc"]
+for lock, file in zip((fcntl.flock, fcntl.lockf, fcntl.flock), files):
+    lock(file, fcntl.LOCK_EX)
+os.set_inheritable(files[2].fileno(), True)
+hooks.START_UP_TIMEOUT_S = 60
+jobs.guarded.add("charge")
+jobs.skip_in_background(logs=True)
+(warming := threading.Lock()).acquire()
+threading.Timer(0.1, lambda: (jobs.is_skipped("charge"), jobs.is_skipped("charge"), warming.release())).start()
+%s()
+socket.create_server(address)
+pair[0].send(b"still connected")
+print(warming.acquire(timeout=30), *("lock:" in open(f"/proc/self/fdinfo/{file.fileno()}").read() for file in files))
+"""
+
+
+@pytest.mark.parametrize("call", ["hooks.leave_threads_behind", "jobs.resign_if_skipping"])
+def test_the_election_is_released_and_start_up_work_finishes(tmp_path: Path, call: str) -> None:
+    command = [sys.executable, "-c", ELECTED % call]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
+    assert result.stdout == "True False False True\n", result.stderr
+    assert result.stderr.count("charge is skipped") == 1
+
+
+@pytest.mark.own_process
+def test_a_command_says_that_it_kills_the_app(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(f"{AppProcess.__module__}._serve", lambda *_: time.sleep(120))
+    with closing(AppProcess(None, prints=False, is_program=False)) as child:
+        child.exit_timeout_s = 0
+    child.close()
+    assert caplog.text.count("is killed") == 1

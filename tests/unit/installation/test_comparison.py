@@ -103,3 +103,12 @@ def test_no_replication_is_accepted_only_for_an_app_that_does_not_run_on_postgre
     with mock.patch.object(processes, "run", return_value=sockets):
         findings = list(comparison.check_replication(web, mock.Mock(database_url=url, scope="")))
     assert [finding.blocking for finding in findings] == [True] * stops
+
+
+@pytest.mark.parametrize(
+    ("line", "blocks"),
+    [("DB_USER=new", True), ("URL=postgresql:///hotel", True), ("URL=postgresql:///new", False), ("DB=new", False)],
+)
+def test_only_a_file_that_names_the_other_database_lets_setup_go_on(web: WebApp, line: str, blocks: bool) -> None:
+    (file := processes.PROC / "env").write_text(line)
+    assert compare(replace(web, files=(str(file),)), "new", was_told=True) == [blocks]

@@ -64,6 +64,9 @@ def test_an_environment_file_is_read_as_systemd_does(tmp_path: Path, text: str, 
         "A=1 # one\nB='two # 2' # two\nC= # none\nD=#4\nE=a\\ #b",
         'A=db\nexport A\nexport B="x://${A}/$A \\$A\\n" C=\'$A D=1\'"\'"s \\\n  E=$E:/x\n',
         "export A='one\nB=two'\nC=3; export C\n",
+        "export A=1; export B=2;C=3; export C",
+        "export P=abc\nV=${P}d\nU=x://u:${V}@h # it's so\nexport U\n",
+        "set -a\nA='~/x'\nB=$A/~\nset +a\n",
     ],
 )
 def test_an_operators_file_reaches_systemd_with_the_values_that_a_shell_reads(tmp_path: Path, text: str) -> None:
@@ -79,16 +82,28 @@ def test_an_operators_file_reaches_systemd_with_the_values_that_a_shell_reads(tm
     assert environment_file.read([f"{tmp_path}/copy"]) == environment_file.read(web.files) == expected
 
 
-@pytest.mark.parametrize(("text", "is_units_own"), [("A=$two words#", False), ("A=pass #word", True)])
+@pytest.mark.parametrize(
+    ("text", "is_units_own"),
+    [("A=$two words#", False), ("[app]\nA=~/x;y&&z\n; export B=1\nC=$A", False), ("A=pass #word", True)],
+)
 def test_a_file_for_systemd_is_not_copied(tmp_path: Path, text: str, is_units_own: bool) -> None:
     (file := tmp_path / "env").write_text(text)
     assert environment_file.choose_for_unit(str(file), is_units_own) == str(file)
 
 
-@pytest.mark.parametrize("value", ["$(cat secret)", '"`cat secret`"', "${B:-secret}", "$secret"])
+@pytest.mark.parametrize("value", ["$(cat secret)", '"`cat secret`"', "${B:-secret}", "$secret", "~/x", "/x:~web/y"])
 def test_a_value_that_needs_a_shell_is_refused(tmp_path: Path, value: str) -> None:
     (file := tmp_path / "env").write_text(f"export A={value}")
     with pytest.raises(ConfigError, match="Only a shell can tell the value of A in"):
+        environment_file.read([environment_file.choose_for_unit(str(file), False)])
+
+
+@pytest.mark.parametrize(
+    "text", ["A=1\n. /etc/x", "if false; then\n export A=1\nfi", "[ -f x ] && export A=1", "A=1; B=2; export A B"]
+)
+def test_a_script_with_logic_is_refused(tmp_path: Path, text: str) -> None:
+    (file := tmp_path / "env").write_text(text)
+    with pytest.raises(ConfigError, match="Only a shell can tell"):
         environment_file.read([environment_file.choose_for_unit(str(file), False)])
 
 
