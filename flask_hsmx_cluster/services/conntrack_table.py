@@ -24,6 +24,8 @@ from ..core.values import Address
 RECEIVE_BYTES = 1 << 15
 _KERNEL_TIMEOUT_S = 5.0
 _REQUESTS_PER_DATAGRAM = 100
+#: The kernel walks its whole table for each filter. For more addresses than this, one unfiltered dump is cheaper.
+_MAX_FILTERS = 16
 #: Room for about 100,000 events. It takes memory only while they wait.
 _EVENT_BUFFER_BYTES = 64 << 20
 _SO_RCVBUFFORCE = 33
@@ -43,6 +45,9 @@ _CTA_NAT_SRC, _CTA_NAT_DST = 6, 13
 _CTA_TIMEOUT = 7
 _CTA_MARK = 8
 _CTA_ZONE = 18
+_CTA_FILTER = 25
+_CTA_FILTER_REPLY_FLAGS = 2
+_FILTER_BY_DESTINATION = 0x2
 _CTA_TUPLE_IP, _CTA_TUPLE_PROTO = 1, 2
 _CTA_IP_SRC: Mapping[int, int] = {socket.AF_INET: 1, socket.AF_INET6: 3}
 _CTA_IP_DST: Mapping[int, int] = {socket.AF_INET: 2, socket.AF_INET6: 4}
@@ -136,23 +141,24 @@ def _swap(attributes: Mapping[int, bytes], one: int, other: int) -> dict[int, by
     return {{one: other, other: one}.get(kind, kind): value for kind, value in attributes.items()}
 
 
-def list_connections(containing: bytes = b"") -> Iterator[Connection]:
+def list_connections() -> Iterator[Connection]:
     """Yield the table's entries.
 
-    :param containing: a regular expression for their raw bytes. It spares parsing hundreds of thousands of others.
     :raises NetworkError: the kernel did not answer.
     """
-    pattern = re.compile(containing)
+    return map(Connection, _dump(socket.AF_UNSPEC))
+
+
+def _dump(family: int, selection: bytes = b"") -> Iterator[memoryview]:
     with report_silent_kernel(), _open_socket() as netlink:
-        netlink.send(pack_request(_CT_GET, NLM_F_DUMP, bytes(_HEADER_BYTES)))
+        netlink.send(pack_request(_CT_GET, NLM_F_DUMP, bytes((family, 0, 0, 0)) + selection))
         while True:
             for kind, _sequence, body in split_messages(netlink.recv(RECEIVE_BYTES)):
                 if kind == NLMSG_ERROR:
                     raise OSError(-int.from_bytes(body[:4], sys.byteorder, signed=True), "the dump was refused")
                 if kind == NLMSG_DONE:
                     return
-                if pattern.search(body):
-                    yield Connection(body)
+                yield body
 
 
 def send_requests(requests: Iterable[bytearray]) -> bool:
@@ -174,8 +180,24 @@ def delete_connections_answered_at(addresses: Collection[Address]) -> None:
     :raises NetworkError: the kernel did not answer.
     """
     packed = {address.packed for address in addresses}
-    candidates = list_connections(containing=b"|".join(map(re.escape, packed)))
+    pattern = re.compile(b"|".join(map(re.escape, packed)))  # spares parsing what the kernel has not filtered out
+    candidates = map(Connection, filter(pattern.search, _dump_answered_at(addresses)))
     send_requests(entry.build_deletion() for entry in candidates if entry.get_reply_destination() in packed)
+
+
+def _dump_answered_at(addresses: Collection[Address]) -> Iterator[memoryview]:
+    """Yield the entries whose replies go to these addresses, and as few others as the kernel allows."""
+    ipv4 = [address for address in addresses if address.version == 4]
+    for selection in map(_pack_reply_filter, ipv4) if len(ipv4) <= _MAX_FILTERS else [b""]:
+        yield from _dump(socket.AF_INET, selection)
+    if len(ipv4) < len(addresses):  # Some kernels invert a filter by IPv6 address.
+        yield from _dump(socket.AF_INET6)
+
+
+def _pack_reply_filter(destination: Address) -> bytes:
+    reply = {_CTA_TUPLE_IP | _NESTED: pack_attribute(_CTA_IP_DST[socket.AF_INET], destination.packed)}
+    flags = {_CTA_FILTER_REPLY_FLAGS: _FILTER_BY_DESTINATION.to_bytes(4, sys.byteorder)}
+    return _pack({_CTA_TUPLE_REPLY | _NESTED: _pack(reply), _CTA_FILTER | _NESTED: _pack(flags)})
 
 
 def subscribe_to_deletions() -> socket.socket:

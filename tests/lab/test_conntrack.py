@@ -110,7 +110,8 @@ def test_a_frozen_agents_guests_keep_their_connections(lab: Lab) -> None:
             lab.faults.thaw_agent(active)
 
 
-def test_only_connections_translated_to_a_lost_address_are_deleted(lab: Lab) -> None:
+@pytest.mark.parametrize("unused_addresses", [1, 100])
+def test_only_connections_translated_to_a_lost_address_are_deleted(lab: Lab, unused_addresses: int) -> None:
     """The guest's machine stands in for a gateway, because nothing else changes its table."""
     entries = (
         f"-I -p udp -s {guest} -d {server} -r {server} -q {public} --sport {port} --dport 500 "
@@ -122,10 +123,12 @@ def test_only_connections_translated_to_a_lost_address_are_deleted(lab: Lab) -> 
         )
         for port in range(1000, 1500)
     )
+    lab.client.run("conntrack", "--flush")
     lab.client.run("conntrack", "--load-file", "-", stdin="".join(entries))
+    lost = [*(f"198.18.0.{last}" for last in range(unused_addresses)), "203.0.113.11", "2001:db8:1::11"]
     code = (
         "from ipaddress import ip_address; from flask_hsmx_cluster.services import conntrack_table;"
-        "conntrack_table.delete_connections_answered_at([ip_address('203.0.113.11'), ip_address('2001:db8:1::11')])"
+        f"conntrack_table.delete_connections_answered_at(list(map(ip_address, {lost})))"
     )
     lab.client.run(sys.executable, "-c", code)
     left = [line for line in lab.client.run("conntrack", "-L").splitlines() if "dport=500 " in line]
