@@ -77,7 +77,7 @@ class Gateway:
         self.environment: dict[str, str] = {}
         #: A command prefix for each user's programs, by user id, for example ``("env", "NAME=value")``.
         self.started_by: dict[int, tuple[str, ...]] = {}
-        #: Whether the guests' queues outlast a power cut. Adding thousands of them again takes minutes.
+        #: Whether a former release's queues for guests outlast a power cut. Adding thousands takes minutes.
         self.keeps_queues = False
         #: The agent's session gets the priority that its unit asks for.
         self.raises_priority = True
@@ -240,7 +240,7 @@ class Gateway:
             self.namespace.run("nft", "flush", "ruleset")
             self.namespace.run("conntrack", "--flush")
             if not self.keeps_queues:
-                with contextlib.suppress(LabError):  # only a portal has bandwidth limits
+                with contextlib.suppress(LabError):  # only a former release's portal has queues
                     self.namespace.run("tc", "qdisc", "del", "dev", "lan0", "root")
 
     # The gateway's processes

@@ -21,6 +21,8 @@ log = logging.getLogger(__name__)
 #: Size of the page that a surfing guest loads, bytes, and the interval between loads, s.
 PAGE_BYTES = 2000
 PAGE_INTERVAL_S = 0.05
+#: The portal lets one second's worth of a guest's 10 Mbit/s pass at once.
+_BURST_BYTES = 1_250_000
 
 
 def sell_voucher(gateway: Gateway, note: str = "") -> str:
@@ -94,10 +96,11 @@ class Guest:
         if self._thread.is_alive():
             self._thread.join(TIMEOUT_S)
 
-    def mbit(self, size: int = 500_000, upload: bool = False) -> float:
-        """Measure the speed of transferring this many bytes, Mbit/s."""
+    def mbit(self, size: int = 1_250_000, upload: bool = False) -> float:
+        """Measure the speed of transferring this many bytes beyond the limit's burst, Mbit/s."""
+        total = _BURST_BYTES + size
         began = time.monotonic()
-        status = self._request(self._lab.outside, "/" if upload else f"/{size}", bytes(size) if upload else None)[0]
+        status = self._request(self._lab.outside, "/" if upload else f"/{total}", bytes(total) if upload else None)[0]
         if status != 200:
             raise LabError("the guest has to log in again")
         return size * 8 / 1e6 / (time.monotonic() - began)

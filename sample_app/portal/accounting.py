@@ -14,16 +14,24 @@ from typing import Any
 
 import psycopg
 from psycopg.rows import namedtuple_row
+from psycopg.types.json import Jsonb
 
 from . import kernel, radius
 from .site import Site, connect_database
 
-_OPEN = "SELECT session, address FROM guest_login WHERE reported <> 'stop' ORDER BY number DESC"
+#: An address's bytes go to its newest login.
 _BOOK = """
-UPDATE guest_login SET sent_bytes = sent_bytes + %s, received_bytes = received_bytes + %s,
+WITH open_login AS (
+    SELECT session, CASE WHEN number = max(number) OVER (PARTITION BY address) THEN address END AS metered
+    FROM guest_login WHERE reported <> 'stop'
+)
+UPDATE guest_login SET sent_bytes = sent_bytes + coalesce((%s -> metered)::bigint, 0),
+    received_bytes = received_bytes + coalesce((%s -> metered)::bigint, 0),
     seconds = greatest(seconds, floor(extract(epoch FROM least(now(), ends_at) - started_at)))
-WHERE session = %s RETURNING *, ends_at <= now() AS over
+FROM open_login WHERE guest_login.session = open_login.session RETURNING guest_login.*, ends_at <= now() AS over
 """
+#: The first report waits for at most this many seconds. Just after a takeover, the guests need the processor.
+_FIRST_DELAY_S = 3
 
 
 class Meter:
@@ -50,11 +58,7 @@ def report_usage(site: Site, connection: psycopg.Connection[Any], upload: Meter,
     with connection.transaction():
         # On a read-only gateway this write fails first, before the kernel's counters are taken.
         connection.execute("UPDATE guest_login SET seconds = seconds WHERE false")
-        sent = upload.take()
-        received = download.take()
-        logins: list[Any] = []
-        for session, address in connection.execute(_OPEN):  # an address's bytes go to its newest login
-            logins += rows.execute(_BOOK, (sent.pop(address, 0), received.pop(address, 0), session))
+        logins: list[Any] = rows.execute(_BOOK, (Jsonb(upload.take()), Jsonb(download.take()))).fetchall()
     for login in logins:
         status = "start" if not login.reported else "stop" if login.over else "interim"
         radius.send_request(site.radius, site.secret, _build_attributes(site, login, status))
@@ -84,6 +88,7 @@ def main() -> None:
     while True:
         try:
             meters = meters or (Meter("sent"), Meter("received"))
+            time.sleep(min(site.interim_s, _FIRST_DELAY_S))
             with connect_database() as connection:
                 while True:
                     report_usage(site, connection, *meters)

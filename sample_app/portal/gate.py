@@ -68,7 +68,7 @@ class Gate:
         """Load everything again if another program has removed the rules."""
         if time.monotonic() >= self._check_at:
             self._check_at = time.monotonic() + CHECK_INTERVAL_S
-            if not kernel.is_loaded(self._port):
+            if not kernel.is_loaded():
                 self._is_loaded = False
                 kernel.load(self._port, self._permits.values())  # the database may be away
 
@@ -90,7 +90,7 @@ class Gate:
         removed.update(self._permits[address] for address in added if address in self._permits)
         if removed or added:
             self._is_loaded = False  # after a failure, the kernel's state is unknown
-            kernel.change(self._port, removed, added.values())
+            kernel.change(removed, added.values())
             self._is_loaded = True
             for permit in removed:
                 del self._permits[permit.address]

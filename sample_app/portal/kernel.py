@@ -1,6 +1,7 @@
-"""The portal in the kernel. Its rules never change: a guest is an element in each of three nftables sets, and a queue.
+"""The portal in the kernel. Its rules never change: a guest is an element in each of four nftables sets.
 
-So a packet costs no more in a full hotel than in an empty one, and a login leaves the other guests alone.
+So a packet costs no more in a full hotel than in an empty one, and a login leaves the other guests alone. A limit
+drops packets, after a burst of one second. Queues would delay them, but the kernel loads HTB classes in quadratic time.
 """
 
 from __future__ import annotations
@@ -10,7 +11,6 @@ import re
 import subprocess
 from collections.abc import Collection
 from dataclasses import dataclass
-from ipaddress import IPv4Address
 
 TABLE = "inet firmware_portal"
 _OCTET = r"(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
@@ -19,7 +19,8 @@ _SETS = f"""
 table {TABLE} {{
     set permitted {{ type ether_addr . ipv4_addr; }}
     set too_fast {{ type ipv4_addr; limit rate over 1 mbytes/second; }}  # each element brings its own rate
-    map queues {{ type ipv4_addr : classid; }}
+    set too_fast_down {{ type ipv4_addr; limit rate over 1 mbytes/second; }}
+    set metered {{ type ipv4_addr; }}
     set sent {{ type ipv4_addr; flags dynamic, timeout; timeout 1d; }}
     set received {{ type ipv4_addr; flags dynamic, timeout; timeout 1d; }}
 }}
@@ -42,29 +43,21 @@ class Permit:
         """
         return self.kbit > 0 and _DEVICE.fullmatch(f"{self.mac} {self.address}") is not None
 
-    @property
-    def queue(self) -> str:
-        return f"1:{int(IPv4Address(self.address)) & 0xFFFF:x}"
-
 
 def load(port: str, permits: Collection[Permit]) -> None:
     """Let these devices pass, and no others. The rules change in one transaction, and the counters stay."""
-    if not _has_queues(port):
-        _run("tc", "qdisc", "replace", "dev", port, "root", "handle", "1:", "htb")
-    _set_queues(port, permits)
     _run("nft", "-f", "-", stdin=_SETS + _render_rules(port) + "".join(map(_render_addition, permits)))
 
 
-def change(port: str, ended: Collection[Permit], added: Collection[Permit]) -> None:
-    """Block some devices and let others pass. The limits come first, and the sets change in one transaction."""
-    _set_queues(port, added)
+def change(ended: Collection[Permit], added: Collection[Permit]) -> None:
+    """Block some devices and let others pass, in one transaction."""
     _run("nft", "-f", "-", stdin="".join((*map(_render_removal, ended), *map(_render_addition, added))))
 
 
-def is_loaded(port: str) -> bool:
-    """Return whether the rules and queues are in the kernel. Another program may have removed them."""
+def is_loaded() -> bool:
+    """Return whether the rules are in the kernel. Another program may have removed them."""
     # Listing the table or one of its chains would read every element.
-    return f"table {TABLE} {{\n\tchain" in _run("nft", "list chains inet") and _has_queues(port)
+    return f"table {TABLE} {{\n\tchain" in _run("nft", "list chains inet")
 
 
 def read_counters(way: str) -> dict[str, int]:
@@ -80,7 +73,8 @@ def _render_rules(port: str) -> str:
 flush table {TABLE}
 flush set {TABLE} permitted
 flush set {TABLE} too_fast
-flush map {TABLE} queues
+flush set {TABLE} too_fast_down
+flush set {TABLE} metered
 table {TABLE} {{
     chain capture {{
         type nat hook prerouting priority dstnat;
@@ -100,7 +94,8 @@ table {TABLE} {{
         type filter hook forward priority filter;
         ether saddr . ip saddr @permitted goto upload
         {guests} reject
-        meta priority set ip daddr map @queues update @received {{ ip daddr counter }}
+        ip daddr @too_fast_down drop
+        ip daddr @metered update @received {{ ip daddr counter }}
     }}
 }}
 """
@@ -111,7 +106,8 @@ def _render_addition(permit: Permit) -> str:
     return (
         f"add element {TABLE} permitted {{ {permit.mac} . {permit.address} }}\n"
         f"add element {TABLE} too_fast {{ {permit.address} {limit} }}\n"
-        f"add element {TABLE} queues {{ {permit.address} : {permit.queue} }}\n"
+        f"add element {TABLE} too_fast_down {{ {permit.address} {limit} }}\n"
+        f"add element {TABLE} metered {{ {permit.address} }}\n"
     )
 
 
@@ -119,21 +115,9 @@ def _render_removal(permit: Permit) -> str:
     return (
         f"delete element {TABLE} permitted {{ {permit.mac} . {permit.address} }}\n"
         f"delete element {TABLE} too_fast {{ {permit.address} }}\n"
-        f"delete element {TABLE} queues {{ {permit.address} }}\n"
+        f"delete element {TABLE} too_fast_down {{ {permit.address} }}\n"
+        f"delete element {TABLE} metered {{ {permit.address} }}\n"
     )
-
-
-def _has_queues(port: str) -> bool:
-    return "htb 1:" in _run("tc", "qdisc", "show", "dev", port)
-
-
-def _set_queues(port: str, permits: Collection[Permit]) -> None:
-    if permits:
-        lines = (
-            f"class replace dev {port} parent 1: classid {permit.queue} htb rate {permit.kbit}kbit quantum 1514\n"
-            for permit in permits
-        )
-        _run("tc", "-batch", "-", stdin="".join(lines))
 
 
 def _run(*argv: str, stdin: str = "") -> str:

@@ -1,7 +1,7 @@
 """Whether guests stay logged in, limited and accounted for, at a fail-over on request and at a power-off.
 
 One guest logs in once and surfs through all runs. Another one logs in right before each fail-over. A third device never
-logs in, and must meet the portal. The limit is 10 Mbit/s each way; an upload may exceed it for one second's worth.
+logs in, and must meet the portal. The limit is 10 Mbit/s each way, after a burst of one second's worth.
 ``unaccounted`` is the time since the login less the time that the RADIUS server was told: below 0 it was counted twice.
 """
 
@@ -65,13 +65,13 @@ def move(machines: Machines, how: str, number: int) -> dict[str, float]:
         ping.wait_for_reply(now := time.monotonic())
         outage_ms = ping.outage_ms(at, within_s=now - at)
     download = max(guest.mbit(), late.mbit())
-    upload = guest.mbit(4_000_000, upload=True)
+    upload = guest.mbit(upload=True)
     last = guest.records()[-1]
     late.namespace.ip(f"link set lan0 address 02:00:00:00:00:{number:02x}")  # now it is a device that has no login
     figures = {
         "logins_lost": guest.logins_lost - lost + late.logins_lost,
         "pages_failed": guest.errors - errors + late.errors,
-        "limits_lost": int(download > UNLIMITED_MBIT or upload > 1.5 * UNLIMITED_MBIT),
+        "limits_lost": int(max(download, upload) > UNLIMITED_MBIT),
         "accounted_wrongly": sum(not visitor.accounted_once() for visitor in (guest, late)),
         "strangers_let_in": int(not late.portal()),
         "download": download,

@@ -116,7 +116,6 @@ def test_voucher_grants_access_only_within_its_device_limit_and_duration(lab: La
 @pytest.mark.thorough
 def test_deleted_guest_firewall_rules_are_restored(lab: Lab, machines: Machines) -> None:
     kernel = wait_for_roles(lab).namespace
-    kernel.run("tc", "qdisc", "del", "dev", "lan0", "root")
     kernel.run("nft", "delete table inet firmware_portal")
     wait_until(lambda: "firmware_portal" in kernel.run("nft", "list tables"))
     wait_until(lambda: "10.0.0.60" in kernel.run("nft", "list table inet firmware_portal"))

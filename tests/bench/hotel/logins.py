@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import re
 import time
+from collections import Counter
 from collections.abc import Collection
 from ipaddress import IPv4Address
 from urllib.parse import urlencode
@@ -15,6 +16,8 @@ from sample_app.lab import Gateway, LabError, Namespace
 #: A device's MAC and address.
 Device = tuple[str, str]
 
+#: The address of the lab's client.
+CLIENT = "10.0.0.50"
 _TABLE = "inet firmware_portal"
 _INSERT = """
 INSERT INTO guest_login
@@ -54,6 +57,15 @@ def log_in(device: Namespace, portal: str, voucher: str) -> float:
     raise LabError(f"the portal accepted no login for {_LOGIN_TIMEOUT_S} s")
 
 
+def has_rules(gateway: Gateway) -> bool:
+    """Return whether a kernel has the client's login. A boot loads all logins and rules in one transaction."""
+    try:
+        gateway.namespace.run("nft", f"get element {_TABLE} too_fast {{ {CLIENT} }}")
+    except LabError:
+        return False
+    return True
+
+
 def count_missing(gateway: Gateway, devices: Collection[Device]) -> tuple[int, int]:
     """Return how many devices a kernel does not let pass, and how many it does not limit in both directions."""
     try:
@@ -63,7 +75,8 @@ def count_missing(gateway: Gateway, devices: Collection[Device]) -> tuple[int, i
             raise
         rules = ""
     permitted = set(re.findall(r"([0-9a-f:]{17}) \. ([0-9.]+)", rules))
-    upload = set(re.findall(r"([0-9.]+) limit rate over", rules))
+    limits = Counter(re.findall(r"([0-9.]+) limit rate over", rules))
+    # The former releases limit downloads with queues.
     queues = set(re.findall(r"class htb 1:(\w+)", gateway.namespace.run("tc", "class", "show", "dev", "lan0")))
-    limited = [address in upload and f"{int(IPv4Address(address)) & 0xFFFF:x}" in queues for _, address in devices]
+    limited = [limits[address] + (f"{int(IPv4Address(address)) & 0xFFFF:x}" in queues) >= 2 for _, address in devices]
     return len(set(devices) - permitted), limited.count(False)
