@@ -19,6 +19,8 @@ from .data_lab import APP, TIDY_AFTER_S
 from .phases import Phases
 
 _FIRST_REQUEST = "import urllib.request as r; r.urlopen('http://127.0.0.1/login')"
+#: A VRRP backup waits (256 - priority) / 256 of an interval, so the highest priority of a backup is the fastest.
+KEEPALIVED_PRIORITY = 254
 
 
 class Pair(Protocol):
@@ -235,7 +237,7 @@ class Keepalived:
                 interface sync0
                 dont_track_primary
                 virtual_router_id 51
-                priority 150
+                priority {KEEPALIVED_PRIORITY}
                 advert_int {self._interval_s:g}
                 unicast_src_ip {own}
                 unicast_peer {{

@@ -1,7 +1,7 @@
 """What a write costs: pgbench on this product, on plain logical replication and on a physical standby.
 
 All three commit synchronously, run on the same two gateways, and replicate over the same sync cable. The plain servers
-have PostgreSQL's default settings, so they use no TLS. The three take short turns in a changing order, and each ratio
+use TLS too, and otherwise PostgreSQL's default settings. The three take short turns in a changing order, and each ratio
 compares the turns of one run.
 
 *cpu*: the processor time of all of PostgreSQL's processes on the active or the passive gateway, for each transaction.
@@ -71,6 +71,13 @@ def _sync_address(gateway: Gateway) -> str:
     return gateway.address("sync0").partition("/")[0]
 
 
+def _create_certificate(server: PostgresServer) -> None:
+    key, certificate = (str(server.data / name) for name in ("server.key", "server.crt"))
+    run(["openssl", "req", "-x509", "-noenc", "-subj", "/CN=plain", "-keyout", key, "-out", certificate])
+    for path in (key, certificate):
+        os.chown(path, POSTGRES_UID, -1)
+
+
 @contextlib.contextmanager
 def _plain_servers(lab: Lab, name: str, port: int, **settings: str) -> Iterator[Servers]:
     """Give one more server on each gateway. The first one runs, and has the firmware's database."""
@@ -81,7 +88,7 @@ def _plain_servers(lab: Lab, name: str, port: int, **settings: str) -> Iterator[
                     gateway.directory / name,
                     addresses=[_sync_address(gateway)],
                     port=port,
-                    settings=settings,
+                    settings={**settings, "ssl": "on"},
                     own_ipc=True,
                     command=partial(gateway._command, POSTGRES_UID, NO_CAPABILITIES),
                 )
@@ -91,8 +98,9 @@ def _plain_servers(lab: Lab, name: str, port: int, **settings: str) -> Iterator[
         for server in servers:
             undo.callback(server.remove)
             server.create()
+            _create_certificate(server)
         with (servers.active.data / "pg_hba.conf").open("a") as rules:
-            rules.write(f"host all,replication postgres {_sync_address(lab.b)}/32 trust\n")
+            rules.write(f"hostssl all,replication postgres {_sync_address(lab.b)}/32 trust\n")
         servers.active.start()
         _execute(servers.active, "CREATE ROLE hsmx LOGIN", "CREATE DATABASE hsmx OWNER hsmx")
         servers.active.database = servers.passive.database = "hsmx"

@@ -20,14 +20,14 @@ from .. import former
 from ..pairs import Keepalived
 from ..phases import Phases
 from . import logins
+from .commits import record_commit_times
 from .crowd import Crowd
 from .steps import record_steps
 
 THIS_TREE = "this"
 KEEPALIVED = "keepalived"
-_CLIENT = "10.0.0.50"
 DEFAULT_HEARTBEAT_MS = 100
-#: The kernel visits all queues whenever it adds one, so the first boot with 20,000 guests takes minutes.
+#: A former release needs minutes for its first boot with 20,000 guests.
 _LOADING_TIMEOUT_S = 600
 
 
@@ -72,11 +72,12 @@ class Firmware:
         self.lab = machines.lab
         self.crowd = Crowd(self.lab, guests)
         #: All devices that are logged in.
-        self.devices = [logins.identify(self.lab.client, _CLIENT), *self.crowd.list_devices()]
+        self.devices = [logins.identify(self.lab.client, logins.CLIENT), *self.crowd.list_devices()]
         self._phases = Phases(heartbeat_ms)
         for gateway in self.lab.gateways:
             record_steps(gateway)
             gateway.keeps_queues = True
+            record_commit_times(gateway)
         machines.start()
         form(self.lab, heartbeat_ms=heartbeat_ms, ipv6=False, uplink=True)
         logins.insert_logins(wait_for_roles(self.lab), self.devices)
@@ -98,6 +99,13 @@ class Firmware:
     def power_on(self, gateway: Gateway) -> None:
         self.machines.power_on(gateway)
         self._booted.add(gateway)
+
+    def wait_for_rules(self, gateway: Gateway) -> None:
+        deadline = time.monotonic() + _LOADING_TIMEOUT_S
+        while not logins.has_rules(gateway):
+            if time.monotonic() > deadline:
+                raise LabError(f"{gateway.node_name} lacks the portal's rules")
+            time.sleep(0.25)
 
     def _wait_for_logins(self, gateway: Gateway) -> None:
         """Wait until a kernel has all logins. Counting them slows the loading down, so it happens seldom."""

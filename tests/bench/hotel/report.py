@@ -11,7 +11,7 @@ from .contenders import DEFAULT_HEARTBEAT_MS, KEEPALIVED, split_contender
 from .run import CALLS, CASES, FALSE_FAILOVER, Run
 
 BUSY = "busy"
-_TIMES = ("ping", "stream", "login", "writes")
+_TIMES = ("ping", "stream", "login", "commits", "answers", "boot")
 _LOSSES = ("logins_lost", "limits_lost", "connections_lost")
 HEADING = (
     "Times are ms: the median, and the worst. Losses are sums; those of packets from the guest/to the guest.\n"

@@ -22,6 +22,7 @@ from sample_app.lab.measure import longest_gap_ms
 from sample_app.lab.netlink import AddressEvent, AddressSocket
 
 from . import logins
+from .commits import read_commit_times
 from .contenders import Firmware, Hotel
 from .steps import Step, read_steps
 
@@ -73,7 +74,8 @@ class _Reception:
                 raise LabError("a guest without a login reaches the internet")
             self._guests.append(guest)
             self._devices.append(logins.identify(guest.namespace, f"10.0.0.{last}"))
-        self.seller = stack.enter_context(Seller(lab.client, lab.virtual_ip, f"run {number} "))
+        self.prefix = f"run {number} "
+        self.seller = stack.enter_context(Seller(lab.client, lab.virtual_ip, self.prefix))
         self.wait_for_sale(0)
 
     def log_in(self, which: int) -> float:
@@ -153,7 +155,8 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
             reception.wait_for_sale(end)
             sales = [sale.answered for sale in reception.seller.sales()]
             run.figures["login"] = (logged_in - began) * 1000
-            run.figures["writes"] = longest_gap_ms(sales, at, end)
+            run.figures["commits"] = longest_gap_ms(read_commit_times(passive, reception.prefix), at, end)
+            run.figures["answers"] = longest_gap_ms(sales, at, end)
             steps += [*_describe_gap(sales, at, end, "sale"), Step(logged_in, "guest", "is logged in")]
         steps = sorted((step for step in steps if at <= step.at <= end), key=lambda step: step.at)
         run.steps = [(round((step.at - at) * 1000, 1), step.who, step.what) for step in steps]
@@ -163,7 +166,7 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
         connections_lost = beside.submit(hotel.crowd.count_lost, passive)
         run.figures |= reception.count_losses(passive) if reception else {}
     run.figures["connections_lost"] = connections_lost.result() + (not survived)
-    _undo(hotel, case, active)
+    _undo(hotel, case, active, run)
     return run
 
 
@@ -206,10 +209,14 @@ def _cause(hotel: Hotel, case: str, active: Gateway, stack: contextlib.ExitStack
     return at
 
 
-def _undo(hotel: Hotel, case: str, gateway: Gateway) -> None:
+def _undo(hotel: Hotel, case: str, gateway: Gateway, run: Run) -> None:
     if case == "poweroff":
         hotel.lab.faults.power_off(gateway)
+        began = time.monotonic()
         hotel.power_on(gateway)
+        if isinstance(hotel, Firmware):
+            hotel.wait_for_rules(gateway)
+            run.figures["boot"] = (time.monotonic() - began) * 1000
     elif case == "cable":
         hotel.lab.faults.plug(gateway, "lan")
 

@@ -1,0 +1,26 @@
+"""When sales were committed. The seller abandons a sale after 2 s, so its answers cannot tell."""
+
+from __future__ import annotations
+
+import time
+
+from sample_app.lab import Gateway
+
+#: A replicated row has the time of its commit on the other gateway.
+_TIMES = "SELECT pg_xact_commit_timestamp(xmin) FROM voucher WHERE starts_with(note, %s) ORDER BY 1"
+
+
+def record_commit_times(gateway: Gateway) -> None:
+    server = gateway.postgres_in_place()
+    with (server.data / "postgresql.auto.conf").open("a") as configuration:
+        configuration.write("track_commit_timestamp = on\n")
+    if server.running():
+        server.stop()
+        server.start()
+
+
+def read_commit_times(gateway: Gateway, prefix: str) -> list[float]:
+    """Return when the sales whose names have this prefix were committed, in monotonic seconds."""
+    offset_s = time.time() - time.monotonic()
+    with gateway.postgres_in_place().connect(user="hsmx") as connection:
+        return [at.timestamp() - offset_s for (at,) in connection.execute(_TIMES, (prefix,))]
