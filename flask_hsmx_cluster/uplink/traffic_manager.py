@@ -54,6 +54,7 @@ class TrafficManager(AgentPart, Manager):
         self._observer = TrafficObserver(table)
         self._lock = threading.Lock()  # held while the table or the observer is used
         self._site = Site()
+        self._is_active = False
         self._dialled_at = -math.inf
         self._sample: ShareServedGuests | None = None
         self._sampled_at = -math.inf
@@ -70,8 +71,7 @@ class TrafficManager(AgentPart, Manager):
         }
 
     def _get_interval_s(self) -> float:
-        is_needed = any(watch.active for watch in self._site.watches)
-        return OBSERVATION_S if is_needed or self._awaits_repair else MAINTAIN_INTERVAL_S
+        return OBSERVATION_S if self._is_active or self._awaits_repair else MAINTAIN_INTERVAL_S
 
     def on_role_change(self) -> None:
         self._wake(TRAFFIC_JOB)
@@ -82,6 +82,7 @@ class TrafficManager(AgentPart, Manager):
     def observe(self) -> str:
         """Keep the kernel's table, and report what it has seen."""
         with self._lock:
+            self._is_active = self._cluster.role() == "active"  # a new cluster's settings are stored only afterwards
             was_active = self._site.role == "active"
             site = self._site = self._tests.get_site()
             is_observing = self._table.maintain([watch.path for watch in site.watches])

@@ -270,3 +270,12 @@ def test_a_stopped_guest_and_a_failed_test_leave_a_warning_until_it_passes(pair)
     pair.a.result = pair.b.result = failing()
     pair.run(30)
     assert not pair.alarms()
+
+
+def test_the_first_guests_of_a_new_cluster_are_seen(pair, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(pair.a.cluster, "revision_state", lambda: None)
+        pair.run(1)
+    pair.play(3, BROWSING)
+    pair.play(20, ("left", GUESTS, 0, SITE))
+    assert pair.a.alarms().startswith("critical")
