@@ -75,6 +75,34 @@ def test_a_trial_is_not_called_online_until_a_guest_is_served(pair: SimulatedPai
     assert read_states(pair) <= {"protected", "unprotected"}
 
 
+def restart_modem(pair: SimulatedPair, seconds: float = 5, lag_of_a_s: float = 0) -> None:
+    for gateway in pair.gateways:
+        gateway.cut("wan")
+    assert read_states(pair, seconds) == {"offline"}
+    pair.b.restore("wan")
+    pair.wait(lag_of_a_s)
+    pair.a.restore("wan")
+
+
+@pytest.mark.parametrize(("seconds", "lag_of_a_s"), [(5, 0), (90, 0), (5, 10)])
+def test_a_modems_carrier_is_not_called_online_until_a_guest_is_served(
+    pair: SimulatedPair, seconds: float, lag_of_a_s: float
+) -> None:
+    read_states(pair)
+    restart_modem(pair, seconds, lag_of_a_s)
+    for _ in range(15):
+        assert read_states(pair, 1) <= {"offline", "unknown"}
+    report_traffic(pair, served=True)
+    assert read_states(pair) <= {"protected", "unprotected"}
+
+
+@pytest.mark.parametrize(("before_s", "after_s"), [(0, 70), (70, 7)])
+def test_an_empty_hotel_is_online_after_a_modems_restart(pair: SimulatedPair, before_s: float, after_s: float) -> None:
+    pair.wait(before_s)
+    restart_modem(pair)
+    assert read_states(pair, after_s) <= {"protected", "unprotected"}
+
+
 def test_the_spares_cable_explains_no_silence(pair: SimulatedPair) -> None:
     pair.b.cut("lan")
     assert read_states(pair) == {"unprotected"}

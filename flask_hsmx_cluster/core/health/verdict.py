@@ -48,7 +48,7 @@ def judge(status: Status) -> VerdictStatus:
         cause = Sentence("This gateway is cut off from the guests and from %(peer)s.", peer=peer["name"])
         remedy = Sentence("%(peer)s may be active. Open its page, and check this gateway's cables.", peer=peer["name"])
         return _explain("unknown", status, alarms[f"carrier_{path['ports'][0]}"]) | {"cause": cause, "remedy": remedy}
-    if trouble := _find_trouble(alarms, path):
+    if trouble := find_trouble(alarms, path):
         return _explain(trouble[0], status, trouble[1])
     is_unreported = node["role"] != "active" and path["served_s"] is None
     if peer and is_unreported and (peer["health"] or WEB_APP in alarms or not status["readiness"]["ready"]):
@@ -87,7 +87,7 @@ def list_unplugged(keys: Collection[str]) -> set[str]:
     return {port for kind, port, _ in map(identify, keys) if kind.name == "carrier_*"}
 
 
-def _find_trouble(alarms: Mapping[str, AlarmStatus], path: GuestPathStatus) -> tuple[VerdictState, AlarmStatus] | None:
+def find_trouble(alarms: Mapping[str, AlarmStatus], path: GuestPathStatus) -> tuple[VerdictState, AlarmStatus] | None:
     """Return the worst that the active gateway's alarms mean for guests, and the alarm that says so."""
     ports = set(path["ports"])
     critical = [identify(key) for key, alarm in alarms.items() if alarm["severity"] == "critical"]

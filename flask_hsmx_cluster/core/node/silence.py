@@ -6,12 +6,14 @@ Guests behind a hung switch do not fail visibly: nothing of them arrives.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
+from ..health.alarm_kinds import identify
 from ..health.alarms import Alarm
 from ..health.last_served import LastServed
 from ..health.snapshot import Snapshot
-from ..health.verdict import OBSERVATION_LAG_S
+from ..health.status import GuestPathStatus
+from ..health.verdict import OBSERVATION_LAG_S, find_trouble
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from .manager import Manager
@@ -22,8 +24,9 @@ from .peer_maintenance import PeerMaintenance
 TOGETHER_S = 60.0
 #: Busy guests show within this many seconds that a fault has not cut them off.
 MIN_SILENCE_S = 4.0
-#: A trial or a return leaves a doubt for this many seconds. Guests who still try raise another alarm by then.
-TRIAL_DOUBT_S = 60.0
+#: A trial, a return or a repair leaves a doubt for this many seconds. Guests who still try raise another alarm by then.
+DOUBT_S = 60.0
+_CHECK_LINE = Sentence("Try a guest's device. If it is offline, check the modem, and ask the provider.")
 
 
 class SilenceMonitor(AgentPart, Manager):
@@ -33,18 +36,25 @@ class SilenceMonitor(AgentPart, Manager):
         super().__init__(core)
         self._last_served = last_served
         self._peer_maintenance = peer_maintenance
+        #: When a fact was last seen to cut off all guests, and when it began. Both are in seconds on the boot clock.
+        self._cut_off_at = -math.inf
+        self._cut_off_since = -math.inf
 
     def alarms(self) -> Iterator[Alarm]:
-        if self._heartbeat.role != "active":
+        if self._heartbeat.role != "active" and not self._heartbeat.alarms():
             return
         now = boot_time_s()
         snapshot = self._heartbeat.snapshot()
         path = snapshot["guest_path"]
-        if path is None or path["served_s"] is None:
+        if path is None:
             return
         self._last_served.record(path, now)
         last_served_s = self._last_served.add_to(path, now)["last_served_s"]
-        on_trial = snapshot["unanswered_by_peer"] if snapshot["node"]["since_s"] < TRIAL_DOUBT_S else []
+        served_at = {port: now - ago_s for port, ago_s in last_served_s.items()}
+        repaired = self._follow_outage(_measure_outage(snapshot, path), served_at, now)
+        if path["served_s"] is None:  # the passive gateway only takes note, because a repair may give it the role
+            return
+        on_trial = snapshot["unanswered_by_peer"] if snapshot["node"]["since_s"] < DOUBT_S else []
         for port in path["ports"]:
             served_s = path["served_s"].get(port, math.inf)
             parted_s = _measure_parting(snapshot, port)
@@ -55,12 +65,34 @@ class SilenceMonitor(AgentPart, Manager):
                 yield _build_parting_alarm(port)
             elif port in on_trial and not is_proven:
                 yield _build_trial_alarm(port)
+            elif port in repaired:
+                yield _build_repair_alarm(port)
+
+    def _follow_outage(self, outage_s: float | None, served_at: Mapping[str, float], now: float) -> list[str]:
+        """Return the ports that await the first answer after an outage. A modem has a carrier before it has a line."""
+        is_answered = any(at > self._cut_off_since + OBSERVATION_LAG_S for at in served_at.values())
+        is_over = is_answered or now - self._cut_off_at >= DOUBT_S
+        if outage_s is not None:
+            if is_over:
+                self._cut_off_since = now - outage_s
+            self._cut_off_at = now
+            return []
+        return [] if is_over else [port for port, at in served_at.items() if at > self._cut_off_since - TOGETHER_S]
 
     def _is_due_to_spare(self, snapshot: Snapshot, port: str) -> bool:
         """Return whether the passive gateway is unheard for a known reason, which costs guests nothing."""
         peer = self._peer_maintenance.amend_peer_status(snapshot["peer"])
         is_away = peer is not None and peer["maintenance"] and peer["role"] == "unknown"
         return is_away or any(alarm["key"] in ("restart", f"peer_carrier_{port}") for alarm in snapshot["alarms"])
+
+
+def _measure_outage(snapshot: Snapshot, path: GuestPathStatus) -> float | None:
+    """Return for how many seconds a fact has cut off all guests; None if none does."""
+    alarms = snapshot["alarms"]
+    if snapshot["node"]["role"] != "active" and not any(alarm["key"].startswith("peer_carrier_") for alarm in alarms):
+        return None
+    trouble = find_trouble({alarm["key"]: alarm for alarm in alarms if not identify(alarm["key"]).of_peer}, path)
+    return trouble[1]["since_s"] if trouble and trouble[0] == "offline" else None
 
 
 def _measure_parting(snapshot: Snapshot, port: str) -> float:
@@ -79,7 +111,11 @@ def _build_parting_alarm(port: str) -> Alarm:
     return Alarm("silence_*", "warning", text, remedy, subject=port)
 
 
+def _build_repair_alarm(port: str) -> Alarm:
+    text = Sentence("Guests on %(port)s were cut off a moment ago, and none has been served since.", port=port)
+    return Alarm("silence_*", "warning", text, _CHECK_LINE, subject=port)
+
+
 def _build_trial_alarm(port: str) -> Alarm:
     text = Sentence("Guests on %(port)s got no answer before the failover, and none has been served since.", port=port)
-    remedy = Sentence("Try a guest's device. If it is offline, check the modem, and ask the provider.")
-    return Alarm("silence_*", "warning", text, remedy, subject=port)
+    return Alarm("silence_*", "warning", text, _CHECK_LINE, subject=port)
