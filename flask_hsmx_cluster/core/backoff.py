@@ -1,4 +1,4 @@
-"""The back-off of copies, logins and streams. Heartbeats, probes and lease renewals never back off."""
+"""The back-off of copies, logins, streams and restarts. Heartbeats, probes and lease renewals never back off."""
 
 from __future__ import annotations
 
@@ -9,6 +9,13 @@ if TYPE_CHECKING:
 
 #: Callers ask at least every 5 s whether an attempt is due, so attempts are at most 30 s apart.
 MAX_DELAY_S = 25.0
+#: This limit keeps the delay from overflowing.
+_MAX_DOUBLINGS = 32
+
+
+def compute_delay_s(attempts: int, first_s: float, longest_s: float) -> float:
+    """Return the delay after so many failed attempts in a row, for a caller that counts them itself."""
+    return min(first_s * 2.0 ** min(attempts - 1, _MAX_DOUBLINGS), longest_s)
 
 
 class Backoff:
@@ -33,9 +40,13 @@ class Backoff:
     def begin_attempt_if_due(self, now: float) -> bool:
         """Return whether the next attempt is due. If so, record it as begun."""
         if due := self.is_due(now):
-            self._attempted_at = now
-            self.delay_s = min(max(self._first_s, 2 * self.delay_s), self._longest_s)
+            self.record_attempt(now)
         return due
+
+    def record_attempt(self, now: float) -> None:
+        """Count an attempt, and begin the delay before the next."""
+        self._attempted_at = now
+        self.delay_s = min(max(self._first_s, 2 * self.delay_s), self._longest_s)
 
     def reset(self) -> None:
         """Start afresh: the next attempt is due at once."""

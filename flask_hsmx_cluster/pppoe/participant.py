@@ -21,6 +21,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from ..core.backoff import compute_delay_s
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
@@ -169,8 +170,7 @@ class Dialler:
         return self.due_at
 
     def _schedule_redial(self, now: float, bounds: tuple[float, float]) -> None:
-        first, longest = bounds
-        self.due_at = now + min(first * 2 ** min(self.attempts - 1, 16), longest) * random.uniform(0.8, 1.2)
+        self.due_at = now + compute_delay_s(self.attempts, *bounds) * random.uniform(0.8, 1.2)
 
 
 class PPPoE(Participant):

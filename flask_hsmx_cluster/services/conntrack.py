@@ -19,6 +19,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from ..core.backoff import Backoff
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io, nftables
@@ -66,7 +67,7 @@ _SHORT_WAIT_TIMEOUT_S = 0.2
 _MIN_RESTART_DELAY_S = 1.0
 _MAX_RESTART_DELAY_S = 60.0
 _STABLE_UPTIME_S = 60.0
-#: Failed starts of conntrackd raise an alarm once the restart delay exceeds this many seconds.
+#: Failed starts of conntrackd raise an alarm once the restart delay reaches this many seconds.
 _ALARM_AFTER_S = 4.0
 #: The kernel's table counts as full at this share of its size.
 _FULL_SHARE = 0.98
@@ -105,8 +106,8 @@ class ConnectionTracking(Participant):
         self._problem: ClusterError | None = None
         # This only writes to the log. A separate alarm informs the operators.
         self._trouble = FailureLog(log, "conntrackd is running again")
-        self._started_s = self._next_start_s = self._next_poll_s = self._next_refresh_s = self._fill_deadline_s = 0.0
-        self._restart_delay_s = _MIN_RESTART_DELAY_S
+        self._started_s = self._next_poll_s = self._next_refresh_s = self._fill_deadline_s = 0.0
+        self._restarts = Backoff(_MIN_RESTART_DELAY_S, _MAX_RESTART_DELAY_S)
         self._entries: dict[str, int] = {}
         self._commit: ConnectionRestoreResult | None = None
         self._heard_at: float | None = None  # when a poll last found a new message from the peer
@@ -122,8 +123,7 @@ class ConnectionTracking(Participant):
                 self._reception = LinkTrafficTracker()
                 self._first_port = ""
             self._problem = None
-            self._restart_delay_s = _MIN_RESTART_DELAY_S
-            self._next_start_s = 0.0
+            self._restarts.reset()
         self._setup = wanted
 
     def is_awaited(self, stage: Stage) -> bool:
@@ -197,7 +197,7 @@ class ConnectionTracking(Participant):
             self._translations.remove(now_s, (*setup.shared, *setup.aliases))
             # A hang-up closes the masqueraded connections, so the reports to the peer must stop before it.
             self.exclusive = self._translations.has_dialled_address()
-        if self._process is None and now_s >= self._next_start_s:
+        if self._process is None and self._restarts.is_due(now_s):
             self._start(setup, now_s)
         try:
             self._supervise(setup, now_s)
@@ -241,7 +241,7 @@ class ConnectionTracking(Participant):
     def status(self) -> ConntrackReport:
         alarms = []
         problem = self._problem or ClusterError("")
-        if (state := self._get_daemon_state()) == "down" and self._restart_delay_s > _ALARM_AFTER_S:
+        if (state := self._get_daemon_state()) == "down" and self._restarts.delay_s >= _ALARM_AFTER_S:
             text = Sentence(
                 "conntrackd is not running (%(why)s): guests' connections will break at a failover.",
                 why=problem.message,
@@ -339,7 +339,7 @@ class ConnectionTracking(Participant):
         self._process = None
         self._ready = False
         if now_s - self._started_s > _STABLE_UPTIME_S:
-            self._restart_delay_s = _MIN_RESTART_DELAY_S
+            self._restarts.reset()
         if self._silenced:
             self._silenced = False
             return
@@ -361,8 +361,7 @@ class ConnectionTracking(Participant):
             )
         self._trouble.failed(f"conntrackd is not running: {problem.message}")
         self._problem = problem
-        self._next_start_s = now_s + self._restart_delay_s
-        self._restart_delay_s = min(2 * self._restart_delay_s, _MAX_RESTART_DELAY_S)
+        self._restarts.record_attempt(now_s)
 
     def _change_link(self, setup: ConntrackSetup, port: str, now_s: float) -> None:
         """Restart conntrackd on another link. By itself, it changes links only when a link loses its carrier."""

@@ -6,6 +6,7 @@ import logging
 import threading
 from collections.abc import Iterable, Mapping, Sequence
 
+from ..core.backoff import compute_delay_s
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.i18n.sentence import Sentence, join_sentences
@@ -83,8 +84,8 @@ class ManagedService:
         """Record a failure, and schedule a retry with back-off."""
         self.problem = error
         now_s = boot_time_s() if now_s is None else now_s
-        self.retry_at = now_s + min(MIN_RESTART_DELAY_S * 2**self.failures, MAX_RESTART_DELAY_S)
         self.failures = min(self.failures + 1, 10)
+        self.retry_at = now_s + compute_delay_s(self.failures, MIN_RESTART_DELAY_S, MAX_RESTART_DELAY_S)
 
     def poll(self, now: float) -> None:
         """Check whether the service is running.
