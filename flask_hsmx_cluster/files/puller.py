@@ -20,6 +20,7 @@ from pathlib import Path
 from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
 from ..core.linux.clock import boot_time_s
 from ..errors import ClusterError, cause_of
+from ..services.subprocesses import signal_process_group, start_process
 from . import dry_run, moves
 from .archive import Archive, create_private_directory
 from .config import HOLDING, STAGING, TEMPORARY, Tree, compile_exclusions
@@ -131,7 +132,7 @@ class Puller:
             self._queued.clear()
             self._allowed.clear()
             for process in self._processes:
-                _kill_process_group(process)
+                signal_process_group(process, signal.SIGKILL)
 
     def queue_sync_passes(
         self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False
@@ -554,13 +555,8 @@ class Puller:
             with self._lock:
                 if not self._passive:
                     raise SyncPassAborted("ended")
-                process = subprocess.Popen(
-                    ["setpriv", "--pdeathsig", "KILL", "--", *argv],
-                    stdin=stdin,
-                    stdout=subprocess.PIPE,
-                    stderr=errors,
-                    env=_build_rsync_environment(),
-                    start_new_session=True,
+                process = start_process(
+                    argv, stdin=stdin, stdout=subprocess.PIPE, stderr=errors, env=_build_rsync_environment()
                 )
                 self._processes.add(process)
             assert process.stdout is not None
@@ -570,7 +566,7 @@ class Puller:
                 code = process.wait()
             finally:
                 with self._lock:
-                    _kill_process_group(process)
+                    signal_process_group(process, signal.SIGKILL)
                     self._processes.discard(process)
                 process.wait()
             errors.seek(0)
@@ -587,12 +583,6 @@ class Puller:
             )
         elif code not in (_OK, _PARTIAL, _VANISHED, _DELETE_LIMIT):
             raise SourceUnreachable(message or Sentence("rsync exited with status %(code)s", code=code))
-
-
-def _kill_process_group(process: subprocess.Popen[bytes]) -> None:
-    if process.poll() is None:
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
 
 
 def _build_rsync_environment() -> dict[str, str]:

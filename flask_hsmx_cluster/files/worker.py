@@ -26,6 +26,7 @@ from ..core.rpc.request import cast_reply
 from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
 from ..core.values import write
 from ..errors import ClusterError
+from ..services.subprocesses import start_process
 from .config import STEPS_SOCKET, Files, select_changed_paths_for_peer
 from .puller import MAX_CONCURRENT_PASSES, Puller
 from .rsync import Source, build_daemon_command
@@ -154,9 +155,7 @@ class FilesWorker:
         for address in addresses:
             if address not in self._daemons and self._state is not None:
                 argv = build_daemon_command(rsync, str(self._state.get_rsyncd_config_path(True)), address, port)
-                self._daemons[address] = subprocess.Popen(
-                    ["setpriv", "--pdeathsig", "TERM", "--", *argv], stdin=subprocess.DEVNULL
-                )
+                self._daemons[address] = start_process(argv, death_signal="TERM", start_new_session=False)
 
     @handles(GetReport)
     def get_report(self, request: GetReport) -> WorkerReport:

@@ -24,6 +24,7 @@ from ..core.linux import file_io
 from ..core.linux.packets import pack_mac
 from ..core.settings.pppoe import Connection
 from ..errors import ConfigError, cause_of
+from ..services.subprocesses import start_process
 
 #: An unprivileged pppd can load its plugin only through this file in /etc/ppp/peers, which root has written.
 PEER_FILE = "hsmx-cluster"
@@ -248,21 +249,19 @@ class Pppd:
         self._rest = b""
         self._stop_requested = False
         privileged = os.geteuid() == 0
-        # setpriv makes pppd die with this process.
-        # That fails if pppd is setuid root, which terminate_orphaned_pppd_processes() ends later.
-        argv = ["setpriv", "--pdeathsig", "TERM", program, *build_arguments(connection, privileged, self._file)]
+        argv = [program, *build_arguments(connection, privileged, self._file)]
         self.log.own_mac = read_mac(connection.port)
         if not self.log.own_mac:  # Check the port first, because pppd would report a missing port as an unknown option.
             raise ConfigError(Sentence("This gateway has no interface %(port)s.", port=connection.port))
         try:
             file_io.write(self._file, options(connection, privileged))
-            self._process = subprocess.Popen(
+            # A pppd that is setuid root gets no death signal. terminate_orphaned_pppd_processes() ends it later.
+            self._process = start_process(
                 argv,
-                stdin=subprocess.DEVNULL,
+                death_signal="TERM",
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 env={"PATH": os.environ.get("PATH", os.defpath), "LANG": "C"},
-                start_new_session=True,
             )
         except OSError as error:
             self._remove_options_file()

@@ -42,6 +42,7 @@ from .conntrackd_config import (
     render_packet_rules,
 )
 from .interface import Participant, Stage, Transition
+from .subprocesses import start_process
 from .worker_api import CONNTRACK, ConntrackReport, ConntrackSetup
 
 log = logging.getLogger(__name__)
@@ -301,15 +302,8 @@ class ConnectionTracking(Participant):
             for left_behind in (setup.lock_file, setup.control_socket, setup.output_file):
                 left_behind.unlink(missing_ok=True)
             with setup.output_file.open("ab") as output:
-                process = subprocess.Popen(
-                    # conntrackd dies with this process, even if this process is killed.
-                    ["setpriv", "--pdeathsig", "KILL", setup.program, "-C", str(setup.config_file)],
-                    stdin=subprocess.DEVNULL,
-                    stdout=output,
-                    stderr=output,
-                    # With the priority of the agent's session, a whole table would take the processors from the guests.
-                    start_new_session=True,
-                )
+                # It needs its own session: at the agent's priority, a whole table would take the guests' processors.
+                process = start_process([setup.program, "-C", str(setup.config_file)], stdout=output, stderr=output)
         except OSError as error:
             self._record_failure(now_s, ClusterError(cause_of(error)))
         except ClusterError as error:

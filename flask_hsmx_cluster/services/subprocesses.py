@@ -1,6 +1,6 @@
-"""Runs the firmware's programs without a shell and with time limits.
+"""Runs other programs without a shell and with time limits.
 
-Each program has its own session. A *tied* one dies with the thread that started it (``PR_SET_PDEATHSIG``). All carry a
+Each :class:`Program` has its own session. A *tied* one dies with the thread that started it. All carry a
 mark that identifies their leftover processes, even after this process was killed.
 """
 
@@ -15,6 +15,7 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from io import FileIO
 from pathlib import Path
+from typing import IO, Literal
 
 from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
 from ..core.linux import file_io
@@ -33,8 +34,6 @@ _TAIL_BYTES = 8192
 #: After its first pass, the search for leftover processes goes on for at most this long, in seconds.
 SEARCH_TIMEOUT_S = 0.08
 _EXEC_WAIT_S = 0.001
-#: These options of setpriv replace a preexec_fn, which is unsafe in a process with threads.
-_TIED = ("--pdeathsig", "KILL")
 _WITHOUT_PRIVILEGES = ("--inh-caps=-all", "--ambient-caps=-all")
 
 
@@ -42,6 +41,46 @@ class CommandFailed(ClusterError):
     """A program of the firmware failed or timed out."""
 
     code = "command"
+
+
+def start_process(
+    argv: Sequence[str],
+    *,
+    death_signal: Literal["KILL", "TERM"] | None = "KILL",
+    privileged: bool = True,
+    stdin: IO[bytes] | int = subprocess.DEVNULL,
+    stdout: IO[bytes] | int | None = None,
+    stderr: IO[bytes] | int | None = None,
+    env: Mapping[str, str] | None = None,
+    pass_fds: Collection[int] = (),
+    start_new_session: bool = True,
+) -> subprocess.Popen[bytes]:
+    """Start a child process. Parameters that are not explained here are those of :class:`subprocess.Popen`.
+
+    :param death_signal: what the child gets when the calling thread ends, even if this process is killed.
+    :param privileged: whether the child keeps the agent's Linux capabilities.
+    :raises OSError: it cannot be started.
+    """
+    # setpriv replaces a preexec_fn, which is unsafe in a process with threads.
+    options = ["--pdeathsig", death_signal] if death_signal else []
+    if not privileged:
+        options += _WITHOUT_PRIVILEGES
+    return subprocess.Popen(
+        ["setpriv", *options, "--", *argv] if options else argv,
+        stdin=stdin,
+        stdout=stdout,
+        stderr=stderr,
+        env=env,
+        pass_fds=pass_fds,
+        start_new_session=start_new_session,
+    )
+
+
+def signal_process_group(process: subprocess.Popen[bytes], number: signal.Signals) -> None:
+    """Send a signal to a process that has its own session, and to its children, unless it has exited."""
+    if process.poll() is None:
+        with contextlib.suppress(OSError):
+            os.killpg(process.pid, number)
 
 
 class Program:
@@ -70,15 +109,14 @@ class Program:
         self.argv = argv
         self._last_line = ""
         self._output: FileIO | None = None
-        options = [*(_TIED if tied else ()), *(() if privileged else _WITHOUT_PRIVILEGES)]
         try:
             self._output = FileIO(file_io.create_memory_file("output", size=MAX_OUTPUT), "r+") if captured else None
-            self._process = subprocess.Popen(
-                ["setpriv", *options, "--", *argv] if options else argv,
-                stdin=subprocess.DEVNULL,
+            self._process = start_process(
+                argv,
+                death_signal="KILL" if tied else None,
+                privileged=privileged,
                 stdout=self._output,
                 stderr=self._output,
-                start_new_session=True,
                 env={**os.environ, MARK: mark, **(environment or {})},
                 pass_fds=pass_fds,
             )
@@ -169,9 +207,7 @@ class Program:
 
     def send(self, number: signal.Signals) -> None:
         """Send a signal to the program and the processes in its session, unless the program has exited."""
-        if self._process.poll() is None:
-            with contextlib.suppress(OSError):
-                os.killpg(self._process.pid, number)
+        signal_process_group(self._process, number)
 
     def kill_process_group(self) -> None:
         """Kill the children of a program that has only just exited. Later, its id may belong to another process."""
