@@ -11,6 +11,7 @@ from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..errors import ClusterError
+from ..version import PROTOCOL
 from .conntrack_nat import read_local_addresses
 from .peer_api import MAX_OWN_ADDRESSES, ExchangeOwnAddresses, OwnAddress, OwnAddresses
 from .planner import ConntrackPeer
@@ -59,7 +60,7 @@ class ConntrackPeerWatcher(AgentPart, Manager):
 
     def _describe_peer(self) -> ConntrackPeer:
         info = self._store.peer()
-        return ConntrackPeer(self._peer_addresses, info.version if info else "")
+        return ConntrackPeer(self._peer_addresses, info.protocol if info else PROTOCOL)
 
     def _list_own_addresses(self) -> tuple[OwnAddress, ...]:
         """Return the addresses that the settings do not move. Those of PPPoE sessions and leases are among them."""

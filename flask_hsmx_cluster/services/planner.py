@@ -12,6 +12,7 @@ from ..core.agent_config import AgentConfig
 from ..core.linux.virtual_mac import device_name
 from ..core.node.cluster import Cluster
 from ..core.settings.model import DIRECT_LINKS, Settings
+from ..version import PROTOCOL
 from .config import GuestCheck, read_services_config
 from .peer_api import OwnAddress
 from .worker_api import (
@@ -28,6 +29,10 @@ from .worker_api import (
 _DAEMON_PATH = "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin"
 #: The worker stops active-only services once the agent has been silent for this fraction of the address lease time.
 _WATCHDOG_LEASE_FRACTION = 0.75
+#: From this protocol version on (release 0.3.0), a gateway reports its own addresses.
+_OWN_ADDRESSES_PROTOCOL = 6
+#: From this protocol version on (release 0.4.0), a gateway may keep the addresses after it has granted the role.
+_DRAIN_PROTOCOL = 7
 
 
 @dataclass(frozen=True)
@@ -50,20 +55,20 @@ class ParticipantPlan:
 
 @dataclass(frozen=True)
 class ConntrackPeer:
-    """What is known about the other gateway: its own addresses and its version."""
+    """What is known about the other gateway: its own addresses and its protocol version."""
 
     addresses: tuple[OwnAddress, ...] = ()
-    version: str = ""
+    protocol: int = PROTOCOL
 
     @property
     def is_older(self) -> bool:
         """Whether it neither reports its addresses nor refreshes the passive gateway's entries."""
-        return self.version.startswith(("0.1.", "0.2."))
+        return self.protocol < _OWN_ADDRESSES_PROTOCOL
 
     @property
     def keeps_former_order(self) -> bool:
         """Whether it expects the addresses to be released before the grant, and claimed after the promotion."""
-        return self.is_older or self.version.startswith("0.3.")
+        return self.protocol < _DRAIN_PROTOCOL
 
 
 def compute_watchdog_timeout_s(settings: Settings) -> float:
