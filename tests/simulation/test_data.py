@@ -156,12 +156,12 @@ def test_commits_that_do_not_wait_are_not_reported_as_synchronous(world: World) 
     active_gateway.database.send_to_agent({"event": "commit", "waited": False})
     run_with_follower(world, 2)
     assert not active_gateway.core.data.synchronous
-    assert passive_gateway.core.behind
+    assert passive_gateway.core.newest.behind
     assert list_event_kinds(world, "a") == ["degraded"]
     active_gateway.database.ignores_mode = False
     run_with_follower(world, 1)
     assert list_event_kinds(world, "a") == ["degraded", "synchronous"]
-    assert not passive_gateway.core.behind
+    assert not passive_gateway.core.newest.behind
 
 
 def test_synchronous_mode_is_switched_off_even_if_no_commit_was_seen_waiting(world: World) -> None:
@@ -204,10 +204,10 @@ def test_peer_is_informed_before_commits_become_asynchronous(world: World) -> No
     peer_core = world.machines["b"].core
     assert world.machines["a"].database.synchronous
     assert peer_core is not None
-    assert peer_core.behind
+    assert peer_core.newest.behind
     world.machines["a"].database.deaf = False
     run_with_follower(world, 1)
-    assert not peer_core.behind, "what was not carried out was taken back"
+    assert not peer_core.newest.behind, "what was not carried out was taken back"
 
 
 @pytest.mark.parametrize("lost", [0.0, 0.15, 1.0])
@@ -235,12 +235,12 @@ def test_commits_become_asynchronous_only_after_the_peer_acknowledges(world: Wor
         if round(world.now * 1000) % 100 == 0:
             world.follow("a", False)
         world.run(0.001)
-    assert peer_core.behind == (lost < 0.2)
+    assert peer_core.newest.behind == (lost < 0.2)
     assert world.now - at < (0.05 if not lost else 0.25)
     world.cut = set()
     run_with_follower(world, 1)
     assert database.synchronous
-    assert not peer_core.behind
+    assert not peer_core.newest.behind
 
 
 def test_handover_aborted_by_a_stall_leaves_no_state(world: World) -> None:

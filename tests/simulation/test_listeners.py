@@ -61,7 +61,7 @@ def test_takeover_waits_for_a_starting_peer_with_newer_data() -> None:
     assert follower is not None
     assert active(world) == ["a"]
     world.power_off("a", switched=True)
-    follower.behind = True
+    follower.newest.behind = True
     world.run(0.05)
     world.power_on("a")
     world.run(1)

@@ -122,7 +122,7 @@ class Active:
         timing = core.plan.timing
         if core.is_lease_expired(core.now):
             core.step_down(Sentence("its lease expired"), Phase.LISTENING)
-            core.passive.listen_until = core.now + timing.lease_s / 2
+            core.passive.listen_for(timing.lease_s / 2)
             return
         if core.now >= self.next_renew:
             self._renew_address_lease()
@@ -166,6 +166,10 @@ class Active:
         """Schedule renewals and announcements of the addresses that have just been claimed."""
         self.next_renew = self.core.now + self.core.plan.timing.renew_s
         self.announce_at = [self.core.now + delay for delay in REANNOUNCE_DELAYS_S]
+
+    def renew_soon(self) -> None:
+        """Renew the lease at the next step."""
+        self.next_renew = self.core.now
 
     def stop_renewing(self) -> None:
         self.next_renew = NEVER
@@ -235,7 +239,7 @@ class Active:
             ),
             keep_handover=True,
         )
-        core.passive.yield_until = core.now + RECLAIM_DELAY_S
+        core.passive.yield_for(RECLAIM_DELAY_S)
         core.emit(Send(MessageType.GRANT, motive=handover.motive))
 
     def end_handover(self, ok: bool, text: str) -> None:
@@ -371,7 +375,7 @@ class Active:
         if core.is_lease_expired(event.at):
             # The renewal re-created an expired address, so the gateway must release it at once (hard case ``stalls``).
             core.step_down(Sentence("its lease expired before it was renewed"), Phase.LISTENING)
-            core.passive.listen_until = core.now + core.plan.timing.lease_s / 2
+            core.passive.listen_for(core.plan.timing.lease_s / 2)
         elif core.arbiter.is_renewal_too_late():
             core.arbiter.step_down_for_lack_of_confirmation()
         else:
@@ -390,6 +394,6 @@ class Active:
             core.step_down(
                 Sentence("its kernel rejected the virtual IPs: %(reason)s", reason=event.reason), Phase.WAITING
             )
-            core.passive.wait_until = core.now + RECLAIM_DELAY_S
+            core.passive.wait_for(RECLAIM_DELAY_S)
             # By then the peer has noticed the failure, and has claimed the addresses if it can.
-            core.passive.yield_until = core.now + RECLAIM_DELAY_S + 4 * core.plan.timing.pace_s
+            core.passive.yield_for(RECLAIM_DELAY_S + 4 * core.plan.timing.pace_s)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from .events import FollowerStateReported, SetSynchronous
-from .model import DATABASE_DOWN, NEVER, HandoverReason, Heartbeat, MessageType, Position
+from .model import DATABASE_DOWN, NEVER, HandoverReason, Heartbeat, MessageType, Position, Term
 
 if TYPE_CHECKING:
     from .core import Core
@@ -74,7 +74,7 @@ class DatabaseState:
         """Expect the peer to follow at once after a planned handover."""
         core = self.core
         is_planned = grant is not None and grant.motive in _PLANNED and DATABASE_DOWN not in grant.causes
-        if is_planned and core.newest.is_strict() and not core.behind and not core.newest.writes_wait():
+        if is_planned and core.newest.is_strict() and not core.newest.behind and not core.newest.writes_wait():
             self._follow_by = core.now + FOLLOW_TIMEOUT_S
 
     def first_commits_wait_until(self) -> float:
@@ -93,17 +93,16 @@ class DatabaseState:
         if not core.is_active() or not core.plan.peer:
             return
         self.caught_up = event.caught_up
+        core.newest.on_follower_report(event.caught_up)
         lost = self._requested_mode is not None and core.now - self._requested_at > REPLY_TIMEOUT_S
         if self._refused or lost:  # wait before retrying, because a full disk would refuse again
             self._requested_mode = None
             self._refused = False
         if not core.plan.synchronous:
-            core.behind = core.behind and not event.caught_up
             if self._may_wait or not self._released:  # an earlier agent may have left synchronous commits on
                 self._request_commit_mode(False)
             return
         if event.caught_up:
-            core.behind = False  # the peer has set its unreplicated writes aside, so our data is current
             self._lost_since = None
             self._consent_until = NEVER
             if not self.commits_wait_for_peer() and core.is_peer_fresh():
@@ -121,6 +120,13 @@ class DatabaseState:
     def commits_wait_for_peer(self) -> bool:
         """Return whether commits wait for the peer and will continue to."""
         return self.synchronous and self.degraded_since is None
+
+    def on_promoted(self, term: Term) -> None:
+        """Record a promotion. One that comes after the end of its term gives no right to write."""
+        self.writable = self.core.term == term and self.core.is_active()
+
+    def on_yield(self) -> None:
+        self.writable = False
 
     def on_first_commits_waiting(self) -> None:
         """Tell the peer that this term has confirmed no write without it."""

@@ -80,7 +80,6 @@ class Core:
     served_since: float = 0.0
     peer_was_active: bool = False
     peer_synchronous: bool | None = None  #: the commit mode that an active peer last reported; None if it never did
-    behind: bool = False  #: the data may be older than the peer's
     contact_since: float = -NEVER  #: since when the peer has been heard without a long silence
     heartbeat_due: bool = False  #: whether the current call of :meth:`wake` sends a heartbeat
     #: the settings revisions that have the same ports and addresses as the current settings
@@ -109,7 +108,6 @@ class Core:
     def __post_init__(self) -> None:
         self.now = self.since = self.served_since = self._next_beat = self.began
         self.maintenance = self.start.maintenance
-        self.behind = self.plan.data and self.start.behind
         self.data = DatabaseState(self)
         self.newest = NewestData(self)
         self.takeover = Takeover(self)
@@ -586,7 +584,6 @@ class Core:
         self.peer_lost = False
         self.peer_was_active = False
         self.peer_synchronous = None
-        self.behind = False
         self.data.forget_peer()
         self.newest.forget_peer()
         self.restart.peer_until = -NEVER

@@ -171,7 +171,7 @@ class Restart:
         if not (restarts and beat.kind is MessageType.BYE and (beat.role, core.role) == (Role.ACTIVE, Role.PASSIVE)):
             return False
         # Shorten the wait, because the restart offer announced a longer absence.
-        core.passive.peer_lease_until = self.peer_until
+        core.passive.expect_peer_lease_until(self.peer_until)
         if core.phase in (Phase.FOLLOWING, Phase.SUSPECTING):
             core.log_event(
                 "peer_restarts",
@@ -183,7 +183,7 @@ class Restart:
                     ),
                 ),
             )
-            core.passive.probing = None
+            core.passive.stop_probing()
             core.passive.begin_waiting_for_peer_lease()
         return True
 

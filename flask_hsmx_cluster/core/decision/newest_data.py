@@ -37,6 +37,8 @@ class NewestData:
         self.core = core
         #: how this gateway last served; None if it has followed the peer since
         self.served = core.start.served
+        #: the data may be older than the peer's
+        self.behind = core.plan.data and core.start.behind
         #: this gateway has joined, and its first copy is unfinished
         self.lacks_copy = core.plan.data and core.start.lacks_copy
         #: on the passive gateway: the peer need not wait for any of its rows
@@ -56,7 +58,7 @@ class NewestData:
     def position(self) -> Position:
         if self._is_newer:
             return Position.NEWER
-        return self.served or (Position.BEHIND if self.core.behind else Position.IN_STEP)
+        return self.served or (Position.BEHIND if self.behind else Position.IN_STEP)
 
     def _rank(self, peer: Heartbeat) -> int:
         return max(peer.position, Position.ALONE if self.lacks_copy else self._forgotten)
@@ -140,9 +142,9 @@ class NewestData:
         self._may_lack = self.lacks_copy = False
         self._peer_stopped_at = -NEVER
         if in_doubt or (core.peer is not None and (core.peer.role is Role.PASSIVE or self.served is Position.ALONE)):
-            core.behind = in_doubt
+            self.behind = in_doubt
         if core.renewed_at is not None:
-            core.active.next_renew = core.now  # a renewal makes the database writable
+            core.active.renew_soon()  # a renewal makes the database writable
 
     def end_wait_on_request(self, by: str) -> None:
         """Accept writes now, because an operator has asked for it."""
@@ -164,9 +166,9 @@ class NewestData:
         if not self.is_strict():
             return
         if core.role is Role.PASSIVE and beat.role is Role.ACTIVE:
-            self._may_lack = core.behind
+            self._may_lack = self.behind
         elif core.role is Role.PASSIVE and beat.synchronous:  # a handover has delivered the rest
-            self._may_lack = core.behind = False
+            self._may_lack = self.behind = False
         if beat.synchronous or beat.role is Role.ACTIVE:
             self._forgotten = Position.BEHIND
         elif before and core.contact_since == core.now and _has_forgotten_term(before, beat):
@@ -183,9 +185,9 @@ class NewestData:
             self.served = None
             self._is_newer = self._may_lack = self.lacks_copy = False
         self._has_followed |= core.phase is not Phase.LISTENING
-        was_behind = core.behind
-        core.behind = core.plan.data and not beat.synchronous and not self._is_newer
-        if core.behind and not was_behind:
+        was_behind = self.behind
+        self.behind = core.plan.data and not beat.synchronous and not self._is_newer
+        if self.behind and not was_behind:
             core.send(MessageType.BEAT)  # the peer's commits wait for this acknowledgement
 
     def on_data_compared(self, event: DataCompared) -> None:
@@ -194,6 +196,13 @@ class NewestData:
             self.has_delivered |= self.is_strict() and (event.newer is False or event.delivered)
             if event.newer is False:
                 self.served = None
+
+    def on_follower_report(self, caught_up: bool) -> None:
+        if caught_up:  # the peer has set its unreplicated writes aside, so this gateway's data is current
+            self.behind = False
+
+    def on_promoted(self) -> None:
+        self.is_unwritten = False
 
     def on_stall(self) -> None:
         """Note that the peer may have written alone while this gateway stood still."""
@@ -214,13 +223,13 @@ class NewestData:
             self._may_lack &= not self._has_followed or core.faults.began_in_doubt()
         elif grant and grant.motive not in _URGENT:
             self._may_lack = False
-            core.behind &= grant.motive is not HandoverReason.DATA
+            self.behind &= grant.motive is not HandoverReason.DATA
         elif core.peer is not None:
             self._awaited_at = core.now
         self._update_own_position()
 
     def forget_peer(self) -> None:
-        self._is_newer = self._may_lack = self.lacks_copy = self.has_delivered = False
+        self.behind = self._is_newer = self._may_lack = self.lacks_copy = self.has_delivered = False
 
     # With each heartbeat of the active gateway -----------------------------------------------------------
 
@@ -248,7 +257,7 @@ class NewestData:
         if core.data.is_peer_in_step() if commits_wait else core.is_peer_shown_as_reachable():
             self.served = Position.SERVED
         else:
-            self.served = Position.OVERRULING if core.behind else Position.ALONE
+            self.served = Position.OVERRULING if self.behind else Position.ALONE
 
     def _can_compare(self) -> bool:
         core = self.core

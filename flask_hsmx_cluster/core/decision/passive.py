@@ -680,6 +680,24 @@ class Passive:
         heartbeats_had_worked = any(port.both_ways_at is not None for port in core.ports.values())
         return heartbeats_had_worked or not all(core.peer_mac(name) for name in core.ports)
 
+    def listen_for(self, duration_s: float) -> None:
+        """Set how long the phase ``LISTENING`` lasts from now."""
+        self.listen_until = self.core.now + duration_s
+
+    def wait_for(self, duration_s: float) -> None:
+        """Put off the next attempt to claim the role."""
+        self.wait_until = self.core.now + duration_s
+
+    def yield_for(self, duration_s: float) -> None:
+        """Give the peer time to claim the role first."""
+        self.yield_until = self.core.now + duration_s
+
+    def expect_peer_lease_until(self, until: float) -> None:
+        self.peer_lease_until = until
+
+    def stop_probing(self) -> None:
+        self.probing = None
+
     def forget_peer(self) -> None:
         """Drop the state caused by a former peer. Resuming the term after an agent restart continues."""
         core = self.core

@@ -125,7 +125,7 @@ class Takeover:
 
     def _stop_database_writes(self) -> None:
         if self.core.data.writable:
-            self.core.data.writable = False
+            self.core.data.on_yield()
             self._enter_state(State.YIELDING_DATABASE, YIELD_TIMEOUT_S)
             self.core.emit(events.YieldData(bulk=self._is_planned_handover()))
         else:
@@ -172,11 +172,11 @@ class Takeover:
         """Record the result of promoting the database, even if it is late. The takeover continues after a failure."""
         core = self.core
         if event.ok:
-            core.newest.is_unwritten = False
-            core.data.writable = core.term == event.term and core.is_active()
+            core.newest.on_promoted()
+            core.data.on_promoted(event.term)
             if core.data.writable and event.commits_wait:
                 core.data.on_first_commits_waiting()
-            if core.data.writable and core.behind:
+            if core.data.writable and core.newest.behind:
                 core.log_event(
                     "data_stale",
                     "critical" if core.plan.synchronous else "warning",

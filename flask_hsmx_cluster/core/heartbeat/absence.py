@@ -73,7 +73,7 @@ class AbsenceTracker:
 
     def alarms(self, core: Core) -> Iterator[Alarm]:
         """Yield the absence alarm, unless the core already raises one for outdated data."""
-        if not self._record.in_doubt or core.role is not Role.ACTIVE or core.behind or core.newest.writes_wait():
+        if not self._record.in_doubt or core.role is not Role.ACTIVE or core.newest.behind or core.newest.writes_wait():
             return
         peer = core.plan.peer_name
         text = Sentence(

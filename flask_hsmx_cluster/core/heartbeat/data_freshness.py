@@ -63,15 +63,15 @@ def compute_freshness(
         since = wall - timedelta(seconds=0 if degraded_since is None else now - degraded_since)
         is_alone = core.newest.position >= Position.ALONE
         degraded_at = (known.degraded_at or since.isoformat(timespec="seconds")) if is_alone else ""
-        return DataFreshness(False, core.behind, known.in_step_at if core.behind else "", degraded_at)
+        return DataFreshness(False, core.newest.behind, known.in_step_at if core.newest.behind else "", degraded_at)
     if core.newest.served is Position.SERVED:  # a handover has delivered what it wrote alone
         return replace(known, degraded_at="")
     if not core.peer_was_active or core.newest.served is not None:
         return known
     # A gateway that has just stepped down had all writes until this moment.
-    in_step = not core.behind or (not known.followed and core.term != NO_TERM)
+    in_step = not core.newest.behind or (not known.followed and core.term != NO_TERM)
     in_step_at = wall.isoformat(timespec="seconds") if in_step and core.plan.data else known.in_step_at
-    return replace(known, followed=True, behind=core.behind, in_step_at=in_step_at, degraded_at="")
+    return replace(known, followed=True, behind=core.newest.behind, in_step_at=in_step_at, degraded_at="")
 
 
 def recall_position(known: DataFreshness) -> Position | None:

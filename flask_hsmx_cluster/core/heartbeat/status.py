@@ -393,7 +393,7 @@ def _explain_wait(core: Core) -> tuple[str, str]:
 
 
 def _may_serve_older_data(core: Core) -> bool:
-    return core.role is Role.ACTIVE and (core.behind or core.newest.is_peer_newer())
+    return core.role is Role.ACTIVE and (core.newest.behind or core.newest.is_peer_newer())
 
 
 def degraded_since(core: Core) -> float | None:

@@ -65,7 +65,7 @@ def prepare_passive_pair(mine: TieBreakInfo, theirs: TieBreakInfo, listening: bo
     core.handle(events.Carrier("lan0", True), NOW)
     core.phase = Phase.FOLLOWING
     core.term = mine.term
-    core.behind = not mine.position
+    core.newest.behind = not mine.position
     core.health.causes = set(mine.causes)
     core.maintenance = mine.maintenance
     heartbeat = replace(

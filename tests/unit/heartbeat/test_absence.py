@@ -34,8 +34,8 @@ class Gateway:
 
     def alarms(self, term=TERM, role=Role.ACTIVE, heard=False, behind=False):
         self.now += 1
-        core = SimpleNamespace(plan=self.plan, role=role, term=term, behind=behind, is_peer_fresh=lambda: heard)
-        core.newest = SimpleNamespace(writes_wait=lambda: False)
+        core = SimpleNamespace(plan=self.plan, role=role, term=term, is_peer_fresh=lambda: heard)
+        core.newest = SimpleNamespace(behind=behind, writes_wait=lambda: False)
         self.tracker.tick(core, self.now)
         return [alarm.key for alarm in self.tracker.alarms(core)]
 
