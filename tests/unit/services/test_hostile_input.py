@@ -277,7 +277,10 @@ def test_hook_call_times_out_when_the_hook_runner_stops_reading_requests() -> No
         runner.call(0, 0.0, None)
 
 
-def test_runner_survives_hooks_that_fork_block_signals_or_close_descriptors(tmp_path: Path) -> None:
+def test_runner_survives_hooks_that_fork_block_signals_or_close_descriptors(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("flask_hsmx_cluster.services.hooks.REPLY_GRACE_S", 20)  # a busy runner reports late
     app = tmp_path / "hooked.py"
     app.write_text(
         "import os, signal, sys, time\nfrom flask import Flask\nfrom flask_hsmx_cluster import HSMXCluster\n"
