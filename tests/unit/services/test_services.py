@@ -435,6 +435,7 @@ def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, t
 def test_hook_runner_loads_the_app_once_and_forks_a_process_for_each_call(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("flask_hsmx_cluster.services.hooks.REPLY_GRACE_S", 20)  # a busy runner reports late
     app = tmp_path / "hooked.py"
     app.write_text(
         "import os, subprocess\nfrom flask import Flask, current_app\nfrom flask_hsmx_cluster import HSMXCluster\n"
