@@ -87,11 +87,11 @@ def list_guarantees(site: Site) -> list[Guarantee]:
 
 
 def format_worst_case_duration(seconds: float) -> str:
-    """Return a bound as people read it, rounded up: ``never``, ``0.2 s``, ``until the fault ends``."""
+    """Return a bound as people read it, rounded up: ``none``, ``0.2 s``, ``until the fault ends``."""
     if seconds == NEVER:
         return _("until the fault ends")
     if seconds == 0:
-        return _("never")
+        return _("none")
     steps = math.ceil(round(seconds * (100 if seconds < 1 else 10), 6))
     return f"{number(steps / 100, 2) if seconds < 1 else number(steps / 10, 1)} s"
 

@@ -85,5 +85,5 @@ def test_cli_prints_the_failover_guarantees(app: Flask, paired: RealAgent) -> No
     text = run(args=["cluster", "promise"]).output
     assert "heartbeats every 100 ms and a lease of 2 s" in text
     assert "! Every connection between the gateways fails, and both reach guests" in text
-    assert "longest outage: 0.20 s; longest split-brain: never" in text
+    assert "longest outage: 0.20 s; longest split-brain: none" in text
     assert len(json.loads(run(args=["cluster", "promise", "--json"]).output)["promises"]) == len(Fault)

@@ -51,8 +51,8 @@ def render_bounds() -> str:
     rows = [
         [
             f"**{promise.title}.** {promise.why}",
-            promise.none if promise.bound.none_s else "none",
-            promise.two if promise.bound.two_s else "none",
+            promise.none,
+            promise.two,
             *(describe_difference(promise.bound, bound(Fault(promise.fault), site)) for site in OTHERS.values()),
         ]
         for promise in words.list_guarantees(HOTEL)

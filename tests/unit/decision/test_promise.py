@@ -111,7 +111,7 @@ def test_slower_heartbeats_and_a_shared_database_never_shorten_a_worst_case_time
 
 def test_displayed_times_are_rounded_up() -> None:
     assert [words.format_worst_case_duration(s) for s in (0.0, 0.2, 0.2001, 0.999, 1.0, 2.01, float("inf"))] == [
-        "never",
+        "none",
         "0.20 s",
         "0.21 s",
         "1.00 s",
