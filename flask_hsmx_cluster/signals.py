@@ -21,7 +21,7 @@ _signals = Namespace()
 #: New settings are in force or on their way to the other gateway. Keyword: ``revision`` (int).
 settings_saved = _signals.signal("settings-saved")
 
-#: An operator's fail-over is done. Keywords: ``to`` (name of the gateway now active), ``took_ms`` (float).
+#: An operator's failover is done. Keywords: ``to`` (name of the gateway now active), ``took_ms`` (float).
 failover_requested = _signals.signal("failover-requested")
 
 #: This gateway has joined a cluster. Keyword: ``peer`` (name of the other gateway).
@@ -60,7 +60,7 @@ data_degraded = _signals.signal("data-degraded")
 #: Commits wait for the passive gateway again.
 data_synchronous = _signals.signal("data-synchronous")
 
-#: Sent when this gateway is active although its data may be older than the peer's.
+#: This gateway is active although its data may be older than the peer's.
 data_stale = _signals.signal("data-stale")
 
 #: The initial copy of the database has begun.
@@ -72,7 +72,7 @@ copy_done = _signals.signal("copy-done")
 #: This gateway has caught up after an absence; ``evidence`` has the figures.
 rejoined = _signals.signal("rejoined")
 
-#: Sent when writes of this gateway that never reached the peer are set aside for review (quarantined).
+#: Writes that never reached the other gateway went to quarantine.
 quarantined = _signals.signal("quarantined")
 
 #: A comparison found the same data on both gateways.
@@ -81,7 +81,7 @@ verified = _signals.signal("verified")
 #: A comparison found a difference between the gateways' data.
 verify_differs = _signals.signal("verify-differs")
 
-#: Sent when this gateway's own IP addresses have changed. ``evidence`` lists them by port.
+#: This gateway's own IP addresses have changed. ``evidence`` lists them by port.
 own_addresses_changed = _signals.signal("own-addresses-changed")
 
 #: The specific signal for each kind of event.

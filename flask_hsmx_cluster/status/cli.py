@@ -118,7 +118,8 @@ def take_over(by: str, yes: bool) -> Output:
 def maintenance(switch: str, duration_s: int, force: bool, wait: bool) -> Output:
     """Switch maintenance on or off.
 
-    An active gateway fails over first. In maintenance, it takes over only if the other gateway dies.
+    An active gateway fails over first. In maintenance, it takes over only if the other gateway dies,
+    or loses a cable that all guests need.
     """
     if switch == "off":
         request = SetMaintenance(on=False)

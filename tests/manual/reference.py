@@ -153,7 +153,8 @@ def describe_value(parameter: click.Parameter) -> str:
     """Return a parameter's placeholder. Click's own differs between its versions."""
     choices = "|".join(map(str, getattr(parameter.type, "choices", ())))
     unnamed = "VALUE" if isinstance(parameter, click.Option) else (parameter.name or "").upper()
-    return (parameter.metavar or choices or unnamed).strip("[].")
+    value = (parameter.metavar or choices or unnamed).rstrip(".")
+    return value.strip("[].") if value.startswith("[") else value
 
 
 def describe_argument(argument: click.Argument) -> str:

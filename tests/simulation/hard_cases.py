@@ -127,8 +127,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "lab/test_data_faults.py::test_a_database_restored_to_an_earlier_state_is_resynchronised",
         ),
         ("restore_database",),
-        not_simulated="what compares the two is the replicator, which is a model there: it would only show that the "
-        "model does what the model does",
+        not_simulated="the replicator compares the databases, and the simulator only models it",
     ),
     HardCase(
         "gates",
@@ -229,7 +228,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_CASES}::test_a_guest_that_missed_the_announcements_is_served_again",
             "lab/test_network.py::test_address_announcements_update_the_mac_in_the_clients_neighbour_cache",
         ),
-        not_judged="none of its switches disables a port; that guests follow the address is seen at each fail-over",
+        not_judged="none of its switches disables a port",
     ),
     HardCase(
         "beside_the_lease",
@@ -320,7 +319,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "unit/linux/test_address_lease.py::test_renewal_covers_virtual_ips_and_one_group_of_aliases",
         ),
         not_simulated="it is about what Linux answers and tells by itself; only a real kernel shows that",
-        not_judged="it is no fault that begins and ends, but how ports are set up",
+        not_judged="this is a setting of the ports, not a fault",
     ),
     HardCase(
         "reboots",
@@ -377,7 +376,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "unit/membership/test_pairing.py::test_a_recorded_exchange_cannot_be_decrypted_with_the_code_later",
             "unit/membership/test_join.py::test_garbage_at_the_public_endpoints_is_refused_without_side_effects",
         ),
-        not_simulated="the simulator's two are paired when it begins; the exchange is of keys, and decides nothing",
+        not_simulated="the simulator's gateways are paired before it begins",
         not_judged="its pair is formed before it begins, and stays one",
     ),
     HardCase(
