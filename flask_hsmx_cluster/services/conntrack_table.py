@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import socket
 import sys
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
 
@@ -13,6 +13,7 @@ from ..core.linux.netlink import (
     NLM_F_DUMP,
     NLMSG_DONE,
     NLMSG_ERROR,
+    get_address_family,
     pack_attribute,
     pack_request,
     parse_attributes,
@@ -24,8 +25,6 @@ from ..core.values import Address
 RECEIVE_BYTES = 1 << 15
 _KERNEL_TIMEOUT_S = 5.0
 _REQUESTS_PER_DATAGRAM = 100
-#: The kernel walks its whole table for each filter. For more addresses than this, one unfiltered dump is cheaper.
-_MAX_FILTERS = 16
 #: Room for about 100,000 events. It takes memory only while they wait.
 _EVENT_BUFFER_BYTES = 64 << 20
 _SO_RCVBUFFORCE = 33
@@ -33,7 +32,8 @@ _SO_RCVBUFFORCE = 33
 _NETLINK_NETFILTER = 12
 _CREATE_IF_MISSING = 0x600
 _NESTED = 0x8000
-_SENDER = slice(12, 16)
+_TYPE, _SENDER = slice(4, 6), slice(12, 16)
+_DONE_BYTES = 20
 # These are from linux/netfilter/nfnetlink_conntrack.h and the headers beside it.
 _HEADER_BYTES = 4
 _DESTROY_EVENTS = 0x4
@@ -45,9 +45,6 @@ _CTA_NAT_SRC, _CTA_NAT_DST = 6, 13
 _CTA_TIMEOUT = 7
 _CTA_MARK = 8
 _CTA_ZONE = 18
-_CTA_FILTER = 25
-_CTA_FILTER_REPLY_FLAGS = 2
-_FILTER_BY_DESTINATION = 0x2
 _CTA_TUPLE_IP, _CTA_TUPLE_PROTO = 1, 2
 _CTA_IP_SRC: Mapping[int, int] = {socket.AF_INET: 1, socket.AF_INET6: 3}
 _CTA_IP_DST: Mapping[int, int] = {socket.AF_INET: 2, socket.AF_INET6: 4}
@@ -141,24 +138,34 @@ def _swap(attributes: Mapping[int, bytes], one: int, other: int) -> dict[int, by
     return {{one: other, other: one}.get(kind, kind): value for kind, value in attributes.items()}
 
 
-def list_connections() -> Iterator[Connection]:
+def list_connections(is_wanted: Callable[[bytes | memoryview], bool] = bool) -> Iterator[Connection]:
     """Yield the table's entries.
 
+    The kernel gets no filter, not even a family: its processor forwards no packet until it has found a datagram's
+    worth of entries.
+
+    :param is_wanted: returns whether these raw bytes, of one entry or of many, are worth parsing.
     :raises NetworkError: the kernel did not answer.
     """
-    return map(Connection, _dump(socket.AF_UNSPEC))
-
-
-def _dump(family: int, selection: bytes = b"") -> Iterator[memoryview]:
     with report_silent_kernel(), _open_socket() as netlink:
-        netlink.send(pack_request(_CT_GET, NLM_F_DUMP, bytes((family, 0, 0, 0)) + selection))
+        netlink.send(pack_request(_CT_GET, NLM_F_DUMP, bytes(_HEADER_BYTES)))
         while True:
-            for kind, _sequence, body in split_messages(netlink.recv(RECEIVE_BYTES)):
+            datagram = netlink.recv(RECEIVE_BYTES)
+            if not (is_wanted(datagram) or _may_end_dump(datagram)):
+                continue
+            for kind, _sequence, body in split_messages(datagram):
                 if kind == NLMSG_ERROR:
                     raise OSError(-int.from_bytes(body[:4], sys.byteorder, signed=True), "the dump was refused")
                 if kind == NLMSG_DONE:
                     return
-                yield body
+                if is_wanted(body):
+                    yield Connection(body)
+
+
+def _may_end_dump(datagram: bytes) -> bool:
+    """An error comes alone, but the end may follow the last entries."""
+    first, last = (int.from_bytes(message[_TYPE], sys.byteorder) for message in (datagram, datagram[-_DONE_BYTES:]))
+    return first != _CT_NEW or last == NLMSG_DONE
 
 
 def send_requests(requests: Iterable[bytearray]) -> bool:
@@ -180,24 +187,15 @@ def delete_connections_answered_at(addresses: Collection[Address]) -> None:
     :raises NetworkError: the kernel did not answer.
     """
     packed = {address.packed for address in addresses}
-    pattern = re.compile(b"|".join(map(re.escape, packed)))  # spares parsing what the kernel has not filtered out
-    candidates = map(Connection, filter(pattern.search, _dump_answered_at(addresses)))
+    patterns = [_compile_destinations(family, packed) for family in set(map(get_address_family, packed))]
+    candidates = list_connections(lambda raw: any(pattern.search(raw) for pattern in patterns))
     send_requests(entry.build_deletion() for entry in candidates if entry.get_reply_destination() in packed)
 
 
-def _dump_answered_at(addresses: Collection[Address]) -> Iterator[memoryview]:
-    """Yield the entries whose replies go to these addresses, and as few others as the kernel allows."""
-    ipv4 = [address for address in addresses if address.version == 4]
-    for selection in map(_pack_reply_filter, ipv4) if len(ipv4) <= _MAX_FILTERS else [b""]:
-        yield from _dump(socket.AF_INET, selection)
-    if len(ipv4) < len(addresses):  # Some kernels invert a filter by IPv6 address.
-        yield from _dump(socket.AF_INET6)
-
-
-def _pack_reply_filter(destination: Address) -> bytes:
-    reply = {_CTA_TUPLE_IP | _NESTED: pack_attribute(_CTA_IP_DST[socket.AF_INET], destination.packed)}
-    flags = {_CTA_FILTER_REPLY_FLAGS: _FILTER_BY_DESTINATION.to_bytes(4, sys.byteorder)}
-    return _pack({_CTA_TUPLE_REPLY | _NESTED: _pack(reply), _CTA_FILTER | _NESTED: _pack(flags)})
+def _compile_destinations(family: int, packed: Collection[bytes]) -> re.Pattern[bytes]:
+    """Return a pattern for the addresses of one family. Their attributes begin alike, which makes the search fast."""
+    attributes = (pack_attribute(_CTA_IP_DST[family], each) for each in packed if get_address_family(each) == family)
+    return re.compile(b"|".join(map(re.escape, attributes)))
 
 
 def subscribe_to_deletions() -> socket.socket:
