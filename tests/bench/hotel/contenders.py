@@ -67,7 +67,8 @@ class _Machines(Machines):
 class Firmware:
     """The whole sample firmware. The lab's client and the crowd are logged in."""
 
-    def __init__(self, machines: Machines, guests: int, heartbeat_ms: int) -> None:
+    def __init__(self, machines: Machines, guests: int, heartbeat_ms: int, is_this_tree: bool = True) -> None:
+        self.is_this_tree = is_this_tree
         self.machines = machines
         self.lab = machines.lab
         self.crowd = Crowd(self.lab, guests)
@@ -222,4 +223,4 @@ def open_hotel(contender: str, guests: int) -> Iterator[Hotel]:
             former.COMMIT = software
             former.install(lab)
         with contextlib.closing(_Machines(lab, portal=True)) as machines:
-            yield Firmware(machines, guests, heartbeat_ms)
+            yield Firmware(machines, guests, heartbeat_ms, software == THIS_TREE)

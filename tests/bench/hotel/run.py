@@ -32,8 +32,10 @@ CALLS = {"call": 50, "fast": 1000}
 #: The last parts of the addresses of the two guests who log in during each run.
 _NUMBERS = [*range(61, 100), *range(101, 200)]
 RUNS_PER_HOTEL = len(_NUMBERS) // 2
-#: The watch goes on for this long after everything works again, s. That covers the end of the drain.
-_AFTERMATH_S = 1.3
+#: The watch goes on for this long after the takeover, s. That covers the drain, the first accounting report, and the
+#: renewal of the former gateway's connections.
+_AFTERMATH_S = 4.0
+_AFTERMATH_PER_CONNECTION_S = 50e-6
 _REQUEST_TIMEOUT_S = 30
 #: A packet that was sent this long before the fault may be lost by it, s.
 _UNDER_WAY_S = 0.05
@@ -131,7 +133,8 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
         stream.survived(claimed + 0.01, timeout_s=15)
         if reception:
             reception.wait_for_sale(claimed)
-        time.sleep(max(0, claimed + _AFTERMATH_S - time.monotonic()))
+        aftermath_s = _AFTERMATH_S + _AFTERMATH_PER_CONNECTION_S * hotel.crowd.connections
+        time.sleep(max(0, claimed + aftermath_s - time.monotonic()))
         end = time.monotonic()
         ping.wait_for_reply(end)
         survived = stream.survived(end, timeout_s=15)
@@ -214,7 +217,7 @@ def _undo(hotel: Hotel, case: str, gateway: Gateway, run: Run) -> None:
         hotel.lab.faults.power_off(gateway)
         began = time.monotonic()
         hotel.power_on(gateway)
-        if isinstance(hotel, Firmware):
+        if isinstance(hotel, Firmware) and hotel.is_this_tree:  # a former release keeps its queues over a boot
             hotel.wait_for_rules(gateway)
             run.figures["boot"] = (time.monotonic() - began) * 1000
     elif case == "cable":
