@@ -167,9 +167,13 @@ class Active:
         self.next_renew = self.core.now + self.core.plan.timing.renew_s
         self.announce_at = [self.core.now + delay for delay in REANNOUNCE_DELAYS_S]
 
-    def renew_soon(self) -> None:
-        """Renew the lease at the next step."""
-        self.next_renew = self.core.now
+    def renew_soon(self, within_s: float = 0.0) -> None:
+        """Bring the next renewal of the lease forward."""
+        self.next_renew = min(self.next_renew, self.core.now + within_s)
+
+    def on_claim(self, out_of_hold: bool) -> None:
+        self.out_of_hold = out_of_hold
+        self.stop_renewing()  # renewals start only when the addresses are claimed
 
     def stop_renewing(self) -> None:
         self.next_renew = NEVER

@@ -146,6 +146,9 @@ class Arbiter:
         if echo_at is not None:
             self.echoed_at = max(self.echoed_at, echo_at)
 
+    def on_settings_applied(self) -> None:
+        self.use = self.core.plan.arbiter if self.core.plan.peer else ArbiterUse.NONE
+
     def forget_peer(self) -> None:
         """Treat a change of peer as a confirmation of the active role, because the new peer cannot have claimed it."""
         self.echoed_at = self.core.now

@@ -128,6 +128,13 @@ class DatabaseState:
     def on_yield(self) -> None:
         self.writable = False
 
+    def on_writes_stopped(self) -> None:
+        if DATABASE_DOWN not in self.core.health.present():  # a database that is down keeps its commit mode
+            self.synchronous = self.has_always_waited = False
+
+    def on_following(self) -> None:
+        self.degraded_since = None
+
     def on_first_commits_waiting(self) -> None:
         """Tell the peer that this term has confirmed no write without it."""
         if self._follow_by < NEVER:

@@ -20,14 +20,13 @@ from .evidence import PathEvidence, PortEvidence
 from .failback import Failback
 from .failure_detection import PortMonitor, StallTracker
 from .faults import FaultRules, Move
-from .graceful_restart import Restart, reported_lease_s
+from .graceful_restart import Restart
 from .health import Health
 from .model import (
     JUST_STARTED,
     NEVER,
     NO_TERM,
     REFUSED,
-    ArbiterUse,
     CauseKind,
     HandoverReason,
     Heartbeat,
@@ -134,7 +133,7 @@ class Core:
         former = self.plan
         self.plan = plan
         self.now = now
-        self.arbiter.use = plan.arbiter if plan.peer else ArbiterUse.NONE
+        self.arbiter.on_settings_applied()
         self.stalls.on_settings_applied()
         if (former.preferred, former.preferred_delay_s) != (plan.preferred, plan.preferred_delay_s):
             self.preference.on_setting_changed()
@@ -152,11 +151,8 @@ class Core:
         else:
             self.compatible_revisions = {plan.revision}
             self.reset_probe_counts()
-            if (probing := self.passive.probing) is not None:  # the probe round used the old addresses
-                probing.sent = 0
-                probing.started = now
-                probing.next_at = now
-        self.active.next_renew = min(self.active.next_renew, now + plan.timing.renew_s)
+            self.passive.restart_probe_round()  # it used the old addresses
+        self.active.renew_soon(plan.timing.renew_s)
         self._next_beat = min(self._next_beat, now + plan.timing.interval_s)
 
     def handle(self, event: Event, now: float) -> list[Effect]:
@@ -216,7 +212,7 @@ class Core:
             case events.DataCompared():
                 self.newest.on_data_compared(event)
             case events.CopyCompleted():
-                self.newest.lacks_copy = False
+                self.newest.on_copy_completed()
             case events.CommitModeChanged():
                 self.data.on_commit_mode_set(event.on)
             case events.CommitProbeFinished():
@@ -300,7 +296,7 @@ class Core:
             return []
         self.now = max(self.now, now)
         timing = self.plan.timing
-        self.passive.probing = self.passive.hold = self.passive.granted = None
+        self.passive.end_claim_attempt()
         self.active.end_handover(False, Sentence("This gateway's agent stalled during the failover"))
         self.log_event(
             "late",
@@ -311,12 +307,12 @@ class Core:
         if self.role is Role.ACTIVE:
             if self.renewed_at is None or self.is_lease_expired(now):
                 self.step_down(Sentence("its lease expired while its agent was stalled"), Phase.LISTENING)
-                self.passive.listen_until = now + max(3 * timing.pace_s, timing.lease_s / 2)
+                self.passive.listen_for(max(3 * timing.pace_s, timing.lease_s / 2))
         else:
             self.phase = Phase.LISTENING
-            self.passive.listen_until = max(self.passive.listen_until, now + 3 * timing.pace_s)
-        self.passive.peer_passive_since = None
-        self._next_beat = self.passive.next_probe = now
+            self.passive.listen_for(max(self.passive.listen_until - self.now, 3 * timing.pace_s))
+        self.passive.observe_peer_anew()
+        self._next_beat = now
         self.newest.on_stall()
         return self._drain()
 
@@ -421,17 +417,8 @@ class Core:
             self.peer_was_active = True
             self.peer_synchronous = beat.synchronous
             if self.role is Role.PASSIVE:
-                self.data.degraded_since = None
-            self.passive.peer_passive_since = None
-            self.passive.peer_lease_until = self.now + reported_lease_s(beat)
-        elif self.phase is Phase.LISTENING:
-            self.passive.peer_passive_since = None  # this gateway may not claim yet
-        elif (
-            self.passive.peer_passive_since is None
-            or before is None
-            or (before.role, before.listening) != (beat.role, beat.listening)
-        ):
-            self.passive.peer_passive_since = self.now
+                self.data.on_following()
+        self.passive.note_peer_role(beat, before)
         if self.role is Role.ACTIVE:
             if self.plan.data:
                 self.data.switch_to_async_if_due()
@@ -486,13 +473,9 @@ class Core:
         self.since = self.now
         self.renewed_at = None
         self.active.stop_renewing()
-        self.active.out_of_hold = False
-        self.passive.probing = self.passive.hold = None
-        self.passive.wait_logged = False
+        self.passive.on_stepped_down()
         if not keep_handover:
             self.active.end_handover(False, Sentence("This gateway became passive: %(why)s", why=why))
-        self.passive.peer_passive_since = None
-        self.passive.next_probe = self.now
         self.reset_probe_counts()
         self.log_event(
             "passive",
@@ -533,9 +516,8 @@ class Core:
         self.term = term
         self.why = why
         self.since = self.now
-        self.passive.probing = self.passive.hold = self.passive.granted = None
+        self.passive.end_claim_attempt()
         self.active.end_handover(False, Sentence("This gateway became active again: %(why)s", why=why))
-        self.active.out_of_hold = out_of_hold
         self.served_since = self.now
         self.renewed_at = None
         if term != self.start.adopt:
@@ -545,7 +527,7 @@ class Core:
         self.faults.on_term_started(grant, resumed=term == self.start.adopt)
         self.newest.on_claim(grant)
         self.data.on_claim(grant)
-        self.active.stop_renewing()  # renewals start only when the addresses are claimed
+        self.active.on_claim(out_of_hold)
         # After a wait for the peer's lease, the peer's services have stopped: none outlives its agent that long.
         released = released or out_of_hold or not self.plan.peer
         self.takeover.take_over(released, after_fault=self.faults.began_by is Move.FACT)
@@ -574,8 +556,9 @@ class Core:
             (Sentence("remove both gateways from the cluster and create it again to reset the counter"),),
         )
         self.phase = Phase.WAITING
-        self.passive.probing = self.passive.hold = self.passive.granted = None
-        self.passive.wait_until = self.passive.yield_until = self.now + CLAIM_RETRY_INTERVAL_S
+        self.passive.end_claim_attempt()
+        self.passive.wait_for(CLAIM_RETRY_INTERVAL_S)
+        self.passive.yield_for(CLAIM_RETRY_INTERVAL_S)
 
     def _forget_peer(self) -> None:
         """Forget a former peer, except its term: later terms must stay above it."""
@@ -586,7 +569,7 @@ class Core:
         self.peer_synchronous = None
         self.data.forget_peer()
         self.newest.forget_peer()
-        self.restart.peer_until = -NEVER
+        self.restart.forget_peer()
         self.paths.clear()
         for port in self.ports.values():
             port.forget_peer()

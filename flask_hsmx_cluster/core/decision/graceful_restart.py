@@ -196,6 +196,9 @@ class Restart:
         extended_s = self.peer_until - self._peer_announced_at if self.peer_until > -NEVER else 0.0
         return grace_s(max(self.core.plan.timing.lease_s, extended_s))
 
+    def forget_peer(self) -> None:
+        self.peer_until = -NEVER
+
     def has_peer_died(self) -> bool:
         """Return whether a restarting peer's machine has died: all direct cables are down and its address is silent.
 

@@ -137,6 +137,9 @@ class NewestData:
             return False  # only files or bulk rows are left, and the role cannot go back for them
         return self._rank(peer) >= min(max(self.position, Position.SERVED), Position.ALONE)
 
+    def on_copy_completed(self) -> None:
+        self.lacks_copy = False
+
     def _end_wait(self, in_doubt: bool) -> None:
         core = self.core
         self._may_lack = self.lacks_copy = False

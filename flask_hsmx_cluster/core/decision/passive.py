@@ -10,6 +10,7 @@ from . import reasons, tables
 from .active import HANDOVER_TIMEOUT_S
 from .events import HandoverEnded, Send, TakeOverRequested
 from .evidence import Reading
+from .graceful_restart import reported_lease_s
 from .model import (
     DATABASE_DOWN,
     JUST_STARTED,
@@ -697,6 +698,38 @@ class Passive:
 
     def stop_probing(self) -> None:
         self.probing = None
+
+    def restart_probe_round(self) -> None:
+        if self.probing is not None:
+            self.probing.sent = 0
+            self.probing.started = self.probing.next_at = self.core.now
+
+    def end_claim_attempt(self) -> None:
+        self.probing = self.hold = self.granted = None
+
+    def observe_peer_anew(self) -> None:
+        self.peer_passive_since = None
+        self.next_probe = self.core.now
+
+    def on_stepped_down(self) -> None:
+        self.probing = self.hold = None
+        self.wait_logged = False
+        self.observe_peer_anew()
+
+    def note_peer_role(self, peer: Heartbeat, before: Heartbeat | None) -> None:
+        """Follow the peer's lease, and since when it has been passive. This runs in either role."""
+        core = self.core
+        if peer.role is Role.ACTIVE:
+            self.peer_passive_since = None
+            self.peer_lease_until = core.now + reported_lease_s(peer)
+        elif core.phase is Phase.LISTENING:
+            self.peer_passive_since = None  # this gateway may not claim yet
+        elif (
+            self.peer_passive_since is None
+            or before is None
+            or (before.role, before.listening) != (peer.role, peer.listening)
+        ):
+            self.peer_passive_since = core.now
 
     def forget_peer(self) -> None:
         """Drop the state caused by a former peer. Resuming the term after an agent restart continues."""

@@ -207,8 +207,7 @@ class Takeover:
         if self.yielding:
             data = self.core.data
             delivered = event.ok or data.is_peer_in_step()
-            if DATABASE_DOWN not in self.core.health.present():  # a database that is down keeps its commit mode
-                data.synchronous = data.has_always_waited = False
+            data.on_writes_stopped()
             self._finish_handover(event.ok, event.text, delivered)
 
     def on_timeout(self) -> None:
