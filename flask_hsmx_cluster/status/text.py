@@ -246,7 +246,10 @@ def plan_maintenance(status: Status) -> list[str]:
         )
     return [
         *steps,
-        _("During maintenance this gateway takes over only if the other gateway dies, and a few seconds later."),
+        _(
+            "During maintenance this gateway takes over only if the other gateway dies, or loses a cable that all "
+            "guests need. That can take a few seconds."
+        ),
         _("Maintenance ends automatically after the time you choose, even after a restart."),
     ]
 
