@@ -21,8 +21,6 @@ from .renewing import DictatedRenewal
 from .replies import CODE, make_cluster_settings
 from .scenes import FEATURE_SUPPORT, list_successes
 
-schemathesis = pytest.importorskip("schemathesis")
-
 #: The changes that the lifecycle really makes. The replies to the others are dictated.
 REAL = {
     "propose",
@@ -40,6 +38,11 @@ REAL = {
 }
 FREE_ADDRESS = {"address": "10.0.0.101/24", "port": "lan0"}
 HEADERS = {"X-HSMX-Cluster": "1"}
+
+
+@pytest.fixture
+def schemathesis() -> Any:
+    return pytest.importorskip("schemathesis")
 
 
 @pytest.fixture
@@ -62,7 +65,7 @@ def test_openapi_document_lists_exactly_the_rest_routes(app: Flask, document: Js
     assert document["servers"] == [{"url": f"{PREFIX}/api"}]
 
 
-def test_openapi_document_is_valid(document: Json) -> None:
+def test_openapi_document_is_valid(schemathesis: Any, document: Json) -> None:
     assert schemathesis.openapi.from_dict(document).validate() is None
     names = [operation["operationId"] for methods in document["paths"].values() for operation in methods.values()]
     assert len(names) == len(set(names))
@@ -118,7 +121,7 @@ def test_documented_arguments_match_those_that_the_agent_accepts(path: str, docu
 
 
 def test_rest_replies_throughout_a_cluster_lifecycle_match_the_openapi_document(
-    client: Any, with_database: RealAgent, document: Json
+    schemathesis: Any, client: Any, with_database: RealAgent, document: Json
 ) -> None:
     schema = schemathesis.openapi.from_dict(document)
     successes = list_successes()
@@ -177,12 +180,8 @@ def test_rest_replies_throughout_a_cluster_lifecycle_match_the_openapi_document(
         known = "data/quarantine/{row_id}" if path == "data/quarantine/1" else path
         method = "GET" if body is None else "POST"
         covered.add((known, method))
-        schema[f"/{known}"][method].validate_response(_response(answer))
+        schema[f"/{known}"][method].validate_response(schemathesis.Response.from_any(answer))
     assert set(api.OPERATIONS) - covered <= {("replace", "POST")}
-
-
-def _response(answer: Any) -> Any:
-    return schemathesis.Response.from_any(answer)
 
 
 def test_cross_site_requests_are_refused(client: Any, standalone: RealAgent) -> None:
