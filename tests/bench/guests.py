@@ -24,6 +24,9 @@ _HOW = ("request", "poweroff")
 _WRONG = ("logins_lost", "limits_lost", "accounted_wrongly", "strangers_let_in", "pages_failed")
 _EACH = {**dict.fromkeys(_WRONG, "count"), "download": "Mbit/s", "upload": "Mbit/s", "unaccounted": "s", "outage": "ms"}
 UNITS = {f"{case}_{how}": unit for how in _HOW for case, unit in _EACH.items()}
+UNITS["long_download"] = "Mbit/s"
+#: This takes 20 s at the sample's limit of 10 Mbit/s.
+_LONG_DOWNLOAD_BYTES = 25_000_000
 #: The addresses of those who log in at the last moment.
 _NUMBERS = range(101, 200)
 
@@ -88,8 +91,13 @@ def wrong(figures: dict[str, float]) -> list[str]:
     return [case for case in _WRONG if figures[case]]
 
 
-def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) -> None:
+def measure(results: Results, cases: Sequence[str], runs: int, long_runs: int) -> None:
     """Run what is missing of the wanted cases."""
+    if "long_download" in cases and results.count("long_download") < long_runs:
+        with hotel_with_portal() as machines:
+            assert machines.guest is not None
+            for _ in range(results.count("long_download"), long_runs):
+                results.add({"long_download": machines.guest.mbit(_LONG_DOWNLOAD_BYTES)})
     wanted = [how for how in _HOW if any(case.endswith(how) for case in cases)]
     while missing := [how for how in wanted for _ in range(results.count(f"logins_lost_{how}"), runs)]:
         with hotel_with_portal() as machines:
