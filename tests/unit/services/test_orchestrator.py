@@ -283,6 +283,30 @@ def test_delayed_emergency_stop_does_not_stop_what_the_next_activation_starts() 
     assert steps[-3:] == ["stopped", "dhcp before active", "dhcp active"]
 
 
+@pytest.mark.own_process
+def test_abort_of_a_busy_tick_does_not_undo_what_the_passive_role_sets_up() -> None:
+    steps: list[str] = []
+    ticking, aborted, passive = threading.Event(), threading.Event(), threading.Event()
+
+    class SlowToStop(Recorder):
+        def tick(self, now_s: float) -> None:
+            ticking.set()
+            aborted.wait(60)
+
+        def stop_now(self) -> None:
+            aborted.set()
+            passive.wait(0.3)
+            steps.append("route stopped")
+
+    orchestrator = Orchestrator([SlowToStop("route", steps)], lambda *_: None, lambda *_: passive.set())
+    assert ticking.wait(60)
+    steps.clear()
+    passive.clear()
+    orchestrator.request_stage(Stage.PASSIVE, 1)
+    assert within(10, lambda: len(steps) == 2)
+    assert steps == ["route stopped", "route passive"]
+
+
 def test_role_change_waits_only_for_the_steps_that_a_component_has() -> None:
     class Starter(Participant):
         def after_active(self) -> None:
