@@ -123,7 +123,13 @@ def test_a_frozen_agent_loses_shared_addresses_and_keeps_its_own(lab: Lab) -> No
 
 def test_deleted_shared_addresses_and_routes_are_restored(lab: Lab) -> None:
     active = wait_for_roles(lab)
-    active.namespace.ip("addr flush dev lan1", f"addr del {ALIAS}/32 dev lan0")
+    # ip gives up after ten rounds if the agent restores the addresses as fast as they go.
+    try:
+        active.namespace.ip("addr flush dev lan1")
+    except LabError as error:
+        if "Flush remains incomplete" not in str(error):
+            raise
+    active.namespace.ip(f"addr del {ALIAS}/32 dev lan0")
     assert within(2, lambda: held(active) == list(ALL) and routes(active) == (True, True))
     active.namespace.ip("route del 10.77.0.0/16 proto 72", "route del fd00:0:0:77::/64 proto 72")
     assert within(2, lambda: routes(active) == (True, True)), "with the next renewal"
