@@ -390,7 +390,7 @@ class NullArbiter:
     def nothing(self, *_: Any) -> None:
         pass
 
-    step = leave = on_heartbeat = on_carrier_lost = forget_peer = nothing
+    step = leave = on_heartbeat = on_carrier_lost = forget_peer = on_settings_applied = nothing
 
 
 @pytest.mark.parametrize("seed", range(3))
