@@ -260,7 +260,7 @@ class Orchestrator:
         participant = executor.participant
 
         def run_step() -> None:
-            if stage is not Stage.BEFORE_PASSIVE:
+            if stage is not Stage.BEFORE_PASSIVE:  # That stage stays quick, because guests may be offline during it.
                 # Wait for pending emergency stops, or one of them could stop what this step is about to start.
                 executor.wait_for_emergency_stops()
             if stage.activates != self._wanted[0].activates:
