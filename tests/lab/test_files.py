@@ -9,6 +9,8 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -40,7 +42,7 @@ def alarms(gateway: Gateway) -> set[str]:
 
 def move_behind_link(gateway: Gateway, name: str) -> None:
     """Copy the declared directory, and point the declared path to the copy with a link of the web app's user."""
-    subprocess.run(["cp", "-a", f"{tree(gateway)}/.", gateway.files / name], check=True)
+    subprocess.run(["rsync", "-aAHX", "--exclude=.hsmx-*", f"{tree(gateway)}/", gateway.files / name], check=True)
     link = gateway.files / "link"
     link.symlink_to(name)
     os.lchown(link, WEB_UID, GROUP)
@@ -58,7 +60,9 @@ def wait_alike(lab: Lab) -> None:
 
 
 def names(gateway: Gateway) -> set[str]:
-    return {str(path.relative_to(tree(gateway))) for path in tree(gateway).rglob("*") if path.is_file()}
+    """Return the paths of all files. Unlike ``rglob``, ``os.walk`` bears the directories that a pass removes."""
+    paths = (Path(directory, name) for directory, _, files in os.walk(tree(gateway)) for name in files)
+    return {str(path.relative_to(tree(gateway))) for path in paths if path.is_file()}
 
 
 @pytest.fixture(scope="module")
@@ -145,7 +149,9 @@ def test_excluded_and_unsafe_files_are_not_synchronised(lab: Lab) -> None:
     os.link(expected / "last", expected / "again")
     wait_until(lambda: {"last", "tool", "again"} <= names(lab.b), lambda: why(lab))
     wait_alike(lab)
-    assert not {name for name in names(lab.b) if "secret" in (tree(lab.b) / name).read_bytes().decode("latin-1")}
+    for name in names(lab.b):
+        with suppress(FileNotFoundError):  # a temporary file of a pass
+            assert b"secret" not in (tree(lab.b) / name).read_bytes(), name
     assert not (tree(lab.b) / "passwd").is_symlink()
     assert not (tree(lab.b) / "pipe").exists()
     assert (tree(lab.b) / "tool").stat().st_mode & 0o7000 == 0
