@@ -25,9 +25,10 @@ from pyroute2.netlink.rtnl.rtmsg import RTNH_F_ONLINK
 from ...errors import NetworkError, cause_of_errno
 from ..i18n.sentence import Sentence
 from ..values import Interface
+from .clock import wait_until
 from .netlink import KernelAddress, RequestSocket, encode, get_address_family
 from .ports import Port, write_sysctl
-from .routes import build_route_message
+from .routes import build_route_message, look_up_route
 from .virtual_mac import build_up_down_message
 
 #: The kernel identifies an address by its interface index and IP address.
@@ -44,6 +45,9 @@ FALLBACK_PROTOCOL = 74
 #: Aliases are split into this many groups, and each renewal covers one.
 #: That halves the cost of a thousand aliases, and a missed renewal still leaves a quarter of the lease.
 ALIAS_GROUPS = 2
+#: How long a takeover waits for the kernel to accept packets for a new IPv6 address, and how often it asks, in seconds.
+_LOCAL_TIMEOUT_S = 0.05
+_LOCAL_INTERVAL_S = 0.0002
 _UNIQUE_LOCAL = IPv6Network("fc00::/7")
 #: The errors for deleting an address that is gone.
 ABSENT = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
@@ -178,6 +182,11 @@ class AddressLease:
         adding = _AddressMessageBuilder(lease_s, RTM_NEWADDR)
         deleting = _AddressMessageBuilder(lease_s, RTM_DELADDR)
         self._adding = {address.key: adding.build(address) for address in self.addresses}
+        self._link_locals = [
+            address
+            for address in self.addresses
+            if address.switched and address.interface.version == 6 and address.interface.is_link_local
+        ]
         self._switches = [build_up_down_message(index, up=True) for index in self._switched]
         aliases = [address.key for address in self.addresses if address.alias]
         self._first = [address.key for address in self.addresses if not address.alias]
@@ -205,6 +214,7 @@ class AddressLease:
 
         :raises NetworkError: the kernel refused every one.
         """
+        self._prepare_neighbour_discovery()
         self._send(list(self._adding))
         self._held = True
 
@@ -251,6 +261,17 @@ class AddressLease:
         deleting = _AddressMessageBuilder(0, RTM_DELADDR)
         batch = [deleting.build(SharedAddress(ip_interface(str(copy)), "", copy.device), copy.peer) for copy in copies]
         self._requests.transact(batch[::-1], ABSENT)
+
+    def _prepare_neighbour_discovery(self) -> None:
+        """Give the macvlans their link-local addresses before they come up and get packets to forward.
+
+        The kernel asks for neighbours from that address, but accepts packets for new addresses only a moment later,
+        in their order. After a lost answer, it forwards nothing to that neighbour for a second.
+        """
+        refused = self._requests.attempt([self._adding[address.key] for address in self._link_locals])
+        if added := [address for position, address in enumerate(self._link_locals) if position not in refused]:
+            last = added[-1].interface.packed
+            wait_until(lambda: look_up_route(self._requests, last).local, _LOCAL_TIMEOUT_S, _LOCAL_INTERVAL_S)
 
     def _send(self, keys: list[Key]) -> None:
         # A device that is down accepts addresses but does not answer for them.

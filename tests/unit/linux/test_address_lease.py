@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.core.heartbeat import topology
+from flask_hsmx_cluster.core.linux import address_lease
 from flask_hsmx_cluster.core.linux.address_lease import (
     ALIAS_GROUPS,
     AddressLease,
@@ -20,6 +21,7 @@ from flask_hsmx_cluster.core.linux.address_lease import (
 )
 from flask_hsmx_cluster.core.linux.netlink import parse_address
 from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
+from flask_hsmx_cluster.core.linux.routes import KernelRoute
 from flask_hsmx_cluster.core.settings.model import Settings
 from flask_hsmx_cluster.core.settings.networks import Alias, Network
 from flask_hsmx_cluster.errors import NetworkError
@@ -30,6 +32,7 @@ NEW = 20
 GONE = 21
 NEW_ROUTE = 24
 NO_ROUTE = 25
+GET_ROUTE = 26
 ROUTE = SharedRoute(ip_network("10.77.0.0/16"), ip_address("10.20.0.9"), ip_address("10.20.0.1"), 3)
 
 
@@ -79,6 +82,28 @@ def test_taking_the_lease_adds_virtual_ips_then_aliases_then_routes() -> None:
     assert [address for _kind, address in messages[:3]] == ["10.0.0.100", "fd00::1", "10.50.0.1"]
     assert [kind for kind, _address in messages] == [NEW] * 12 + [NEW_ROUTE]
     assert len({address for kind, address in messages if kind == NEW}) == 12
+
+
+@pytest.mark.parametrize(
+    ("refusals", "timeout_s", "lookups"),
+    [({}, 600, 3), ({}, 0, 1), ({"fe80::1": errno.EACCES}, 600, 0)],
+    ids=["late", "too late", "refused"],
+)
+def test_macvlan_comes_up_once_its_link_local_address_works(monkeypatch, refusals, timeout_s, lookups) -> None:
+    kernel = FakeKernel()
+    kernel.refusals = refusals
+    answers = iter([False, False, True])
+
+    def look_up(_requests, address):
+        kernel.batches.append([(GET_ROUTE, str(ip_address(address)))])
+        return KernelRoute(1, local=next(answers))
+
+    monkeypatch.setattr(address_lease, "look_up_route", look_up)
+    monkeypatch.setattr(address_lease, "_LOCAL_TIMEOUT_S", timeout_s)
+    shared = [SharedAddress(ip_interface(text), "wan0", 3, switched=True) for text in ("fd00::1/64", "fe80::1/64")]
+    AddressLease(kernel, shared, 2).hold()
+    waiting = [(GET_ROUTE, "fe80::1")] * lookups
+    assert kernel.take() == [(NEW, "fe80::1"), *waiting, (UP, ""), (NEW, "fd00::1"), (NEW, "fe80::1")]
 
 
 def test_renewal_covers_virtual_ips_and_one_group_of_aliases() -> None:
