@@ -2,6 +2,9 @@
 
 Removing an address would remove its routes and its masqueraded connections, and lose the packets that are under way.
 The silence ends by itself, but only after the addresses' lease has.
+
+The new gateway hides its virtual MACs until it announces them. A macvlan sends multicast reports as soon as it is up,
+which would draw the traffic before the routes are set.
 """
 
 from __future__ import annotations
@@ -49,10 +52,11 @@ chain received {
 _NETDEV_CHAIN = """
 chain sent_{index} {{
     type filter hook egress device "{port}" priority 299;
-    meta skuid {uid} ether type arp accept
-    meta skuid {uid} icmpv6 type {{ nd-neighbor-advert, nd-router-advert }} accept
+    meta skuid {uid} ether type arp {on_announcement}
+    meta skuid {uid} icmpv6 type {{ nd-neighbor-advert, nd-router-advert }} {on_announcement}
     ether saddr @macs ether saddr set {mac}
 }}"""
+_STOP_HIDING = "delete @macs { ether saddr } accept"
 
 
 class Drain(Participant):
@@ -64,7 +68,7 @@ class Drain(Participant):
     def __init__(self, transition: Transition) -> None:
         self._transition = transition
         self._setup = DrainSetup()
-        self._addresses: Collection[Address] = ()
+        self._addresses: Collection[Address] | None = None  # None while there are no tables
 
     def configure(self, setup: Mapping[str, object]) -> None:
         self._setup = read(DrainSetup, setup)
@@ -73,13 +77,12 @@ class Drain(Participant):
                 self._end_silence()  # of a worker that was killed, or of a saved rule set
 
     def is_awaited(self, stage: Stage) -> bool:
-        return stage is Stage.BEFORE_PASSIVE and self._transition.drains
+        return self._transition.drains
 
     def before_passive(self) -> None:
         self._transition.silenced = False
         if self._transition.drains:
-            with closing(RequestSocket()) as requests:
-                ports = read_ports(requests)
+            ports = _read_ports()
             self._addresses = leases = _list_short_leases(ports)
             try:
                 nftables.run("nft", "-f", "-", stdin=render_tables(leases, ports, self._setup.leased_port))
@@ -89,19 +92,31 @@ class Drain(Participant):
 
     def after_passive(self) -> None:
         # An agent that hangs or has died leaves its addresses until they expire.
-        if self._addresses and read_local_addresses().keys().isdisjoint(self._addresses):
+        if self._addresses is not None and read_local_addresses().keys().isdisjoint(self._addresses):
             self._end_silence()
 
     def before_active(self) -> None:
-        if self._addresses:
-            self._end_silence()
+        self.after_active()
+        if self._transition.drains:
+            self._addresses = ()
+            try:
+                nftables.run("nft", "-f", "-", stdin=render_takeover_table(_read_ports(), self._setup.leased_port))
+            except nftables.ToolFailed as error:
+                log.warning("The virtual MACs are not hidden during the takeover: %s", error.message)
 
-    after_active = before_active  # a second attempt
+    def after_active(self) -> None:
+        if self._addresses is not None:
+            self._end_silence()
 
     def _end_silence(self) -> None:
         self._transition.silenced = False
         nftables.run("nft", "-f", "-", stdin="".join(nftables.build_replace_script(TABLE, "", f) for f in _FAMILIES))
-        self._addresses = ()
+        self._addresses = None
+
+
+def _read_ports() -> Sequence[Port]:
+    with closing(RequestSocket()) as requests:
+        return read_ports(requests)
 
 
 def _list_short_leases(ports: Sequence[Port]) -> dict[Address, int]:
@@ -117,19 +132,38 @@ def _list_short_leases(ports: Sequence[Port]) -> dict[Address, int]:
 def render_tables(leases: Mapping[Address, int], ports: Sequence[Port], leased_port: str) -> str:
     """Return the script that silences these addresses, and the virtual MACs of all ports but ``leased_port``."""
     timeout_s = max(leases.values(), default=0) + MARGIN_S
+    ipv4, ipv6 = (
+        _render_set(f"ipv{v}", f"ipv{v}_addr", (ip for ip in leases if ip.version == v), timeout_s) for v in (4, 6)
+    )
+    netdev = _render_hidden_macs(ports, leased_port, timeout_s, "accept")
+    bodies = {"arp": ipv4 + _ARP_CHAIN, "inet": ipv4 + ipv6 + _INET_CHAINS, "netdev": netdev}
+    return "".join(nftables.build_replace_script(TABLE, body, family) for family, body in bodies.items())
 
-    def build_set(name: str, kind: str, members: Iterable[object]) -> str:
-        listed = ", ".join(map(str, members))
-        return f"set {name} {{ type {kind}; timeout {timeout_s}s; {listed and f'elements = {{ {listed} }};'} }}\n"
 
-    ipv4, ipv6 = (build_set(f"ipv{v}", f"ipv{v}_addr", (ip for ip in leases if ip.version == v)) for v in (4, 6))
+def render_takeover_table(ports: Sequence[Port], leased_port: str) -> str:
+    """Return the script that hides each virtual MAC but that of ``leased_port``, until the agent announces it."""
+    body = _render_hidden_macs(ports, leased_port, MARGIN_S, _STOP_HIDING)
+    return nftables.build_replace_script(TABLE, body, "netdev")
+
+
+def _render_hidden_macs(ports: Sequence[Port], leased_port: str, timeout_s: int, on_announcement: str) -> str:
     by_name = {port.name: port for port in ports}
     hidden = (port for port in ports if port.name != leased_port)
     virtual = {port: by_name[name] for port in hidden if (name := device_name(port.name)) in by_name}
-    macs = build_set("macs", "ether_addr", (device.mac for device in virtual.values()))
     chains = "".join(
-        _NETDEV_CHAIN.format(index=port.index, port=nftables.validate_port(port.name), mac=port.mac, uid=os.geteuid())
+        _NETDEV_CHAIN.format(
+            index=port.index,
+            port=nftables.validate_port(port.name),
+            mac=port.mac,
+            uid=os.geteuid(),
+            on_announcement=on_announcement,
+        )
         for port in virtual
     )
-    bodies = {"arp": ipv4 + _ARP_CHAIN, "inet": ipv4 + ipv6 + _INET_CHAINS, "netdev": chains and macs + chains}
-    return "".join(nftables.build_replace_script(TABLE, body, family) for family, body in bodies.items())
+    return chains and _render_set("macs", "ether_addr", (device.mac for device in virtual.values()), timeout_s) + chains
+
+
+def _render_set(name: str, kind: str, members: Iterable[object], timeout_s: int) -> str:
+    listed = ", ".join(map(str, members))
+    elements = listed and f"elements = {{ {listed} }};"
+    return f"set {name} {{ type {kind}; flags dynamic, timeout; timeout {timeout_s}s; {elements} }}\n"

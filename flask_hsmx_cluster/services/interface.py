@@ -114,7 +114,7 @@ class Transition:
     :param reason: why the role changes, as text.
     :param term: the number of the period in the active role that begins or ends.
     :param released: whether the peer has certainly stopped its active-only services.
-    :param drains: whether this gateway is to go on forwarding after the handover.
+    :param drains: whether the former gateway is to go on forwarding after the handover.
     :param silenced: whether it has silenced the shared addresses for that.
     :param at: when the agent first reported the role change, in seconds on the boot clock.
     :param needs_data: whether a service or hook that runs before the claim may use the database or the files.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -21,6 +22,8 @@ WAN_IP6 = "fd00:0:0:2::2"
 WAN_ROUTER6 = "fd00:0:0:2::1"
 #: It keeps the new gateway from its addresses for many packets.
 _SLOW_HOOK = {"name": "slow", "step": "before_active", "command": ["/bin/sleep", "0.05"]}
+#: They are set before the routes, so that the new gateway is half ready for several packets.
+_ALIASES = [{"address": f"10.50.{at // 250}.{at % 250 + 1}/32", "port": "lan0"} for at in range(500)]
 #: Counts the frames that draw a shared address or a virtual MAC to this gateway.
 _CLAIMS = Template("""
 add table netdev watch
@@ -52,6 +55,7 @@ def open_site(options: str) -> Iterator[Lab]:
             {"address": f"{lab.virtual_ip6}/64", "port": "lan0"},
             {"address": f"{WAN_IP6}/64", "port": "wan0"},
         ]
+        settings["aliases"] = _ALIASES
         settings["routes"] = [{"destination": "0.0.0.0/0", "via": lab.wan_router}]
         lab.a.call("propose", settings=settings, base_revision=current["revision"])
         assert within(30, lambda: lab.a.holds(WAN_IP6) and "default" in lab.a.namespace.run("ip", "route"))
@@ -76,8 +80,9 @@ def list_facts(gateway: Gateway) -> list[object]:
     return [event.get("facts") for event in gateway.call("events")["events"]]
 
 
-def count_calls(gateway: Gateway) -> int:
-    return gateway.namespace.run("conntrack", "-L", "-f", "ipv4", "-p", "udp", "-d", Lab.outside).count("\n")
+def list_call_ports(gateway: Gateway) -> set[str]:
+    table = gateway.namespace.run("conntrack", "-L", "-f", "ipv4", "-p", "udp", "-d", Lab.outside)
+    return set(re.findall(r"sport=(\d+)", table))
 
 
 @pytest.mark.parametrize("translation", ["masquerade", f"snat to {Lab.wan_ip}"])
@@ -87,12 +92,12 @@ def test_planned_failover_loses_no_packet(lab: Lab, translation: str) -> None:
         gateway.namespace.run("nft", f"flush chain ip firmware postrouting; {rule}")
     former = wait_for_conntrack_sync(lab)
     new = lab.other(former)
-    known = count_calls(new)
+    known = list_call_ports(new)
     with contextlib.ExitStack() as stack:
         calls = [stack.enter_context(Call(lab.client, lab.router, far, 200)) for far in (lab.outside, WAN_ROUTER6)]
         stack.enter_context(ArpWatch(lab.client, lab.virtual_ip))
         assert all(call.survived(time.monotonic()) for call in calls)
-        assert within(30, lambda: count_calls(new) > known)
+        assert within(30, lambda: list_call_ports(new) - known)
         began = time.monotonic()
         failover = stack.enter_context(ThreadPoolExecutor(1)).submit(former.call, "failover")
         assert within(30, lambda: new.holds(lab.wan_ip))
@@ -105,6 +110,7 @@ def test_planned_failover_loses_no_packet(lab: Lab, translation: str) -> None:
         assert [call.count_lost(began, ended) for call in calls] == [(0, 0), (0, 0)]
         assert count_claims(former) == claims > 0
     assert within(10, lambda: {"reason": "request", "drained": True} in list_facts(former))
+    assert within(10, lambda: "hsmx_drain" not in new.namespace.run("nft", "list", "tables"))
 
 
 def test_addresses_stay_silent_if_the_agent_hangs_during_the_drain(lab: Lab) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from ipaddress import ip_address, ip_interface, ip_network
 
 import pytest
@@ -12,11 +13,14 @@ import pytest
 from flask_hsmx_cluster.core.heartbeat.devices import create_address_lease
 from flask_hsmx_cluster.core.heartbeat.topology import Membership
 from flask_hsmx_cluster.core.linux.address_lease import AddressLease, build_shared_address_for_port
+from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
 from flask_hsmx_cluster.core.linux.netlink import RequestSocket
+from flask_hsmx_cluster.core.linux.packet_socket import FrameSender
 from flask_hsmx_cluster.core.linux.ports import prepare_port, read_ports
 from flask_hsmx_cluster.core.linux.virtual_mac import device_name, ensure_device, remove_device, virtual_mac
 from flask_hsmx_cluster.core.settings.model import Node, Settings, VirtualIP
 from flask_hsmx_cluster.core.settings.networks import Route
+from flask_hsmx_cluster.services import drain
 from sample_app.lab import ArpWatch, Gateway, Lab, Pinger, form, neighbour, wait_for_roles
 from tests.support.waiting import wait_until
 
@@ -60,6 +64,30 @@ def test_virtual_mac_device_is_up_only_while_the_gateway_holds_the_address() -> 
         remove_device(requests, other)
         assert not link(lab.a, device.name)
         requests.close()
+
+
+def test_switch_learns_a_hidden_virtual_mac_only_once_it_is_announced(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(drain, "MARGIN_S", 600)
+    mac = virtual_mac("cluster", "lan0")
+    (frames,) = build_frames([FrameRequest("10.0.0.100", mac)])
+    with Lab() as lab, lab.a.namespace.entered(), closing(RequestSocket()) as requests:
+        port = next(port for port in read_ports(requests) if port.name == "lan0")
+        prepare_port("lan0")
+        device = ensure_device(requests, port, mac)
+        chain = f"chain seen {{ type filter hook ingress device lan0 priority 0; ether saddr {mac} counter; }}"
+        lab.client.run("nft", f"table netdev watch {{ {chain}; }}")
+
+        def count_frames() -> int:
+            return int(lab.client.run("nft", "list table netdev watch").partition("packets")[2].split()[0])
+
+        lab.a.namespace.run("nft", "-f", "-", stdin=drain.render_takeover_table(read_ports(requests), ""))
+        shared = [build_shared_address_for_port(ip_interface(ip), port, device) for ip in ("10.0.0.100", "fe80::1/64")]
+        AddressLease(requests, shared, 600).hold()
+        with ArpWatch(lab.client, "10.0.0.100") as arp, closing(FrameSender()) as sender:
+            wait_until(lambda: len(arp.answers()) > 3)
+            assert count_frames() == 0
+            assert sender.send("lan0", frames.announcements[0])
+            wait_until(lambda: count_frames() > 3)
 
 
 def test_shared_route_uses_the_device_that_holds_the_subnet_of_its_next_hop() -> None:

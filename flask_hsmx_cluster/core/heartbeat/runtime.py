@@ -434,9 +434,7 @@ class NodeRuntime:
                     if not self.database.set_synchronous(effect.on):
                         self.dispatch(events.CommitModeChanged(None))
                 case events.PrepareServices():
-                    self.writer.quiet_period.begin()
-                    if not self.services.send_role_change_stage(BEFORE_ACTIVE, self.core.why, effect.term):
-                        self.dispatch(events.ServicesReady(effect.term, False))
+                    self._prepare_services(effect.term)
                 case events.RetireServices():
                     term = self.core.term
                     if not self.services.send_role_change_stage(BEFORE_PASSIVE, effect.why, term, drains=effect.drains):
@@ -470,6 +468,14 @@ class NodeRuntime:
 
     def _build_heartbeat(self, kind: MessageType, motive: HandoverReason) -> Heartbeat:
         return self.core.beat(kind, motive, self.watched, self.forwards)
+
+    def _prepare_services(self, term: Term) -> None:
+        self.writer.quiet_period.begin()
+        why = self.core.why
+        # The peer's drain needs a step on this gateway only if there is a virtual MAC to hide.
+        drains = reasons.get_code(why) != reasons.FAULT and any(address.switched for address in self.lease.addresses)
+        if not self.services.send_role_change_stage(BEFORE_ACTIVE, why, term, drains=drains):
+            self.dispatch(events.ServicesReady(term, False))
 
     def _claim(self, effect: events.Claim) -> None:
         self.watch_added_addresses(False)

@@ -290,7 +290,7 @@ class ServicesClient(WorkerClient):
 
         :param reason: why the role changes, in words.
         :param released: the peer's active-only services have certainly stopped.
-        :param drains: the addresses are to be silenced, and removed later.
+        :param drains: see :class:`.SetStage`.
         """
         self._stage = stage
         self._turn += 1
@@ -301,7 +301,7 @@ class ServicesClient(WorkerClient):
         self._drains = drains and self.can_drain
         self._granted = False
         self.drained_at = NEVER
-        return self._send_stage(boot_time_s()) and stage in self.awaited
+        return self._send_stage(boot_time_s()) and (self._drains or stage in self.awaited)
 
     def report_grant(self, reason: str, term: Term) -> None:
         """Tell the worker that this gateway is passive, while its drain goes on."""
@@ -337,7 +337,7 @@ class ServicesClient(WorkerClient):
             text, remedy = (str(message["error"][key]) for key in ("message", "remedy"))
             self._record("service_failed", "warning", text, (remedy,) if remedy else ())
         elif message["turn"] == self._turn and message["stage"] in (BEFORE_ACTIVE, BEFORE_PASSIVE):
-            if self._drains and message.get("silenced") is True:
+            if self._drains and self._stage == BEFORE_PASSIVE and message.get("silenced") is True:
                 self.drained_at = boot_time_s() + DRAIN_S
             return [events.ServicesReady(self._term, message["stage"] == BEFORE_PASSIVE)]
         return []

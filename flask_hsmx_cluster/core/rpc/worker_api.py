@@ -132,7 +132,7 @@ class SetStage(WorkerRequest[None], name="stage"):
     reason: str
     term: int
     released: bool  #: the peer's active-only services have certainly stopped
-    drains: bool = False  #: the shared addresses are to be silenced before the handover
+    drains: bool = False  #: the former gateway goes on forwarding, so this one must not draw traffic to itself
     granted: bool = False  #: the role is handed over, and the silenced addresses are still set
     needs_data: bool = True  #: a service or hook that runs before the claim may use the database or the files
     writes_wait: bool = False  #: the gateway is active, but its writes wait for the peer's data
