@@ -46,17 +46,24 @@ chain received {
     tcp flags & (syn | ack) == syn ip daddr @ipv4 drop
     tcp flags & (syn | ack) == syn ip6 daddr @ipv6 drop
 }"""
-#: A frame from the virtual MAC would turn the switch back to this gateway. The agent's own announcements must pass
-#: if the role comes back. The chain names the port, because a saved rule set would never find the virtual MAC's device
-#: at boot. It comes before the chain of ``network/steering.py``, which learns from these frames.
+#: A frame from the virtual MAC would turn the switch to this gateway. The chain names the port, because a saved rule
+#: set would never find the virtual MAC's device at boot. It comes before the chain of ``network/steering.py``, which
+#: learns from these frames.
 _NETDEV_CHAIN = """
 chain sent_{index} {{
     type filter hook egress device "{port}" priority 299;
-    meta skuid {uid} ether type arp {on_announcement}
-    meta skuid {uid} icmpv6 type {{ nd-neighbor-advert, nd-router-advert }} {on_announcement}
+    {exceptions}
     ether saddr @macs ether saddr set {mac}
 }}"""
-_STOP_HIDING = "delete @macs { ether saddr } accept"
+#: A draining agent's announcements must pass if the role comes back.
+_DRAIN_EXCEPTIONS = """
+    meta skuid {uid} ether type arp accept
+    meta skuid {uid} icmpv6 type {{ nd-neighbor-advert, nd-router-advert }} accept"""
+#: An announcement ends the hiding. So does a request for a neighbour, or its answer would go to the former gateway.
+_TAKEOVER_EXCEPTIONS = """
+    arp operation request delete @macs {{ ether saddr }} accept
+    icmpv6 type nd-neighbor-solicit delete @macs {{ ether saddr }} accept
+    meta skuid {uid} icmpv6 type nd-neighbor-advert delete @macs {{ ether saddr }} accept"""
 
 
 class Drain(Participant):
@@ -135,18 +142,18 @@ def render_tables(leases: Mapping[Address, int], ports: Sequence[Port], leased_p
     ipv4, ipv6 = (
         _render_set(f"ipv{v}", f"ipv{v}_addr", (ip for ip in leases if ip.version == v), timeout_s) for v in (4, 6)
     )
-    netdev = _render_hidden_macs(ports, leased_port, timeout_s, "accept")
+    netdev = _render_hidden_macs(ports, leased_port, timeout_s, _DRAIN_EXCEPTIONS)
     bodies = {"arp": ipv4 + _ARP_CHAIN, "inet": ipv4 + ipv6 + _INET_CHAINS, "netdev": netdev}
     return "".join(nftables.build_replace_script(TABLE, body, family) for family, body in bodies.items())
 
 
 def render_takeover_table(ports: Sequence[Port], leased_port: str) -> str:
     """Return the script that hides each virtual MAC but that of ``leased_port``, until the agent announces it."""
-    body = _render_hidden_macs(ports, leased_port, MARGIN_S, _STOP_HIDING)
+    body = _render_hidden_macs(ports, leased_port, MARGIN_S, _TAKEOVER_EXCEPTIONS)
     return nftables.build_replace_script(TABLE, body, "netdev")
 
 
-def _render_hidden_macs(ports: Sequence[Port], leased_port: str, timeout_s: int, on_announcement: str) -> str:
+def _render_hidden_macs(ports: Sequence[Port], leased_port: str, timeout_s: int, exceptions: str) -> str:
     by_name = {port.name: port for port in ports}
     hidden = (port for port in ports if port.name != leased_port)
     virtual = {port: by_name[name] for port in hidden if (name := device_name(port.name)) in by_name}
@@ -155,8 +162,7 @@ def _render_hidden_macs(ports: Sequence[Port], leased_port: str, timeout_s: int,
             index=port.index,
             port=nftables.validate_port(port.name),
             mac=port.mac,
-            uid=os.geteuid(),
-            on_announcement=on_announcement,
+            exceptions=exceptions.format(uid=os.geteuid()),
         )
         for port in virtual
     )

@@ -100,7 +100,7 @@ def test_planned_failover_loses_no_packet(lab: Lab, translation: str) -> None:
         assert within(30, lambda: list_call_ports(new) - known)
         began = time.monotonic()
         failover = stack.enter_context(ThreadPoolExecutor(1)).submit(former.call, "failover")
-        assert within(30, lambda: new.holds(lab.wan_ip))
+        assert within(30, lambda: new.holds(lab.wan_ip) or failover.done())
         claims = count_claims(former)
         failover.result()
         assert not former.holds(lab.wan_ip)

@@ -66,10 +66,12 @@ def test_virtual_mac_device_is_up_only_while_the_gateway_holds_the_address() -> 
         requests.close()
 
 
-def test_switch_learns_a_hidden_virtual_mac_only_once_it_is_announced(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("address", ["10.0.0.100", "fe80::1"])
+@pytest.mark.parametrize("sign", ["announcement", "request for a neighbour"])
+def test_hidden_virtual_mac_shows_only_after_a_sign(monkeypatch: pytest.MonkeyPatch, sign: str, address: str) -> None:
     monkeypatch.setattr(drain, "MARGIN_S", 600)
     mac = virtual_mac("cluster", "lan0")
-    (frames,) = build_frames([FrameRequest("10.0.0.100", mac)])
+    (frames,) = build_frames([FrameRequest(address, mac)])
     with Lab() as lab, lab.a.namespace.entered(), closing(RequestSocket()) as requests:
         port = next(port for port in read_ports(requests) if port.name == "lan0")
         prepare_port("lan0")
@@ -86,8 +88,11 @@ def test_switch_learns_a_hidden_virtual_mac_only_once_it_is_announced(monkeypatc
         with ArpWatch(lab.client, "10.0.0.100") as arp, closing(FrameSender()) as sender:
             wait_until(lambda: len(arp.answers()) > 3)
             assert count_frames() == 0
-            assert sender.send("lan0", frames.announcements[0])
-            wait_until(lambda: count_frames() > 3)
+            if sign == "announcement":
+                assert sender.send("lan0", frames.announcements[0])
+            else:
+                lab.a.namespace.ip(f"neigh add {ip_address(address) + 1} dev {device.name} use nud none")
+            wait_until(lambda: count_frames() > 10)
 
 
 def test_shared_route_uses_the_device_that_holds_the_subnet_of_its_next_hop() -> None:
