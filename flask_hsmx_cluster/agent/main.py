@@ -6,6 +6,7 @@ The heartbeat loop and the managers' jobs run under one APScheduler.
 from __future__ import annotations
 
 import fcntl
+import gc
 import logging
 import math
 import os
@@ -290,6 +291,13 @@ def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
     server.stop()
 
 
+def freeze_modules() -> None:
+    """Import the features, and keep all modules out of garbage collections. A full one stops the heartbeat too."""
+    features.load("api")
+    features.load("agent")
+    gc.freeze()
+
+
 def main() -> None:
     config = read_config()
     logs.set_up(config.log_level)
@@ -297,6 +305,7 @@ def main() -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     lock = lock_state_dir(config)
     try:
+        freeze_modules()
         run(config, Launch.inherit())
     except Exception as error:
         if isinstance(error, ClusterError):

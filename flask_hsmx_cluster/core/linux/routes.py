@@ -15,6 +15,8 @@ from ..values import AnyNetwork
 from .netlink import RequestSocket, decode, encode, get_address_family
 
 MAIN_TABLE = 254
+#: It has a route for each address of this machine.
+_LOCAL_TABLE = 255
 
 
 class KernelRoute(NamedTuple):
@@ -89,9 +91,9 @@ def look_up_route(requests: RequestSocket, address: bytes, source: bytes = b"", 
 
 
 def list_routes(requests: RequestSocket, family: int, prefixlens: range) -> list[Any]:
-    """Return the routes of all tables as pyroute2's ``rtmsg``. Only those of the given lengths are parsed."""
+    """Return the routes of the given lengths as pyroute2's ``rtmsg``, from all tables but the local one."""
     bodies = requests.query(encode(rtmsg, RTM_GETROUTE, NLM_F_DUMP, {}, family=family))
-    return [decode(rtmsg, body) for body in bodies if body[1] in prefixlens]
+    return [decode(rtmsg, body) for body in bodies if body[1] in prefixlens and body[4] != _LOCAL_TABLE]
 
 
 def list_default_routes(requests: RequestSocket) -> Iterator[DefaultRoute]:
