@@ -104,10 +104,10 @@ class Drain(Participant):
 
     def before_active(self) -> None:
         self.after_active()
-        if self._transition.drains:
+        if self._transition.drains and (script := render_takeover_table(_read_ports(), self._setup.leased_port)):
             self._addresses = ()
             try:
-                nftables.run("nft", "-f", "-", stdin=render_takeover_table(_read_ports(), self._setup.leased_port))
+                nftables.run("nft", "-f", "-", stdin=script)
             except nftables.ToolFailed as error:
                 log.warning("The virtual MACs are not hidden during the takeover: %s", error.message)
 
@@ -150,7 +150,7 @@ def render_tables(leases: Mapping[Address, int], ports: Sequence[Port], leased_p
 def render_takeover_table(ports: Sequence[Port], leased_port: str) -> str:
     """Return the script that hides each virtual MAC but that of ``leased_port``, until the agent announces it."""
     body = _render_hidden_macs(ports, leased_port, MARGIN_S, _TAKEOVER_EXCEPTIONS)
-    return nftables.build_replace_script(TABLE, body, "netdev")
+    return body and f"table netdev {TABLE} {{\n{body}\n}}\n"  # Replacing a table takes longer than adding it.
 
 
 def _render_hidden_macs(ports: Sequence[Port], leased_port: str, timeout_s: int, exceptions: str) -> str:
