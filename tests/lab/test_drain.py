@@ -6,9 +6,10 @@ import contextlib
 import json
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from string import Template
+from typing import Any
 
 import pytest
 
@@ -36,7 +37,7 @@ add rule netdev watch $port ether saddr { $mac } counter name claims
 
 
 @contextlib.contextmanager
-def open_site(options: str) -> Iterator[Lab]:
+def open_site(options: str, heartbeat_ms: int = 100, change: Callable[[Any], object] = id) -> Iterator[Lab]:
     """Give a pair that translates IPv4 and routes IPv6, and has no address of its own on the WAN."""
     with Lab(sync="switch", backup="switch", wan=True) as lab:
         lab.router.ip(f"addr add {WAN_ROUTER6}/64 dev wan0 nodad", f"route add fd00:0:0:1::50 via {WAN_IP6}")
@@ -46,7 +47,7 @@ def open_site(options: str) -> Iterator[Lab]:
             gateway.environment["HSMX_CLUSTER_HOOKS"] = json.dumps([_SLOW_HOOK])
         lab.virtual_ip_options = options
         lab.start()
-        form(lab, ipv6=False)
+        form(lab, ipv6=False, heartbeat_ms=heartbeat_ms)
         current = lab.a.call("settings")
         settings = current["settings"]
         wan = next(each for each in settings["virtual_ips"] if each["port"] == "wan0")
@@ -55,8 +56,8 @@ def open_site(options: str) -> Iterator[Lab]:
             {"address": f"{lab.virtual_ip6}/64", "port": "lan0"},
             {"address": f"{WAN_IP6}/64", "port": "wan0"},
         ]
-        settings["aliases"] = _ALIASES
         settings["routes"] = [{"destination": "0.0.0.0/0", "via": lab.wan_router}]
+        change(settings)
         lab.a.call("propose", settings=settings, base_revision=current["revision"])
         assert within(30, lambda: lab.a.holds(WAN_IP6) and "default" in lab.a.namespace.run("ip", "route"))
         for port, ipv4, ipv6 in (("lan0", lab.virtual_ip, lab.virtual_ip6), ("wan0", lab.wan_ip, WAN_IP6)):
@@ -85,8 +86,7 @@ def list_call_ports(gateway: Gateway) -> set[str]:
     return set(re.findall(r"sport=(\d+)", table))
 
 
-@pytest.mark.parametrize("translation", ["masquerade", f"snat to {Lab.wan_ip}"])
-def test_planned_failover_loses_no_packet(lab: Lab, translation: str) -> None:
+def assert_lossless_failover(lab: Lab, translation: str) -> None:
     for gateway in lab.gateways:
         rule = f"add rule ip firmware postrouting ip daddr {lab.outside} {translation}"
         gateway.namespace.run("nft", f"flush chain ip firmware postrouting; {rule}")
@@ -111,6 +111,19 @@ def test_planned_failover_loses_no_packet(lab: Lab, translation: str) -> None:
         assert count_claims(former) == claims > 0
     assert within(10, lambda: {"reason": "request", "drained": True} in list_facts(former))
     assert within(10, lambda: "hsmx_drain" not in new.namespace.run("nft", "list", "tables"))
+
+
+def test_planned_failover_loses_no_packet_with_many_aliases_and_no_ipv6_network_on_the_wan() -> None:
+    def change(settings: Any) -> None:
+        settings["aliases"] = [*_ALIASES, settings["networks"].pop()]
+
+    with open_site(",virtual-mac", 250, change) as lab:
+        assert_lossless_failover(lab, "masquerade")
+
+
+@pytest.mark.parametrize("translation", ["masquerade", f"snat to {Lab.wan_ip}"])
+def test_planned_failover_loses_no_packet(lab: Lab, translation: str) -> None:
+    assert_lossless_failover(lab, translation)
 
 
 def test_addresses_stay_silent_if_the_agent_hangs_during_the_drain(lab: Lab) -> None:

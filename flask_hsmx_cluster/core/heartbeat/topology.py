@@ -13,7 +13,8 @@ from ..linux.ports import Port
 from ..linux.router_advertisement import Advertisement, Prefix, derive_link_local
 from ..linux.virtual_mac import virtual_mac
 from ..settings.keys import Key
-from ..settings.model import Settings, build_failover_timing
+from ..settings.model import Settings, VirtualIP, build_failover_timing
+from ..settings.networks import Alias, Network
 from ..values import Address, Interface
 from .datagram import MAX_PORTS, ChallengeGenerator, Codec, EvictionNotice, path_identifier_byte
 from .transport import UdpEndpoints
@@ -91,7 +92,11 @@ class PlannedAddress:
 def planned_addresses(settings: Settings) -> list[PlannedAddress]:
     """Return all shared addresses: virtual IPs, then networks, their virtual link-local addresses, then aliases."""
     virtual = {vip.port for vip in settings.virtual_ips if vip.virtual_mac}
-    lans6 = dict.fromkeys(lan.port for lan in settings.networks if lan.address.version == 6)
+    # A macvlan has no link-local address of its own, and cannot forward to its IPv6 neighbours without one.
+    routed: list[VirtualIP | Network | Alias] = [*settings.networks]
+    routed += (vip for vip in settings.virtual_ips if vip.virtual_mac and vip.off_subnet)
+    routed += (alias for alias in settings.aliases if alias.port in virtual)
+    lans6 = dict.fromkeys(entry.port for entry in routed if entry.address.version == 6)
     return [
         *(PlannedAddress(vip.address, vip.port, False, vip.virtual_mac) for vip in settings.virtual_ips),
         *(PlannedAddress(lan.address, lan.port, False, lan.port in virtual) for lan in settings.networks),

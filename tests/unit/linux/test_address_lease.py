@@ -22,7 +22,7 @@ from flask_hsmx_cluster.core.linux.address_lease import (
 from flask_hsmx_cluster.core.linux.netlink import parse_address
 from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
 from flask_hsmx_cluster.core.linux.routes import KernelRoute
-from flask_hsmx_cluster.core.settings.model import Settings
+from flask_hsmx_cluster.core.settings.model import Settings, VirtualIP
 from flask_hsmx_cluster.core.settings.networks import Alias, Network
 from flask_hsmx_cluster.errors import NetworkError
 from tests.unit.settings.examples import GOOD
@@ -104,6 +104,14 @@ def test_macvlan_comes_up_once_its_link_local_address_works(monkeypatch, refusal
     AddressLease(kernel, shared, 2).hold()
     waiting = [(GET_ROUTE, "fe80::1")] * lookups
     assert kernel.take() == [(NEW, "fe80::1"), *waiting, (UP, ""), (NEW, "fd00::1"), (NEW, "fe80::1")]
+
+
+@pytest.mark.parametrize("off_subnet", [False, True])
+@pytest.mark.parametrize("virtual_mac", [False, True])
+def test_macvlan_that_forwards_ipv6_gets_a_link_local_address(off_subnet: bool, virtual_mac: bool) -> None:
+    vip = VirtualIP(ip_interface("2001:db8::2/64"), "wan0", off_subnet=off_subnet, virtual_mac=virtual_mac)
+    planned = topology.planned_addresses(replace(GOOD, virtual_ips=(vip,)))
+    assert any(entry.address.is_link_local for entry in planned) == (off_subnet and virtual_mac)
 
 
 def test_renewal_covers_virtual_ips_and_one_group_of_aliases() -> None:
