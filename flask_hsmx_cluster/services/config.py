@@ -107,6 +107,11 @@ class Service:
             raise _build_config_error(self, "exactly one way to run it is required", "Set one of unit, run and start.")
 
     @property
+    def delays_activation(self) -> bool:
+        """Whether it is started or refreshed before the shared addresses are added."""
+        return self.has_refresh or (self.runs_on == "active" and self.when == "before")
+
+    @property
     def has_refresh(self) -> bool:
         """Whether a takeover refreshes the service, by a command or through its socket."""
         return bool(self.refresh or self.refresh_socket)

@@ -3,8 +3,8 @@
 Removing an address would remove its routes and its masqueraded connections, and lose the packets that are under way.
 The silence ends by itself, but only after the addresses' lease has.
 
-The new gateway hides its virtual MACs until it announces them. A macvlan sends multicast reports as soon as it is up,
-which would draw the traffic before the routes are set.
+The new gateway hides its virtual MACs until it announces them, or asks for a neighbour. A macvlan sends multicast
+reports as soon as it is up, which would draw the traffic before the routes are set.
 """
 
 from __future__ import annotations
@@ -148,7 +148,7 @@ def render_tables(leases: Mapping[Address, int], ports: Sequence[Port], leased_p
 
 
 def render_takeover_table(ports: Sequence[Port], leased_port: str) -> str:
-    """Return the script that hides each virtual MAC but that of ``leased_port``, until the agent announces it."""
+    """Return the script that hides each virtual MAC but that of ``leased_port`` until it is needed."""
     body = _render_hidden_macs(ports, leased_port, MARGIN_S, _TAKEOVER_EXCEPTIONS)
     return body and f"table netdev {TABLE} {{\n{body}\n}}\n"  # Replacing a table takes longer than adding it.
 

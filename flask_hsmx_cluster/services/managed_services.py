@@ -17,7 +17,7 @@ from ..errors import ClusterError
 from . import startable
 from .api import ServiceStatus
 from .config import Argv, Service
-from .interface import Participant
+from .interface import Participant, Stage
 from .refresh_socket import request_refresh
 from .startable import INSPECT_INTERVAL_S, REINSPECT_INTERVAL_S, SYSTEMCTL
 from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_programs
@@ -227,6 +227,9 @@ class FirmwareServices(Participant):
         )
         self._services = [unchanged.get(service.name) or ManagedService(service, self._owner) for service in declared]
         self._stop(gone)
+
+    def is_awaited(self, stage: Stage) -> bool:
+        return stage is not Stage.BEFORE_ACTIVE or any(managed.service.delays_activation for managed in self._services)
 
     def before_active(self) -> None:
         self._set_allowed_start_phases({"before"})

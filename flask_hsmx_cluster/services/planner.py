@@ -156,7 +156,7 @@ class Planner:
         starts_early = any(service.when == "before" for service in active_only)
         return ParticipantPlan(
             FirmwareSetup(self._config.state_dir, services),
-            delays_activation=starts_early or any(service.has_refresh for service in services),
+            delays_activation=any(service.delays_activation for service in services),
             delays_handover=bool(active_only),
             needs_database=starts_early or any(service.refresh for service in services),
         )

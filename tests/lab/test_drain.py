@@ -103,7 +103,7 @@ def assert_lossless_failover(lab: Lab, translation: str) -> None:
         assert within(30, lambda: new.holds(lab.wan_ip) or failover.done())
         claims = count_claims(former)
         failover.result()
-        assert not former.holds(lab.wan_ip)
+        assert new.holds(lab.wan_ip) and not former.holds(lab.wan_ip)
         assert within(10, lambda: "hsmx_drain" not in former.namespace.run("nft", "list", "tables"))
         ended = time.monotonic()
         assert all(call.survived(ended) for call in calls)

@@ -529,7 +529,7 @@ class Machine:
 
     def _membership(self) -> SimpleNamespace:
         """Return the parts of a membership that the runtime reads."""
-        return SimpleNamespace(settings=SimpleNamespace(cluster_id=CLUSTER), node_id=self.name * 32)
+        return SimpleNamespace(settings=SimpleNamespace(cluster_id=CLUSTER, virtual_ips=()), node_id=self.name * 32)
 
     def new_codec(self) -> Codec:
         world = self.world

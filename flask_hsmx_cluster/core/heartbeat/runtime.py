@@ -473,7 +473,8 @@ class NodeRuntime:
         self.writer.quiet_period.begin()
         why = self.core.why
         # The peer's drain needs a step on this gateway only if there is a virtual MAC to hide.
-        drains = reasons.get_code(why) != reasons.FAULT and any(address.switched for address in self.lease.addresses)
+        has_virtual_mac = any(vip.virtual_mac for vip in self.membership.settings.virtual_ips)
+        drains = has_virtual_mac and reasons.get_code(why) != reasons.FAULT
         if not self.services.send_role_change_stage(BEFORE_ACTIVE, why, term, drains=drains):
             self.dispatch(events.ServicesReady(term, False))
 

@@ -51,7 +51,7 @@ def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRunt
         encode=lambda *arguments: b"",
         remember=lambda term: None,
         forget=lambda: None,
-        settings=SimpleNamespace(cluster_id="cluster"),
+        settings=SimpleNamespace(cluster_id="cluster", virtual_ips=()),
     )
     lan = WatchedPort("lan0", MAC, anything, frozenset({"10.0.0.100"}))
     return NodeRuntime(

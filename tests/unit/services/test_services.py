@@ -11,11 +11,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from flask_hsmx_cluster.core.decision import events
-from flask_hsmx_cluster.core.decision.model import Term
+from flask_hsmx_cluster.core.decision.model import NEVER, Term
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.errors import ClusterError, ConfigError
@@ -23,7 +24,7 @@ from flask_hsmx_cluster.services import hooks as services_hooks
 from flask_hsmx_cluster.services.config import ServicesConfig, parse_hook, parse_service
 from flask_hsmx_cluster.services.health_checks import Checks
 from flask_hsmx_cluster.services.hooks import AppNotLoaded, Hooks, Runner
-from flask_hsmx_cluster.services.interface import Transition
+from flask_hsmx_cluster.services.interface import Stage, Transition
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
 from flask_hsmx_cluster.services.process import ServicesProcess
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, _read_environment, kill_leftovers
@@ -68,6 +69,16 @@ def test_invalid_service_is_refused_with_a_reason(declared: Any, text: str) -> N
     with pytest.raises(ConfigError, match=text) as caught:
         parse_service(declared)
     assert caught.value.remedy
+
+
+@pytest.mark.parametrize(
+    ("declared", "is_awaited"),
+    [({"when": "after"}, False), ({"runs_on": "both"}, False), ({"when": "before"}, True)],
+)
+def test_claim_waits_only_for_services_with_a_step_before_it(tmp_path: Path, declared: Any, is_awaited: bool) -> None:
+    services = FirmwareServices()
+    services.configure({"owner": str(tmp_path), "services": [{"name": "x", "run": SLEEP, **declared}]})
+    assert services.is_awaited(Stage.BEFORE_ACTIVE) == is_awaited
 
 
 def test_hooks_declared_in_the_configuration_are_parsed_as_commands() -> None:
@@ -411,6 +422,18 @@ def test_worker_starts_and_stops_services_on_role_changes_and_stops_them_on_exit
     assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
     os.kill(link._process.pid, signal.SIGKILL)  # type: ignore[union-attr]
     assert within(20, lambda: not find_marked_processes(f"{tmp_path}:x"))
+
+
+@pytest.mark.parametrize("stage", [BEFORE_ACTIVE, BEFORE_PASSIVE])
+def test_both_gateways_await_their_step_of_a_drain_but_only_the_former_one_drains(stage: Any) -> None:
+    reached = {"event": "reached", "stage": stage, "turn": 2, "silenced": True}
+    client = ServicesClient(Mock(receive=lambda: [reached]), Mock())
+    client.can_drain = True
+    term = Term(4, "a")
+    assert not client.send_role_change_stage(stage, "why", term)
+    assert client.send_role_change_stage(stage, "why", term, drains=True)
+    assert client.receive() == [events.ServicesReady(term, stage == BEFORE_PASSIVE)]
+    assert (client.drained_at != NEVER) == (stage == BEFORE_PASSIVE)
 
 
 def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, tmp_path: Path) -> None:
