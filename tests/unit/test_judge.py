@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tests.tools.judge import harms
+from tests.tools.judge.books import tally
 from tests.tools.judge.control import compare_with_control, measure
 from tests.tools.judge.harms import Harm, Trait
 from tests.tools.judge.headlines import Served, Sight, list_wrong_headlines
 from tests.tools.judge.lab import stage as lab
-from tests.tools.judge.record import Absence, Blow, Move, Record, Span, Write
+from tests.tools.judge.record import Absence, Blow, Move, Quarantine, Record, Span, Write
 from tests.tools.judge.report import format_table
 from tests.tools.judge.run import Result, play_episodes, read_results, summarise
-from tests.tools.judge.schedule import draw_episode
+from tests.tools.judge.schedule import SCENARIOS, draw_episode
 from tests.tools.judge.simulated import stage as simulated
 from tests.tools.judge.table import EVENTS, STATES, list_cells
 from tests.tools.judge.verdict import judge
@@ -146,6 +148,8 @@ OUTLASTED = ["(a fault outlasted the wait)"]
         ([blow(harms.DEATH, "a", 10, 800, Trait.CLEAN_STOP)], 600, LOSS),
         ([blow(harms.DEATH, "a", 10, 800, Trait.CLEAN_STOP)], 610, OUTLASTED),
         ([blow(harms.FACT, "a", 10, 800)], 700, LOSS),
+        ([blow(harms.FACT, "b", 0, 110, Trait.CUTS_OFF), blow(harms.DEATH, "a", 100, 800)], 111, LOSS),
+        ([blow(harms.FACT, "b", 0, 110, Trait.CUTS_OFF), blow(harms.DEATH, "a", 100, 800)], 170, OUTLASTED),
         ([blow(harms.NUISANCE, "b", 0, 900, Trait.NO_COPY), blow(harms.DEATH, "a", 10, 800)], 700, LOSS),
         ([blow(harms.IMPAIRMENT, None, 5, 20, Trait.SPLITS)], 11, ["(a split without any link)"]),
     ],
@@ -161,6 +165,81 @@ def test_split_excuses_nothing_in_a_later_step() -> None:
     writes = [Write("1", "a", 50), Write("2", "b", 51)]
     split = blow(harms.IMPAIRMENT, None, 5, 20, Trait.SPLITS)
     assert find([split], writes=writes, audits=[30, 60], absences=[Absence(writes[0], 60, True)]) == LOSS[:1]
+
+
+@pytest.mark.parametrize(
+    ("in_service", "lacking", "expected"),
+    [
+        ({"1"}, set(), "needless quarantine"),
+        ({"1"}, {"2"}, "needless quarantine"),
+        (set(), set(), "needless quarantine"),
+        (set(), {"2"}, "(an unconfirmed write is in quarantine)"),
+    ],
+)
+def test_quarantine_may_hold_only_what_the_active_gateway_lacks(
+    in_service: set[str], lacking: set[str], expected: str
+) -> None:
+    assert find([], writes=[Write("1", "a", 5)], quarantines=[Quarantine(30, 4, in_service, lacking)]) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("saved_at", "blows", "expected"),
+    [
+        (19, [], "(a file was not copied yet)"),
+        (10, [], "file out of service"),
+        (19, [blow(harms.NUISANCE, None, 0, 30, Trait.CUTS_LINKS)], "file out of service"),
+    ],
+)
+def test_failover_may_outrun_a_file_but_a_fetch_must_bring_it(
+    saved_at: float, blows: list[Blow], expected: str
+) -> None:
+    writes = [Write("menu", "a", saved_at, "file"), Write("1", "b", 35)]
+    blows = [*blows, blow(harms.FACT, "a", 20, 40)]
+    assert find(blows, moves=(20,), writes=writes, absences=[Absence(writes[0], 50, True)]) == [expected]
+
+
+def test_summary_counts_the_books_outside_and_within_the_exceptions() -> None:
+    sales = [(10, "a", "1"), (11, "b", "1"), (40, "a", "2"), (41, "a", "3"), (42, "b", "2"), (43, "b", "3")]
+    writes = [Write(str(at), gateway, at, numbers=(number,)) for at, gateway, number in sales]
+    record = Record(
+        blows=[blow(harms.IMPAIRMENT, None, 5, 20, Trait.SPLITS)],
+        writes=writes,
+        audits=[30, 60, 90],
+        absences=[Absence(writes[0], 30, True), Absence(writes[2], 60, True), Absence(writes[3], 60, False)],
+        quarantines=[Quarantine(30, 4, set(), {"10"}), Quarantine(90, 4, {"43"}, set())],
+    )
+    assert summarise([fake_result(1) | {"books": tally(record)}]).splitlines()[2:5] == [
+        "       2  sales out of service (1 within them)",
+        "       2  numbers given twice (1 within them)",
+        "       1  needless quarantines",
+    ]
+
+
+def test_standby_that_was_cut_off_waits_only_while_its_peer_is_away() -> None:
+    cut_off = blow(harms.FACT, "b", 0, 20, Trait.CUTS_OFF)
+    pause = {"browse": [], "buy": [Span(20, 70)]}
+    assert find([cut_off, blow(harms.DEATH, "a", 10, 800)], outages=pause) == [
+        "(writes wait for a gateway that may know more)"
+    ]
+    assert find([cut_off], outages=pause) == ["offline"]
+
+
+@pytest.mark.parametrize(("harm", "expected"), [(harms.IMPAIRMENT, ["moved for nothing"]), (harms.FACT, [])])
+def test_only_a_fault_that_guests_feel_may_move_the_role_to_a_dead_app(harm: Harm, expected: list[str]) -> None:
+    assert find([blow(harms.DEAD_APP, "b", 0, 99), blow(harm, "a", 50, 99)], moves=(50,)) == expected
+
+
+def test_repairs_after_a_wait_come_in_either_order_and_also_at_a_sale() -> None:
+    episodes = [draw_episode(1, number, lab.SITES, replace(lab.PACE, waits=1.0)) for number in range(1, 60)]
+    repairs = [step.faults for episode in episodes for step in episode.steps]
+    assert len({(first.target, last.ends_at_sale) for first, last in repairs}) == 4
+    assert {round(last.end - first.end) for first, last in repairs if not last.ends_at_sale} == set(range(11))
+
+
+@pytest.mark.parametrize("scenario", ["ordinary_day", "ordinary_night"])
+def test_no_ordinary_event_excuses_a_failover(scenario: str) -> None:
+    kinds = [lab.SEASON_SITE.kinds[fault.kind] for step in SCENARIOS[scenario] for fault in step.faults]
+    assert find([blow(kind.harm, None, 0, 99) for kind in kinds], moves=(50,)) == ["moved for nothing"]
 
 
 def test_only_writes_may_wait_and_only_on_a_gateway_that_is_behind() -> None:

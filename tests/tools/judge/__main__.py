@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Sequence
+from dataclasses import replace
 from fnmatch import fnmatch
 from functools import partial
 from pathlib import Path
@@ -32,6 +33,7 @@ def main(arguments: Sequence[str]) -> int:
     options = _parse(arguments)
     what = f"table-{options.seed}" if options.table else options.scenario or options.seed
     name = f"judge-{options.stage}-{options.former or describe_commit()}-{what}"
+    name += "".join(f"-{key}{value}" for key, value in _read_pace(options).items())
     options.out = (
         options.out or REPOSITORY / ".work" / "bench" / "-".join([name, *options.sites, *options.kinds[:3]])
     ).resolve()
@@ -70,21 +72,27 @@ def _play(options: argparse.Namespace, number: int) -> Result:
         importlib.import_module("tests.bench.former").COMMIT = options.former
     if options.table:
         return play_episode(stage.open_pair, _choose_cells(options)[number], options.out)
-    sites = [site for site in stage.SITES if site.name in options.sites or not options.sites]
+    known = [*stage.SITES, *stage.SPECIAL_SITES]
+    sites = [site for site in known if site.name in options.sites]
     if len(sites) < len(options.sites):
-        sys.exit(f"No such site. There are {', '.join(site.name for site in stage.SITES)}.")
-    episode = draw_episode(options.seed, number, sites, stage.PACE)
+        sys.exit(f"No such site. There are {', '.join(site.name for site in known)}.")
+    episode = draw_episode(options.seed, number, sites or stage.SITES, replace(stage.PACE, **_read_pace(options)))
     if options.scenario:
         steps = SCENARIOS[options.scenario]
-        fits = all(fault.kind in episode.site.kinds for step in steps for fault in step.faults)
-        if options.sites and not fits:
-            sys.exit(f"Only the table's site has the scenario {options.scenario}. Leave --sites out.")
-        episode = Episode(options.seed, number, episode.site if fits else stage.TABLE_SITE, steps)
+        kinds = {fault.kind for step in steps for fault in step.faults}
+        fitting = [site for site in (episode.site, *(sites or known)) if kinds <= site.kinds.keys()]
+        if not fitting:
+            sys.exit(f"No such site has the scenario {options.scenario}. Play it in the lab, without --sites.")
+        episode = Episode(options.seed, number, fitting[0], steps)
     if options.kinds:
         if unknown := set(options.kinds) - episode.site.kinds.keys():
             sys.exit(f"The site {episode.site.name} has no {', '.join(unknown)}, but {', '.join(episode.site.kinds)}.")
         episode = Episode(options.seed, number, episode.site, try_kinds(episode.site, options.kinds))
     return play_episode(stage.open_pair, episode, options.out)
+
+
+def _read_pace(options: argparse.Namespace) -> dict[str, float]:
+    return {key: value for key in ("steps", "waits") if (value := getattr(options, key)) is not None}
 
 
 def _choose_cells(options: argparse.Namespace) -> dict[int, Episode]:
@@ -124,6 +132,8 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--scenario", choices=SCENARIOS, help="play these faults instead of drawn ones")
     parser.add_argument("--kinds", nargs="+", default=[], metavar="KIND", help="or each of these faults once")
     parser.add_argument("--sites", nargs="+", default=[], metavar="SITE", help="only these kinds of site")
+    parser.add_argument("--steps", type=int, help="the most steps of a drawn episode")
+    parser.add_argument("--waits", type=float, metavar="SHARE", help="of the steps that make writes wait, from 0 to 1")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="pairs side by side (default: the cores)")
     parser.add_argument("--former", default="", metavar="COMMIT", help="judge this commit instead")
     parser.add_argument("--out", type=Path, metavar="DIR", help="for results and logs (default: below .work/bench)")

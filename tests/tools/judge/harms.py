@@ -16,6 +16,8 @@ SILENT_S = 30.0
 DEATH_IN_MAINTENANCE_S = 7.0
 #: A database may be away this long, for an upgrade, before its absence is a fact.
 DATABASE_GRACE_S = 10.0
+#: A web app may refuse for 30 s, for a restart. The first and the last refusal are each seen up to 5 s late.
+APP_GRACE_S = 40.0
 #: A gateway whose programs have started or resumed counts as able to serve this much later.
 BOOT_S = 10.0
 #: Writes wait this long for an absent gateway that may know more, and ten times as long after its clean stop.
@@ -33,12 +35,12 @@ class Trait(Flag):
     CLEAN_STOP = auto()
     CUTS_LINKS = auto()  #: the gateways hear each other only on the guests' network
     CUTS_LAN = auto()  #: they hear each other only on their own links
+    CUTS_OFF = auto()  #: the gateway has no carrier at all, and knows that it may miss writes
     SPLITS = auto()  #: they hear each other nowhere, and guests reach both
     MAINTENANCE = auto()
     ONE_NETWORK = auto()  #: the guests of the other networks are still served
     SILENCES = auto()  #: the guests' attempts do not reach the gateway
     UPSTREAM = auto()  #: the provider fails both gateways alike
-    FORGES = auto()  #: one guest looks like several who get nothing
 
 
 @dataclass(frozen=True)
@@ -76,6 +78,7 @@ REQUEST = Harm("request", FACT_S, FACT_S, moves="at once")
 #: The gateway knows of it in either role.
 FACT = Harm("fact", FACT_S, FACT_S, SERVICES, "at once")
 DEAD_DATABASE = Harm("dead database", FACT_S, DATABASE_GRACE_S + FACT_S, ("buy",), "at once")
+DEAD_APP = Harm("dead web app", FACT_S, APP_GRACE_S + FACT_S, ("buy",), "at once")
 DEATH = Harm("death", DEATH_S, DEATH_S, SERVICES, "at once", BOOT_S)
 #: Only the guests' traffic or the other gateway shows it.
 SILENT = Harm("silent", SILENT_S, SILENT_S, SERVICES, "trial")

@@ -14,6 +14,7 @@ HEADLINE_S = 30.0
 
 #: Which guests get what they try. None: nobody tries.
 Served = Literal["all", "some", "none"] | None
+OFFLINE = {"offline", "partly_offline"}
 _ONLINE = {"protected", "unprotected"}
 _TRUE: Mapping[Served, set[str]] = {"all": _ONLINE, "some": {"partly_offline"}, "none": {"offline"}, None: _ONLINE}
 
@@ -46,7 +47,7 @@ def list_wrong_headlines(sight: Sight, faults: list[Blow], holder: str, at: floa
     for gateway, state in sight.states.items():
         text = f"at {at:.1f} s, {sight.describe(gateway)}; {during}"
         if state not in _list_right_states(sight, faults, gateway == holder):
-            excuse = _find_excuse(faults)
+            excuse = next((f"no headline shows {fault.kind}" for fault in faults if not fault.harm.visible), "")
             yield Finding(excuse or "wrong headline", text, apart=bool(excuse))
         elif state == "offline" and _is_upstream(faults) and "provider" not in sight.reasons[gateway]:
             yield Finding("provider not named", f"{text}; {sight.reasons[gateway]}")
@@ -57,7 +58,7 @@ def _list_right_states(sight: Sight, faults: list[Blow], is_holder: bool) -> set
     if any(fault.harm in (FACT, DEATH, DEAD_DATABASE) for fault in faults):
         states.discard("protected")
         if sight.served is None:  # a fact needs no guest
-            states |= {"offline", "partly_offline"}
+            states |= OFFLINE
     is_silent = any(Trait.SILENCES in fault.traits for fault in faults)
     is_guess = any(fault.harm.moves == "trial" for fault in faults) and (is_silent or sight.formerly_served < 2)
     if (faults and not is_holder) or (is_guess and sight.served != "all"):
@@ -68,12 +69,3 @@ def _list_right_states(sight: Sight, faults: list[Blow], is_holder: bool) -> set
 def _is_upstream(faults: list[Blow]) -> bool:
     """Return whether nothing but the provider fails, so that both gateways can find that out."""
     return bool(faults) and all(Trait.UPSTREAM in fault.traits for fault in faults)
-
-
-def _find_excuse(faults: list[Blow]) -> str:
-    for fault in faults:
-        if not fault.harm.visible:
-            return f"no headline shows {fault.kind}"
-        if Trait.FORGES in fault.traits:
-            return "a forger looks like several guests"
-    return ""

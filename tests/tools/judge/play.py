@@ -6,11 +6,13 @@ from collections.abc import Callable, Collection
 from typing import Protocol
 
 from .harms import HEALTHY
-from .headlines import HEADLINE_S, Sight, list_wrong_headlines
-from .record import FOREVER, Absence, Blow, Record, Write, other
+from .headlines import HEADLINE_S, OFFLINE, Sight, list_wrong_headlines
+from .record import FOREVER, Absence, Blow, Quarantine, Record, Write, other
 from .schedule import Episode, Fault, Step
 
 POLL_S = 1.0
+#: A repair that waits for a sale follows it within this time.
+SALE_POLL_S = 0.02
 #: While a fault lasts, the headlines are counted this often.
 LOOK_S = 5.0
 #: After the last repair, a pair gets this long to be whole: without a critical alarm, and with every write in service.
@@ -52,7 +54,8 @@ class Pair(Protocol):
     def find_absent(self, writes: Collection[Write]) -> dict[Write, bool]:
         """Return the writes that the active gateway lacks, and for each whether a gateway has it in quarantine."""
 
-    def empty_quarantine(self) -> None: ...
+    def empty_quarantine(self) -> Quarantine | None:
+        """Discard the rows in quarantine, and return what they were; None if there were none."""
 
 
 class Player:
@@ -86,9 +89,9 @@ class Player:
         gateway = self._record.holder
         before = 0.0
         for at, event, number in sorted(events):
-            self._watch(at - before)  # a slow deed, such as a boot, delays all that follow
-            # A cell's faults last equally long in each run, so it never waits for a headline.
-            if at - before >= (HEADLINE_S if self._episode.cell else QUICK_S):
+            wait = self._await_sale if event == 1 and step.faults[number].ends_at_sale else self._watch
+            wait(at - before)  # a slow deed, such as a boot, delays all that follow
+            if at - before >= (HEADLINE_S if step.punctual else QUICK_S):
                 self._check_headlines()
             before = at
             if event == 0:
@@ -109,6 +112,13 @@ class Player:
         last = dealt.get(len(step.faults) - 1)
         self._record.event = last[0] if last else None
 
+    def _await_sale(self, seconds: float) -> None:
+        """Wait for the next confirmed write, or for so long."""
+        end = self._pair.now() + seconds
+        count = len(self._record.writes)
+        while len(self._record.writes) == count and self._pair.now() < end:
+            self._pair.wait(SALE_POLL_S)
+
     def _watch(self, seconds: float) -> None:
         """Wait, and count the headlines once they have had their time."""
         end = self._pair.now() + seconds
@@ -124,10 +134,11 @@ class Player:
         faults = [blow for blow in record.blows if blow.end == FOREVER]
         if any(self._episode.site.kinds[fault.kind].longest_s < HEADLINE_S for fault in faults):
             return
+        limit_s = max([HEADLINE_S, *(fault.harm.buy_s for fault in faults)])
         while sight := self._pair.look():
             now = self._pair.now()
             wrong = list(list_wrong_headlines(sight, faults, record.holder, now))
-            if not wrong or now - self._deed_at >= HEADLINE_S:
+            if not wrong or now - self._deed_at >= limit_s:
                 record.headlines += len(sight.states)
                 record.wrong_headlines += wrong
                 record.logs += [sight.evidence] if wrong else []
@@ -152,7 +163,10 @@ class Player:
                 self._note_alarms()
 
     def _note_alarms(self) -> None:
-        for key in sorted(self._pair.list_critical_alarms()):
+        keys = self._pair.list_critical_alarms()
+        if all(blow.harm in HEALTHY for blow in self._record.blows) and (sight := self._pair.look()):
+            keys |= {f"{gateway} says {state}" for gateway, state in sight.states.items() if state in OFFLINE}
+        for key in sorted(keys):
             self._record.alarms.setdefault(key, self._pair.now())
 
     def _recover(self) -> bool:
@@ -167,9 +181,10 @@ class Player:
             whole = pair.is_serving() and not pair.list_critical_alarms() and all(pair.find_absent(writes).values())
             steady = steady + 1 if whole else 0
         self._note_alarms()
+        if quarantine := pair.empty_quarantine():
+            self._record.quarantines.append(quarantine)
         now = pair.now()
         self._record.audits.append(now)
         self._record.absences += [Absence(write, now, kept) for write, kept in pair.find_absent(writes).items()]
-        pair.empty_quarantine()
         self._healthy = True
         return steady > 0

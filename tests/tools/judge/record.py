@@ -70,7 +70,7 @@ class Move(NamedTuple):
 
 
 class Write(NamedTuple):
-    """A row or file that a gateway has acknowledged.
+    """A row, a deletion or a file that a gateway has acknowledged.
 
     :param numbers: the invoice number and the voucher on a sale's receipt.
     """
@@ -90,6 +90,19 @@ class Absence(NamedTuple):
     quarantined: bool
 
 
+class Quarantine(NamedTuple):
+    """What both gateways had in quarantine after a step.
+
+    :param in_service: the names of its writes that the active gateway had too.
+    :param lacking: those of its other writes, confirmed or not.
+    """
+
+    at: float
+    rows: int
+    in_service: set[str]
+    lacking: set[str]
+
+
 @dataclass(frozen=True)
 class Finding:
     """A violation, or with ``apart`` an outage that no rule can prevent or that the rules demand."""
@@ -106,7 +119,7 @@ class Record:
     :param own_s: see :class:`.schedule.Site`.
     :param event: the last fault of the last step, unless it was refused.
     :param audits: when the judge looked for the absences, after each step.
-    :param alarms: the critical alarms of a healthy site, and when each was first seen.
+    :param alarms: the critical alarms and "offline" headlines of a healthy site, and when each was first seen.
     :param headlines: how many of the gateways' verdicts were compared with what guests got.
     :param looks: how often each verdict was seen while a fault lasted.
     :param messages: the subjects that the operator got, each with its time.
@@ -122,6 +135,7 @@ class Record:
     writes: list[Write] = field(default_factory=list)
     audits: list[float] = field(default_factory=list)
     absences: list[Absence] = field(default_factory=list)
+    quarantines: list[Quarantine] = field(default_factory=list)
     alarms: dict[str, float] = field(default_factory=dict)
     headlines: int = 0
     wrong_headlines: list[Finding] = field(default_factory=list)

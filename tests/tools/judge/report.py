@@ -30,6 +30,10 @@ def format_table(results: list[Result], earlier: list[Result]) -> str:
     lines = [f"| {' | '.join(row)} |" for row in rows]
     if earlier:
         worse = [f"- {new['cell']}: {text}" for old, new in pairs if (text := _describe_growth(old, new))]
+        lines.append("")
+        for key, tolerance in _TOLERANCES.items():
+            count = sum(_has_grown(old, new, key) for old, new in pairs)
+            lines.append(f"- {_COLUMNS[key]}: grown by more than {tolerance} in {count} cells")
         lines += [
             f"\n{len(worse)} of the {sum(old is not new for old, new in pairs)} compared cells are worse.",
             *worse,
@@ -47,8 +51,12 @@ def format_scenario(result: Result) -> str:
     return "\n".join(lines)
 
 
+def _has_grown(old: Result, new: Result, key: str) -> bool:
+    return bool(new["figures"][key] > old["figures"][key] + _TOLERANCES[key])
+
+
 def _describe_growth(old: Result, new: Result) -> str:
-    keys = [key for key, tolerance in _TOLERANCES.items() if new["figures"][key] > old["figures"][key] + tolerance]
+    keys = [key for key in _TOLERANCES if _has_grown(old, new, key)]
     if "pause_s" in keys and new["figures"]["wait_s"]:
         keys.insert(keys.index("pause_s") + 1, "wait_s")
     return "; ".join(f"{_COLUMNS[key]}: {_format_sum([(old, new)], key)}" for key in keys)

@@ -11,6 +11,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from .books import tally
 from .control import compare_with_control, measure
 from .play import NotJudged, Pair, Player
 from .record import Record
@@ -52,6 +53,7 @@ def _sum_up(record: Record) -> Result:
         worst[name] = max(worst.get(name, 0.0), round(outage.span.seconds, 3))
     return {
         "findings": [asdict(finding) for finding in judge(record)],
+        "books": dict(tally(record)),
         "worst_s": worst,
         "headlines": record.headlines,
         "looks": dict(record.looks),
@@ -104,7 +106,7 @@ def list_violations(result: Result) -> list[str]:
 
 
 def summarise(results: list[Result]) -> str:
-    """Return the totals, the violations and what is counted apart by name, and the worst outages."""
+    """Return the totals, the books, the violations and what is counted apart by name, and the worst outages."""
     judged = [result for result in results if "error" not in result]
     faults = [fault.split()[0] for result in judged for fault in result["faults"]]
     lines = [
@@ -112,6 +114,13 @@ def summarise(results: list[Result]) -> str:
         f"{sum(result['seconds'] for result in judged) / 3600:.2f} hours, {len(faults)} faults of {len(set(faults))} "
         f"kinds, {sum(len(result['moves']) for result in judged)} failovers, "
         f"{sum(result.get('headlines', 0) for result in judged)} headlines, {len(results) - len(judged)} not judged"
+    ]
+    books = sum((Counter(result.get("books")) for result in judged), Counter())
+    lines += [
+        f"the books of {books['sales']} confirmed sales, outside the manual's exceptions:",
+        f"{books['out_of_service']:8}  sales out of service ({books['excused_out_of_service']} within them)",
+        f"{books['given_twice']:8}  numbers given twice ({books['excused_given_twice']} within them)",
+        f"{books['needless_quarantines']:8}  needless quarantines",
     ]
     for title, apart in (("violations", False), ("counted apart", True)):
         names = Counter(each["name"] for result in judged for each in result["findings"] if each["apart"] is apart)

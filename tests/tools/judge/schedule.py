@@ -16,6 +16,14 @@ ROLES: tuple[Target, ...] = ("active", "passive")
 NOTICE_S = 10.0
 #: A restarting modem has no carrier for this long. Its line stays down until the repair.
 MODEM_BOOT_S = 5.0
+#: Writes wait if the standby has one of the first faults, and the active gateway gets one of the second.
+#: Each has its weight in the draw.
+_LAGS = {"pull_links": 4, "pull_all": 2, "cut_links": 1, "main_table_locked": 1}
+_FAILURES = {"pull_wan": 4, "pull_lan": 2, "reboot": 2, "power_cut": 1, "stop_agent": 1, "stop_database": 1}
+#: Their repairs are at most this far apart. One that waits for a sale has twice as long.
+REPAIRS_APART_S = 10.0
+#: An ordinary event lasts longer than any rule needs to take it for a fault.
+ORDINARY_S = 45.0
 
 
 @dataclass(frozen=True)
@@ -55,6 +63,7 @@ class Fault:
 
     :param at: s after the step's beginning.
     :param amount: from 0 to 1; it chooses the fault's strength or variant.
+    :param ends_at_sale: its repair comes early, with the first sale after the judge's previous deed.
     """
 
     kind: str
@@ -62,6 +71,7 @@ class Fault:
     at: float
     lasts_s: float
     amount: float = 0.5
+    ends_at_sale: bool = False
 
     @property
     def end(self) -> float:
@@ -74,11 +84,13 @@ class Step:
 
     :param last_sale_at: nobody buys from then until the pair is whole.
     :param rest_s: the time without faults that follows.
+    :param punctual: no fault or repair is put off for a headline.
     """
 
     faults: tuple[Fault, ...]
     last_sale_at: float | None = None
     rest_s: float = 0.0
+    punctual: bool = False
 
 
 @dataclass(frozen=True)
@@ -102,11 +114,13 @@ class Pace:
     :param steps: the most steps of an episode.
     :param repeats: how often the same fault comes at most.
     :param longest_s: of the faults and rests that are drawn to be long.
+    :param waits: the share of the steps that make writes wait, and end that wait by two repairs.
     """
 
     steps: int
     repeats: int
     longest_s: float
+    waits: float = 0.0
 
 
 def draw_episode(seed: int, number: int, sites: list[Site], pace: Pace) -> Episode:
@@ -150,6 +164,8 @@ class _Dealer:
         return self.dice.choice([name for name in names if self._kinds[name].harm is harm] or names)
 
     def draw_step(self, name: str) -> Step:
+        if self._pace.waits and self.dice.random() < self._pace.waits:
+            return self._end_of_a_wait()
         kind = self._kinds[name]
         if kind.alone:
             patterns = [self._once]
@@ -194,6 +210,21 @@ class _Dealer:
         first = self._lasting(first, second.end + max(0.0, -apart_s))
         return Step((first, self._lasting(second, second.lasts_s + max(0.0, apart_s))), second.at - 1)
 
+    def _end_of_a_wait(self) -> Step:
+        """The standby falls behind, and the active gateway fails. Either is repaired first."""
+        lag = self._draw_fault(self._draw_weighted(_LAGS), 0.0, "passive")
+        failure = self._draw_fault(self._draw_weighted(_FAILURES), self.dice.uniform(3, 10), "active")
+        at = failure.at + self.dice.uniform(1, 15)
+        first, last = self.dice.sample([lag, failure], 2)
+        at_sale = self.dice.random() < 0.4
+        apart_s = REPAIRS_APART_S * (2 if at_sale else self.dice.choice([0, self.dice.random(), self.dice.random()]))
+        last = replace(self._lasting(last, at + apart_s - last.at), ends_at_sale=at_sale)
+        return Step((self._lasting(first, at - first.at), last), punctual=True)
+
+    def _draw_weighted(self, weights: Mapping[str, int]) -> str:
+        names = [name for name in weights if name in self._kinds]
+        return self.dice.choices(names, [weights[name] for name in names])[0]
+
     def _chain(self, names: list[str]) -> Step:
         """Each fault strikes the active gateway, soon after the repair of the one before."""
         faults: list[Fault] = []
@@ -225,7 +256,17 @@ def _can_follow(kind: Kind) -> bool:
     return bool(kind.harm.stops) and kind.roles == ROLES and not (kind.whole or kind.alone)
 
 
-#: Fixed episodes, for figures that the manual gives.
+def _list_ordinary_steps(*background: str) -> tuple[Step, ...]:
+    """Return the events of a healthy hotel's day."""
+    names = """not_logged_in outside_login_page checkout blocked_port dns_filter quic_falls_back torrent ipv6_first
+        big_site_down tv_service_down unused_switch_off rush_at_portal"""
+    lasting = [Fault(name, "active", 0.0, ORDINARY_S) for name in background]
+    events = [Fault(name, "active", 0.0, ORDINARY_S) for name in names.split()]
+    events += [Fault("restart_agent", role, 0.0, 0.1) for role in ROLES]
+    return tuple(Step((*lasting, event)) for event in events)
+
+
+#: Fixed episodes.
 SCENARIOS: dict[str, tuple[Step, ...]] = {
     "cable_pulls": tuple(
         Step((Fault(("pull_lan", "pull_lan", "pull_wan", "pull_wan")[number % 4], "active", 0.0, 8.0),))
@@ -234,4 +275,21 @@ SCENARIOS: dict[str, tuple[Step, ...]] = {
     "forged_guest": (Step((Fault("forged_guest", "active", 0.0, 600.0),)),),
     "provider_outage": (Step((Fault("provider_down", "active", 0.0, 600.0),), rest_s=30.0),),
     "empty_hotel": (Step((Fault("empty_night", "active", 0.0, 600.0),)),),
+    "ordinary_day": _list_ordinary_steps(),
+    "ordinary_night": _list_ordinary_steps("night"),
+    "dead_app": (
+        Step((Fault("dead_app", "passive", 0.0, 40.0), Fault("pull_unused_port", "active", 15.0, 20.0)), rest_s=20.0),
+        Step((Fault("dead_app", "active", 0.0, 50.0),)),
+    ),
+    "ends_of_waits": tuple(
+        Step(
+            (Fault(lag, "passive", 0.0, 16.0, amount=0.0), Fault(failure, "active", 8.0, 28.0, ends_at_sale=at_sale)),
+            punctual=True,
+        )
+        for lag, failure, at_sale in (
+            ("pull_links", "pull_wan", False),
+            ("pull_links", "pull_wan", True),
+            ("pull_all", "reboot", False),
+        )
+    ),
 }

@@ -79,4 +79,6 @@ def _build_step(state: tuple[Fault, ...], event: Fault) -> Step:
     """Return a step whose last fault is the event."""
     faults = [replace(fault, lasts_s=min(fault.lasts_s, event.end + AFTERWARDS_S - fault.at)) for fault in state]
     faults.append(event)
-    return Step(tuple(replace(fault, at=REST_S + fault.at - faults[0].at) for fault in faults), rest_s=REST_S)
+    return Step(
+        tuple(replace(fault, at=REST_S + fault.at - faults[0].at) for fault in faults), rest_s=REST_S, punctual=True
+    )

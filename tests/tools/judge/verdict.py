@@ -6,7 +6,18 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from .books import audit
-from .harms import DEATH, DEATH_IN_MAINTENANCE_S, DEATH_S, HARMLESS, MISLEADING, SERVICES, Harm, Service, Trait
+from .harms import (
+    DEAD_APP,
+    DEATH,
+    DEATH_IN_MAINTENANCE_S,
+    DEATH_S,
+    HARMLESS,
+    MISLEADING,
+    SERVICES,
+    Harm,
+    Service,
+    Trait,
+)
 from .record import FOREVER, GATEWAYS, Blow, Finding, Move, Record, Span, merge
 from .waits import list_waits
 
@@ -115,6 +126,8 @@ def _list_bars(outage: Outage, stopping: list[Blow]) -> Iterator[tuple[str, Span
 def _list_causes(record: Record, move: Move) -> list[Blow]:
     """Return the faults for which the role may have left a gateway."""
     lately = [blow for blow in record.blows if blow.span.overlaps(Span(move.at - MOVE_AFTERMATH_S, move.at))]
+    if any(blow.harm is DEAD_APP and blow.strikes(move.target) and move.at < blow.end for blow in lately):
+        lately = [blow for blow in lately if blow.harm.stops]  # nothing less is worth a dead portal
     return [
         blow
         for blow in lately

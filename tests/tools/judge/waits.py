@@ -31,9 +31,9 @@ def may_overrule(record: Record, gateway: str, at: float) -> bool:
 
 
 def _list_waits_after_start(record: Record, gateway: str) -> Iterator[Span]:
-    """Yield when a gateway that was dead itself could not ask the other one for newer writes."""
+    """Yield when a gateway that was dead or cut off itself could not ask the other one for newer writes."""
     for own in record.blows:
-        if own.harm is DEATH and own.strikes(gateway) and not _has_sold_alone(record, gateway, own.start):
+        if _misses_news(own) and own.strikes(gateway) and not _has_sold_alone(record, gateway, own.start):
             for away in filter(own.span.overlaps, _list_times_away(record, other(gateway))):
                 wait_s = CLEAN_STOP_WAIT_S if _list_clean_stops(record, other(gateway), away) else STALE_WAIT_S
                 yield Span(own.end, min(away.end, max(own.end, away.start) + BOOT_S + wait_s))
@@ -73,17 +73,21 @@ def _list_times_away(record: Record, gateway: str) -> list[Span]:
 
 
 def _measure_wait(record: Record, gateway: str, away: Span) -> float:
-    """Return how long a gateway must wait for an absent peer. It knows of a clean stop only if it was running."""
+    """Return how long a gateway must wait for an absent peer. It knows of a clean stop only if it could hear it."""
     own = [blow for blow in record.blows if blow.strikes(gateway) and blow.span.overlaps(away)]
     if any(Trait.NO_COPY in blow.traits for blow in own):
         return FOREVER
-    is_told = _list_clean_stops(record, other(gateway), away) and not any(blow.harm is DEATH for blow in own)
+    is_told = _list_clean_stops(record, other(gateway), away) and not any(map(_misses_news, own))
     return CLEAN_STOP_WAIT_S if is_told else STALE_WAIT_S
 
 
 def _list_clean_stops(record: Record, gateway: str, away: Span) -> list[Blow]:
     stops = (blow for blow in record.blows if Trait.CLEAN_STOP in blow.traits)
     return [blow for blow in stops if blow.strikes(gateway) and blow.span.overlaps(away)]
+
+
+def _misses_news(blow: Blow) -> bool:
+    return blow.harm is DEATH or Trait.CUTS_OFF in blow.traits
 
 
 def _hides_data(blow: Blow, gateway: str) -> bool:

@@ -21,8 +21,9 @@ CREATE TABLE metering (name text PRIMARY KEY, paid boolean NOT NULL);
 CREATE TABLE counter (id int PRIMARY KEY, last int NOT NULL);
 CREATE TABLE invoice (number int PRIMARY KEY, sale text NOT NULL);
 CREATE TABLE unused_voucher (id int PRIMARY KEY);
+CREATE TABLE ticket (id int PRIMARY KEY);
 CREATE TABLE price (id int PRIMARY KEY, article text UNIQUE)"""
-SHARED = ("sale", "counter", "invoice", "unused_voucher", "price")
+SHARED = ("sale", "counter", "invoice", "unused_voucher", "ticket", "price")
 FIRST_REVISION = """
 CREATE TABLE alembic_version (version_num varchar(32) PRIMARY KEY); INSERT INTO alembic_version VALUES ('1')"""
 #: A slow payment holds one of the web server's threads this long.
@@ -39,6 +40,7 @@ _STATEMENTS = {
     "sale": [statement.format("sale") for statement in _ROW],
     "metering": [statement.format("metering") for statement in _ROW],
     "voucher": [_VOUCHER],
+    "ticket": ["DELETE FROM ticket WHERE id = %(name)s::int"],
 }
 
 

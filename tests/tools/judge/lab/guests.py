@@ -3,29 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
-import socket
-import struct
 import threading
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
 
 from sample_app.lab import Lab
-from sample_app.lab.internet import SITE
 
 from ..harms import Service
 from ..headlines import Served
 from ..record import Record, Span, Write, WriteKind
+from .devices import PATIENCE_S, Device, exchange, request, resolve
 from .hotel import DEAD_HOST, Hotel
+from .ledger import STOCK
 from .servers import ECHO_PORT
 
 #: A guest tries this often, whether or not its earlier attempts have ended. That is the precision of an outage.
 INTERVAL_S = 0.4
-#: It gives an attempt up after this time.
-PATIENCE_S = 3.0
 #: Several full packets, so that a wrong MTU shows.
 PAGE_BYTES = 20_000
 #: The guests in the lobby and in the rooms. Each further network has one.
@@ -41,9 +36,13 @@ SLOW_BUYERS = 48
 SLOW_PATIENCE_S = 12.0
 #: A timer that is this late shows that this machine stood still, s.
 STALL_S = 0.5
-_KINDS: dict[str, WriteKind] = {"sale": "sale", "voucher": "sale", "metering": "bulk", "uploads": "file"}
-_RECURSION_DESIRED = 0x0100
-_ADDRESS_QUESTION = struct.pack("!2H", 1, 1)
+_KINDS: dict[str, WriteKind] = {
+    "sale": "sale",
+    "voucher": "sale",
+    "ticket": "sale",
+    "metering": "bulk",
+    "uploads": "file",
+}
 
 
 class Habit(Enum):
@@ -54,13 +53,6 @@ class Habit(Enum):
     NAMES_OUTSIDE = auto()  #: the same, with the provider's resolver
     UDP_ONLY = auto()  #: on devices that have never used TCP
     ASLEEP = auto()  #: and nobody buys
-
-
-@dataclass(frozen=True)
-class Device:
-    name: str
-    address: str
-    router: str
 
 
 class Wish:
@@ -113,9 +105,12 @@ class Guests:
         self._now = now
         self._numbers = itertools.count(1)
         self._names = itertools.count(1)
-        self._tables = itertools.count(100)
+        self._tickets = iter(range(1, STOCK + 1))
+        self._tables = itertools.count(1000)
         self._wishes: list[Wish] = []
         self._logging_in: set[Device] = set()
+        self._hosts = itertools.count(100)
+        self._loop: asyncio.AbstractEventLoop
         self._closing = False
         self._thread = threading.Thread(target=self._run, daemon=True)
 
@@ -128,6 +123,21 @@ class Guests:
     def close(self) -> None:
         self._closing = True
         self._thread.join()
+
+    def add_visitor(self, port: str) -> Device:
+        """Return a new device. What it gets is not judged."""
+        return self._add_device(port, next(self._hosts))
+
+    def repeat(self, attempt: Callable[[], Awaitable[object]], interval_s: float) -> Callable[[], object]:
+        """Begin an attempt at each interval, and return what ends that."""
+
+        async def keep_trying() -> None:
+            async with asyncio.TaskGroup() as attempts:
+                while not self._closing:
+                    attempts.create_task(attempt())
+                    await asyncio.sleep(interval_s)
+
+        return asyncio.run_coroutine_threadsafe(keep_trying(), self._loop).cancel
 
     def are_served(self) -> bool:
         return bool(self._wishes) and all(wish.waited_s() < PATIENCE_S / 2 for wish in self._wishes)
@@ -154,10 +164,11 @@ class Guests:
             asyncio.run(self._live())
 
     async def _live(self) -> None:
+        self._loop = asyncio.get_running_loop()
         routines: list[Callable[[], Awaitable[None]]] = []
         wishes = []
         ports = list(self._layout.routers)
-        for port in ports[:-1] if self._layout.has("table") else ports:
+        for port in ports[:2] if self._layout.has("idle_port") else ports:
             for number in range(CROWD if port in ("lan0", "lan1") else 1):
                 wishes.append(Wish(self._record, "browse", self._now))
                 routines.append(partial(self._browse, self._add_device(port, 60 + number), wishes[-1]))
@@ -172,7 +183,7 @@ class Guests:
         if not self._layout.has("none"):  # a phone whose owner never logs in
             routines.append(partial(self._try_without_login, self._add_device("lan0", 70)))
         async with asyncio.TaskGroup() as attempts:
-            for _ in range(SLOW_BUYERS if self._layout.has("table") else 0):
+            for _ in range(SLOW_BUYERS if self._layout.has("crowd") else 0):
                 attempts.create_task(self._buy_slowly(buyer, wishes[-1]))
             if self._layout.has("sample"):
                 wishes.append(Wish(self._record, "buy", self._now))
@@ -211,25 +222,25 @@ class Guests:
 
     async def _find_address(self, device: Device) -> bool:
         resolver = {Habit.NAMES_AT_GATEWAY: device.router, Habit.NAMES_OUTSIDE: Lab.outside}.get(self.habit)
-        return resolver is None or await _resolve(device, resolver, next(self._names))
+        return resolver is None or await resolve(device, resolver, next(self._names))
 
     async def _call(self, device: Device, wish: Wish) -> None:
         wish.feel(self.habit is Habit.UDP_ONLY)
-        if wish.is_felt and await _exchange(device, Lab.outside, ECHO_PORT, b"hello"):
+        if wish.is_felt and await exchange(device, Lab.outside, ECHO_PORT, b"hello"):
             wish.fulfil()
 
     async def _call_dead_server(self, device: Device) -> None:
         if self.televisions_on:
-            await _request(device, DEAD_HOST, "/")
+            await request(device, DEAD_HOST, "/")
 
     async def _load_page(self, device: Device) -> bool:
         """Return whether a page from outside arrives. A guest who meets the portal instead logs in."""
-        status, page = await _request(device, Lab.outside, f"/{PAGE_BYTES}")
+        status, page = await request(device, Lab.outside, f"/{PAGE_BYTES}")
         if status == 302 and self.selling and device not in self._logging_in:
             self._logging_in.add(device)
             code = "-".join(f"{part:04}" for part in (0, *divmod(next(self._numbers), 10_000)))
             if await self._write(device, f"voucher/{code}"):
-                await _request(device, device.router, "/welcome", f"code={code}")
+                await request(device, device.router, "/welcome", f"code={code}")
             self._logging_in.discard(device)
         return len(page) == PAGE_BYTES
 
@@ -252,6 +263,8 @@ class Guests:
         if not wish.is_felt or not await self._write(device, f"sale/{number}"):
             return
         wish.fulfil()
+        if number % 3 == 0 and (ticket := next(self._tickets, None)):
+            await self._write(device, f"ticket/{ticket}")
         if number % 5 == 0:
             await self._write(device, f"metering/{number}")
         if number % 7 == 0 and self.uploads_paused.acquire(blocking=False):
@@ -270,7 +283,7 @@ class Guests:
     async def _write(self, device: Device, name: str, slowly: bool = False) -> bool:
         path = f"/shop/{name}?slowly" if slowly else f"/shop/{name}"
         patience_s = SLOW_PATIENCE_S if self.crowded else PATIENCE_S
-        status, receipt = await _request(device, device.router, path, "", patience_s=patience_s)
+        status, receipt = await request(device, device.router, path, "", patience_s=patience_s)
         if status != 200 or not receipt:  # a gateway may die between an answer's head and its body
             return False
         gateway, *numbers = receipt.decode().split()
@@ -278,42 +291,8 @@ class Guests:
         return True
 
     async def _try_without_login(self, device: Device) -> None:
-        await _request(device, Lab.outside, "/", port=443)
+        await request(device, Lab.outside, "/", port=443)
 
     async def _forge(self, device: Device) -> None:
         if self.forging:
-            await _request(device, Lab.outside if self._now() % FORGER_PERIOD_S < FORGER_ANSWERED_S else DEAD_HOST, "/")
-
-
-async def _request(
-    device: Device, host: str, path: str, form: str | None = None, port: int = 80, patience_s: float = PATIENCE_S
-) -> tuple[int, bytes]:
-    """Return an answer's status and body; status 0 if there is none in time."""
-    head = f"{'GET' if form is None else 'POST'} {path} HTTP/1.0\r\nHost: {host}\r\nContent-Length: {len(form or '')}"
-    with contextlib.suppress(OSError, IndexError):
-        async with asyncio.timeout(patience_s):
-            reader, writer = await asyncio.open_connection(host, port, local_addr=(device.address, 0))
-            with contextlib.closing(writer):
-                writer.write(f"{head}\r\nContent-Type: application/x-www-form-urlencoded\r\n\r\n{form or ''}".encode())
-                answer = await reader.read()
-        return int(answer.split(maxsplit=2)[1]), answer.partition(b"\r\n\r\n")[2]
-    return 0, b""
-
-
-async def _resolve(device: Device, resolver: str, number: int) -> bool:
-    """Return whether a name resolves that no cache has."""
-    name = b"".join(bytes([len(label)]) + label.encode() for label in f"{number}.{SITE}.".split("."))
-    query = struct.pack("!6H", number % 65536, _RECURSION_DESIRED, 1, 0, 0, 0) + name + _ADDRESS_QUESTION
-    return socket.inet_aton(Lab.outside) in await _exchange(device, resolver, 53, query)
-
-
-async def _exchange(device: Device, host: str, port: int, datagram: bytes) -> bytes:
-    """Return the answer to a new UDP flow; nothing if there is none in time."""
-    with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as line:
-        line.setblocking(False)
-        line.bind((device.address, 0))
-        line.connect((host, port))
-        line.send(datagram)
-        async with asyncio.timeout(PATIENCE_S):
-            return await asyncio.get_running_loop().sock_recv(line, 512)
-    return b""
+            await request(device, Lab.outside if self._now() % FORGER_PERIOD_S < FORGER_ANSWERED_S else DEAD_HOST, "/")

@@ -142,8 +142,10 @@ class Hotel:
         # The outside answers only what a gateway has translated.
         lab.router.ip(f"rule add from {lab.outside} to {GUESTS} blackhole", f"route add blackhole {DEAD_HOST}")
         lab.wan = self.layout.has("static")  # else the settings get no WAN address
-        if self.layout.has("table"):
+        if self.layout.has("crowd"):
             self._stack.enter_context(servers.run_echo(lab))
+        if self.layout.has("season"):
+            servers.add_addresses(lab)
         if self.layout.has("dhcp"):
             self._stack.enter_context(contextlib.closing(Provider(lab))).start()
         if self.layout.has("pppoe"):
@@ -200,7 +202,7 @@ class Hotel:
     def _configure_network(self, gateway: Gateway) -> None:
         """Do what the firmware does at each boot."""
         gateway.namespace.run("nft", "-f", "-", stdin=self.layout.firewall)
-        if self.layout.has("table"):
+        if self.layout.has("crowd"):
             self._stack.enter_context(servers.run_resolver(gateway))
         if self.layout.has("two_providers"):
             gateway.namespace.ip(f"route replace default via {SECOND_PROVIDER} table 200")

@@ -41,7 +41,8 @@ class Layout:
     :param portal: none, the sample firmware's, or a firewall that drops by default.
     :param ports: how many guest ports it has.
     :param extras: what else it has: ``shaping``, ``two_providers``, ``arbiter``, ``ipv6``, ``clocks``, ``direct``.
-        The ``table``'s site has a portal check, resolvers, no backup cable, and only televisions on its last port.
+        A ``crowd`` has resolvers, UDP and slow buyers. With ``idle_port``, nobody is served on the last port.
+        The ``table``'s site has a portal check and no backup cable. The ``season``'s has visitors and many servers.
     :param own_s: see :class:`..schedule.Site`.
     """
 
@@ -96,4 +97,5 @@ LAYOUTS = {
         Layout("arbiter", "own", extras=("arbiter",), own_s=6.0),
     )
 }
-TABLE_LAYOUT = Layout("table", "shared", ports=3, extras=("direct", "table"))
+TABLE_LAYOUT = Layout("table", "shared", ports=3, extras=("direct", "table", "crowd", "idle_port"))
+SEASON_LAYOUT = Layout("season", "own", "default_drop", ports=4, extras=("ipv6", "season", "crowd", "idle_port"))

@@ -17,13 +17,19 @@ _ROWS = "SELECT 'sale/' || name FROM sale WHERE paid UNION ALL SELECT 'metering/
 _VOUCHERS = "SELECT 'voucher/' || code FROM voucher"
 _PRICES = "SELECT 'price/' || id FROM price WHERE id = 1"
 _GAPS = "SELECT generate_series(1, last)::text FROM counter EXCEPT SELECT number::text FROM invoice"
-_QUARANTINED = """SELECT table_name || '/' || coalesce(new_row ->> 'name', new_row ->> 'code', new_row ->> 'id')
-FROM hsmx_cluster.quarantine"""
+#: So many one-time vouchers and tickets are printed.
+STOCK = 3000
+_USED_TICKETS = f"SELECT 'ticket/' || n FROM generate_series(1, {STOCK}) n WHERE n NOT IN (SELECT id FROM ticket)"
+#: Each of the shop's writes inserts or deletes one row that has its name.
+_QUARANTINED = """SELECT table_name || '/' || coalesce(new_row ->> 'name', new_row ->> 'code', key ->> 'id')
+FROM hsmx_cluster.quarantine WHERE table_name IN ('sale', 'metering', 'voucher', 'price', 'ticket')"""
+_KEPT = "SELECT id::text FROM hsmx_cluster.quarantine WHERE state = 'kept' AND schema_name = 'public'"
 
 
 def print_vouchers(gateway: Gateway) -> None:
     with connect(gateway, "hsmx") as connection:
-        connection.execute("INSERT INTO unused_voucher SELECT generate_series(1, 3000)")
+        for table in ("unused_voucher", "ticket"):
+            connection.execute(f"INSERT INTO {table} SELECT generate_series(1, {STOCK})")
 
 
 def list_gaps(gateway: Gateway) -> set[str]:
@@ -36,7 +42,7 @@ def list_in_service(gateway: Gateway, modes: Mapping[str, int]) -> set[str]:
 
     :param modes: of the files whose mode was changed.
     """
-    names = _query(gateway, f"{_ROWS} UNION ALL {_PRICES}") | _query(gateway, _VOUCHERS)
+    names = _query(gateway, f"{_ROWS} UNION ALL {_PRICES} UNION ALL {_USED_TICKETS}") | _query(gateway, _VOUCHERS)
     portal = portal_of(gateway)
     for path in (*portal.glob("pages/*.html"), *portal.glob("uploads/*.html")):
         name = str(path.relative_to(portal))
@@ -53,6 +59,16 @@ def list_in_quarantine(gateway: Gateway) -> set[str]:
         with contextlib.suppress(OSError):
             names.add(path.read_text(errors="replace"))
     return names
+
+
+def list_undecided_ids(gateway: Gateway) -> list[int]:
+    """Return the rows in quarantine that wait for an operator."""
+    return sorted(map(int, _query(gateway, _KEPT)))
+
+
+def list_undecided_names(gateway: Gateway) -> set[str]:
+    """Return the names of the shop's writes among them."""
+    return _query(gateway, f"{_QUARANTINED} AND state = 'kept' AND operation <> 'update'")
 
 
 def would_sell(gateway: Gateway) -> bool:

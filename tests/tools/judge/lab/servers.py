@@ -14,6 +14,23 @@ from sample_app.lab import Gateway, Lab
 
 #: The port of QUIC.
 ECHO_PORT = 443
+#: Further addresses of the lab's server. A name behind a content network has several.
+SITES = [f"198.51.100.{host}" for host in range(128, 158)]
+BIG_SITE = [f"198.51.100.{host}" for host in range(160, 166)]
+TV_SERVICE = [f"198.51.100.{host}" for host in range(170, 174)]
+LOGIN_PAGE = "198.51.100.180"
+#: Nobody answers at these.
+GONE = [f"198.51.100.{host}" for host in range(192, 255)]
+_ADDRESSES = f"""table ip world {{
+    set down {{ type ipv4_addr; elements = {{ {", ".join(GONE)} }}; }}
+    chain lose {{ type filter hook prerouting priority raw; ip daddr @down drop; }}
+    chain serve {{
+        type nat hook prerouting priority dstnat;
+        ip daddr 198.51.100.128/26 meta l4proto tcp dnat to {Lab.outside}:80
+        ip daddr 198.51.100.128/26 dnat to {Lab.outside}
+    }}
+}}
+"""
 _WEBHOOK_ADDRESS = ("10.0.0.50", 8080)
 #: A webhook with default options, on the lab's client.
 WEBHOOK = Target("night", "webhook", "http://{}:{}/".format(*_WEBHOOK_ADDRESS))
@@ -23,6 +40,10 @@ _DNSMASQ = "dnsmasq --keep-in-foreground --conf-file=/dev/null --pid-file= --log
 class _Echo(DatagramRequestHandler):
     def handle(self) -> None:
         self.wfile.write(self.rfile.read())
+
+
+def add_addresses(lab: Lab) -> None:
+    lab.router.run("nft", "-f", "-", stdin=_ADDRESSES)
 
 
 def run_echo(lab: Lab) -> contextlib.AbstractContextManager[None]:

@@ -16,31 +16,37 @@ import psycopg
 
 from flask_hsmx_cluster.control import ControlClient
 from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.replication.storage.quarantine_filter import MAX_IDS
 from sample_app.lab import Gateway, Lab, LabError
 from sample_app.lab.guest import until
 from sample_app.lab.privileges import GROUP, WEB_UID
+from tests.support.waiting import within
 
 from ..headlines import Sight
 from ..play import NotJudged, Repair
-from ..record import Record, Write
+from ..record import Quarantine, Record, Write
 from ..schedule import Episode, Fault, Pace, Site
 from . import ledger, servers
+from .devices import PATIENCE_S
 from .faults import FAULTS
-from .guests import PATIENCE_S, Guests
+from .guests import Guests
 from .hotel import Hotel, open_hotel, portal_of
-from .layouts import LAYOUTS, TABLE_LAYOUT
+from .layouts import LAYOUTS, SEASON_LAYOUT, TABLE_LAYOUT
 from .machine import Machine, Refused
 
-PACE = Pace(steps=3, repeats=3, longest_s=10.0)
-_LAYOUTS = {**LAYOUTS, TABLE_LAYOUT.name: TABLE_LAYOUT}
-*SITES, TABLE_SITE = [
+PACE = Pace(steps=3, repeats=3, longest_s=10.0, waits=0.25)
+_LAYOUTS = {**LAYOUTS, SEASON_LAYOUT.name: SEASON_LAYOUT, TABLE_LAYOUT.name: TABLE_LAYOUT}
+*SITES, SEASON_SITE, TABLE_SITE = [
     Site(name, {kind: each.kind for kind, each in FAULTS.items() if each.fits(layout)}, layout.own_s)
     for name, layout in _LAYOUTS.items()
 ]
+#: Episodes are drawn for these only on request.
+SPECIAL_SITES = [SEASON_SITE, TABLE_SITE]
 #: In an almost empty directory, the few files lost at a power-off would count as a mass deletion.
 _PAGES = [f"pages/{number}.html" for number in range(50)]
 _LOOK_INTERVAL_S = 0.1
 _STATUS_TIMEOUT_S = 1.5
+_REJOIN_S = 20.0
 _LOG_CHARACTERS = 60_000
 
 
@@ -185,11 +191,25 @@ class LabPair:
         kept = set().union(*map(ledger.list_in_quarantine, self._gateways.values() if absent else ()))
         return {write: write.name in kept for write in absent}
 
-    def empty_quarantine(self) -> None:
-        for gateway in self._gateways.values():
+    def empty_quarantine(self) -> Quarantine | None:
+        within(_REJOIN_S, self._is_in_step)  # the standby fills its quarantine when it rejoins
+        gateways = self._gateways.values()
+        if not (rows := sum(len(ledger.list_undecided_ids(gateway)) for gateway in gateways)):
+            return None
+        names = set().union(*map(ledger.list_undecided_names, gateways))
+        in_service = ledger.list_in_service(self._gateways[self._record.holder], self._modes)
+        for gateway in gateways:
             with contextlib.suppress(ClusterError):
-                if ids := [row["id"] for row in gateway.call("quarantine")["rows"]]:
-                    gateway.call("discard", ids=ids)
+                self._record.logs.append(f"At {self.now():.1f} s, {gateway.name} has {gateway.call('quarantine')}")
+                ids = ledger.list_undecided_ids(gateway)
+                for first in range(0, len(ids), MAX_IDS):
+                    gateway.call("discard", ids=ids[first : first + MAX_IDS])
+        return Quarantine(self.now(), rows, names & in_service, names - in_service)
+
+    def _is_in_step(self) -> bool:
+        with contextlib.suppress(ClusterError):
+            return bool(self._gateways[self._record.holder].call("status")["data"]["synchronous"])
+        return False
 
     def _watch_holders(self) -> None:
         while not self._closed.wait(_LOOK_INTERVAL_S):

@@ -145,6 +145,16 @@ def pull_links(scene: Scene) -> Iterator[None]:
 
 
 @fault
+def pull_all(scene: Scene) -> Iterator[None]:
+    lan = faults.KINDS["lan_cable"]
+    scene.operate(lan.begin)
+    _set_links(scene.world, up=False)
+    yield from pull_wan(scene)
+    _set_links(scene.world, up=True)
+    scene.operate(lan.end)
+
+
+@fault
 def only_disk_full(scene: Scene) -> Iterator[None]:
     """The node store and the database share it."""
     machine = scene.machine

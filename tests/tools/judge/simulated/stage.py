@@ -118,8 +118,11 @@ TABLE_SITE = Site(
         **_kinds(Kind(harms.NUISANCE, traits=Trait.HOLDS_COPY), "tariffs_locked large_write migrated_alone"),
         "join_without_copy": Kind(harms.NUISANCE, traits=Trait.HOLDS_COPY | Trait.NO_COPY),
         "slow_portal": Kind(harms.IMPAIRMENT, traits=Trait.HOLDS_COPY),
+        "pull_all": Kind(harms.FACT, ("passive",), traits=Trait.HOLDS_COPY | Trait.CUTS_OFF),
     },
 )
+#: Episodes are drawn for these only on request.
+SPECIAL_SITES = [TABLE_SITE]
 
 
 @contextlib.contextmanager
@@ -216,7 +219,7 @@ class SimulatedPair:
         return {write: int(write.name) in kept for write in writes if int(write.name) in absent}
 
     def empty_quarantine(self) -> None:
-        """Do nothing: the simulated quarantine raises no alarm."""
+        """Do nothing: the simulated quarantine raises no alarm, and gets only rows that the active gateway lacks."""
 
     def close(self) -> None:
         for service in list(self._offline_since):

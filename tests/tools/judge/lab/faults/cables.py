@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import random
 import sys
 import time
 
-from ...harms import FACT, IMPAIRMENT, MISLEADING, NUISANCE, SILENT, Trait
-from ...schedule import MODEM_BOOT_S
+from ...harms import FACT, HARMLESS, IMPAIRMENT, MISLEADING, NUISANCE, SILENT, Trait
+from ...schedule import MODEM_BOOT_S, REPAIRS_APART_S
 from .. import delay_line
 from .. import hostile_guest as attacker
 from ..layouts import SECOND_PROVIDER
@@ -36,6 +37,26 @@ def pull_sync(machine: Machine) -> None:
 @fault(NUISANCE)
 def pull_backup(machine: Machine) -> None:
     _pull(machine, "backup")
+
+
+@fault(NUISANCE, whole=True, alone=True, traits=Trait.HOLDS_COPY | Trait.CUTS_LINKS)
+def pull_links(machine: Machine) -> None:
+    for cable in _list_links(machine):
+        _pull(machine, cable)
+
+
+@fault(FACT, role="passive", alone=True, traits=Trait.HOLDS_COPY | Trait.CUTS_OFF)
+def pull_all(machine: Machine) -> None:
+    """A technician tidies the rack. The cables go out and in again one by one, each time in any order."""
+    dice = random.Random(machine.amount)
+    cables = list(machine.lab.cables)
+    pause_s = machine.choose([0.0, 0.0, 2.0, REPAIRS_APART_S]) / len(cables)
+    for cable in dice.sample(cables, len(cables)):
+        machine.lab.faults.pull(machine.gateway, cable)
+        time.sleep(pause_s)
+    for cable in dice.sample(cables, len(cables)):
+        machine.on_undo(machine.lab.faults.plug, machine.gateway, cable)
+        machine.on_undo(time.sleep, pause_s)
 
 
 @fault(SILENT, traits=Trait.SILENCES)
@@ -68,9 +89,9 @@ def cut_sync_in(machine: Machine) -> None:
     machine.cut("sync", directions=["in"])
 
 
-@fault(NUISANCE, whole=True, alone=True)
+@fault(NUISANCE, whole=True, alone=True, traits=Trait.HOLDS_COPY | Trait.CUTS_LINKS)
 def cut_links(machine: Machine) -> None:
-    machine.cut("sync", "backup")
+    machine.cut(*_list_links(machine))
 
 
 @fault(NUISANCE, whole=True, alone=True)
@@ -131,7 +152,7 @@ def hostile_guest(machine: Machine) -> None:
     machine.start(sys.executable, "-m", attacker.__name__, *names, lab.virtual_ip, says_ready=True)
 
 
-@fault(IMPAIRMENT, whole=True, alone=True, traits=Trait.FORGES)
+@fault(HARMLESS, whole=True, alone=True)
 def forged_guest(machine: Machine) -> None:
     machine.guests.forging = True
     machine.on_undo(setattr, machine.guests, "forging", False)
@@ -173,6 +194,10 @@ def hung_switch(machine: Machine) -> None:
     """The switch of all guest networks keeps its carriers, and passes nothing."""
     for each in (machine.peer(), machine):
         each.cut(*machine.lab.lans)
+
+
+def _list_links(machine: Machine) -> list[str]:
+    return [cable for cable in ("sync", "backup") if cable in machine.lab.cables]
 
 
 def _pull(machine: Machine, cable: str) -> None:

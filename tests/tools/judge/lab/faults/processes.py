@@ -13,7 +13,7 @@ from flask_hsmx_cluster.errors import ClusterError
 from sample_app.lab import wait_for_roles
 from sample_app.lab.namespace import run
 
-from ...harms import DEAD_DATABASE, DEATH, IMPAIRMENT, INVISIBLE_TO_BUYERS, NUISANCE, SILENT, Trait
+from ...harms import DEAD_APP, DEAD_DATABASE, DEATH, IMPAIRMENT, INVISIBLE_TO_BUYERS, NUISANCE, SILENT, Trait
 from ..hotel import MONITOR, send_signal
 from ..machine import Machine, Refused, fault
 from .operators import settings
@@ -106,6 +106,12 @@ def kill_any(machine: Machine) -> None:
 def kill_web(machine: Machine) -> None:
     _kill(machine, "gunicorn")
     machine.on_undo(machine.start_programs)
+
+
+@fault(DEAD_APP, alone=True)
+def dead_app(machine: Machine) -> None:
+    """Nothing starts it again."""
+    kill_web(machine)
 
 
 @fault(INVISIBLE_TO_BUYERS, longest_s=5)

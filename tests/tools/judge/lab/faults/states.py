@@ -16,17 +16,11 @@ from .. import firmware
 from ..guests import Habit
 from ..hotel import connect
 from ..machine import Machine, fault
-from .cables import pull_last_guest_port, pull_sync
+from .cables import pull_last_guest_port
 
 #: The standby needs several seconds for this many rows.
 _LARGE_WRITE_ROWS = 200_000
 _MIGRATION_TIMEOUT_S = 180
-
-
-@fault(NUISANCE, needs="table", whole=True, traits=Trait.HOLDS_COPY | Trait.CUTS_LINKS)
-def pull_links(machine: Machine) -> None:
-    """This site has no backup cable."""
-    pull_sync(machine)
 
 
 @fault(NUISANCE, role="passive", needs="table", traits=Trait.HOLDS_COPY)
@@ -99,7 +93,7 @@ def dead_server(machine: Machine) -> None:
     machine.on_undo(setattr, machine.guests, "televisions_on", False)
 
 
-@fault(IMPAIRMENT, needs="table")
+@fault(IMPAIRMENT, needs="idle_port")
 def pull_unused_port(machine: Machine) -> None:
     pull_last_guest_port(machine)
 
