@@ -470,5 +470,7 @@ TAKEOVERS = Table(
 )
 #: Has a row while this gateway has returned the role, and no failover to it has worked since.
 FAILED_TAKEOVER = Table("failed_takeover", MetaData(), Column("failed", Boolean, nullable=False))
+#: The ports on which either gateway has ever served a guest.
+PORTS_WITH_GUESTS = Table("ports_with_guests", MetaData(), Column("port", String, primary_key=True))
 #: Has a row while the peer is away after a clean stop, with writes that this gateway may lack.
 AWAITED_REBOOT = Table("awaited_reboot", MetaData(), Column("awaited", Boolean, nullable=False))

@@ -51,6 +51,9 @@ class SlowStore:
     def data_freshness(self) -> DataFreshness:
         return DataFreshness()
 
+    def ports_with_guests(self) -> frozenset[str]:
+        return frozenset()
+
     def has_failed_takeover(self) -> bool:
         return False
 

@@ -40,6 +40,7 @@ class NodeStore:
     known: DataFreshness = field(default_factory=DataFreshness)
     macs: dict[str, str] = field(default_factory=dict)
     failed_takeover: bool = False
+    ports_with_guests: frozenset[str] = frozenset()
     full: bool = False  #: the disk is full, and every write fails
 
     def require_space(self) -> None:
@@ -66,6 +67,10 @@ class NodeStore:
 
     def count_takeover(self) -> None:
         self.require_space()
+
+    def add_ports_with_guests(self, ports: frozenset[str]) -> None:
+        self.require_space()
+        self.ports_with_guests |= ports
 
     def set_failed_takeover(self, failed: bool) -> None:
         self.require_space()

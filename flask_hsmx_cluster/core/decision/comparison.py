@@ -13,6 +13,7 @@ from .model import (
     NOT_FORWARDING,
     REFUSED,
     UPLINK_DOWN,
+    WEB_APP_DOWN,
     Cause,
     CauseKind,
     Heartbeat,
@@ -34,9 +35,11 @@ class Loss(NamedTuple):
     guests: int
     all_ports: bool
     forwarding: bool
-    ports_with_hosts: int
+    ports_with_guests: int
     database: bool
     room_for_sales: bool
+    web_app: bool
+    ports_with_hosts: int
     checks: int
     ports: int
     facts: int
@@ -51,13 +54,18 @@ def weigh(core: Core, causes: frozenset[Cause], lost: Collection[str] = ()) -> L
         for (name, port), report in zip(core.ports.items(), core.peer_ports(), strict=False)
         if report.strangers or port.hears_other_hosts(core.now)
     }
+    with_guests = core.guest_ports.with_guests()
+    if core.is_peer_app_down:  # a port without any sign of life is not worth the portal
+        with_guests = core.guest_ports.ever_served() or with_hosts
     return Loss(
         guests=count_guests(core, dead & in_use),
         all_ports=bool(dead) and dead >= list_guest_ports(core),
         forwarding=NOT_FORWARDING in causes,
-        ports_with_hosts=len(dead & with_hosts),
+        ports_with_guests=len(dead & with_guests),
         database=DATABASE_DOWN in causes,
         room_for_sales=DISK_FULL in causes,
+        web_app=WEB_APP_DOWN in causes,
+        ports_with_hosts=len(dead & with_hosts),
         checks=total_weight(select(causes, CHECKS)),
         ports=len(dead),
         facts=total_weight(select(causes, FACTS)),
@@ -75,7 +83,7 @@ def cuts_all_guests_off(core: Core, causes: frozenset[Cause]) -> bool:
     if NOT_FORWARDING in causes and not core.doubts.served_ports():  # forwarding may be off only in part
         return True
     dead = find_dead_ports(core, causes)
-    return bool(dead) and dead >= (core.doubts.served_ports(IN_USE_S) or list_guest_ports(core))
+    return bool(dead) and dead >= (core.doubts.served_ports(IN_USE_S) or core.guest_ports.with_guests())
 
 
 def would_peer_sell(core: Core, peer: Heartbeat) -> bool:
@@ -84,11 +92,11 @@ def would_peer_sell(core: Core, peer: Heartbeat) -> bool:
     if (peer.causes - mine) & {REFUSED, Cause(CauseKind.NO_REFERENCE)} or peer.causes & {DATABASE_DOWN, DISK_FULL}:
         return False
     lost = find_ports_lost_with(core, peer) | core.lan.ports_without_peer()
-    return weigh(core, peer.causes, lost) < weigh(core, mine | {DATABASE_DOWN})
+    return not core.is_peer_app_down and weigh(core, peer.causes, lost) < weigh(core, mine | {DATABASE_DOWN})
 
 
 def list_guest_ports(core: Core) -> set[str]:
-    return {*core.plan.ports, *core.plan.further_ports} - core.lan.uplinks
+    return core.guest_ports.all()
 
 
 def find_dead_ports(core: Core, causes: Collection[Cause]) -> set[str]:

@@ -21,6 +21,7 @@ from .failback import Failback
 from .failure_detection import PortMonitor, StallTracker
 from .faults import FaultRules, Move
 from .graceful_restart import Restart
+from .guest_ports import GuestPorts
 from .health import Health
 from .model import (
     JUST_STARTED,
@@ -67,6 +68,7 @@ class Core:
     why: str = JUST_STARTED
     maintenance: bool = False
     app_works: bool = False  #: the web app answers, and its database needs no migration
+    is_peer_app_down: bool = False  #: of the two web apps, only this active gateway's answers
     health: Health = field(default_factory=Health)
     paths: dict[str, PathEvidence] = field(default_factory=dict)
     ports: dict[str, PortEvidence] = field(default_factory=dict)
@@ -88,6 +90,7 @@ class Core:
     newest: NewestData = field(init=False)
     takeover: Takeover = field(init=False)
     lan: PortMonitor = field(init=False)
+    guest_ports: GuestPorts = field(init=False)
     doubts: Doubts = field(init=False)
     faults: FaultRules = field(init=False)
     stalls: StallTracker = field(init=False)
@@ -111,6 +114,7 @@ class Core:
         self.newest = NewestData(self)
         self.takeover = Takeover(self)
         self.lan = PortMonitor(self)
+        self.guest_ports = GuestPorts(self)
         self.doubts = Doubts(self)
         self.faults = FaultRules(self)
         self.stalls = StallTracker(self)
@@ -183,6 +187,9 @@ class Core:
                 self.lan.on_uplinks_found(event)
             case events.TrafficObserved():
                 self.doubts.on_traffic(event)
+                self.guest_ports.on_served(self.doubts.served_ports())
+            case events.PortsServed():
+                self.guest_ports.on_served(event.ports)
             case events.GuestsChecked():
                 self.doubts.on_guests_checked(event)
             case events.Refused():
@@ -193,6 +200,7 @@ class Core:
                 self.passive.take_over(event)
             case events.AppChecked():
                 self.app_works = event.works
+                self.is_peer_app_down = event.is_peer_down
             case events.FailbackBlocked():
                 self.preference.blocked = event.why
             case events.SettingsExpected():
@@ -236,6 +244,7 @@ class Core:
         if self.heartbeat_due:
             self._next_beat = max(self._next_beat + self.plan.timing.interval_s, now)
             self.lan.step()
+            self.guest_ports.step()
             self.doubts.update()
             self.faults.step()
             if self.role is Role.PASSIVE and REFUSED in self.health.causes and now >= self.passive.yield_until:

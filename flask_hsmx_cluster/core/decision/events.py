@@ -83,6 +83,13 @@ class HealthReport:
 
 
 @dataclass(slots=True)
+class PortsServed:
+    """The node store or the peer says that guests were once served on these ports."""
+
+    ports: frozenset[str]
+
+
+@dataclass(slots=True)
 class UplinksFound:
     """The ports by which guests' packets leave, or would leave. :class:`Carrier` reports their carriers."""
 
@@ -159,6 +166,7 @@ class AppChecked:
     """Whether this gateway's web app answers, and its database needs no migration."""
 
     works: bool
+    is_peer_down: bool = False  #: the passive peer's web app does not answer, while this gateway's does
 
 
 @dataclass(slots=True)
@@ -287,6 +295,7 @@ Event = (
     | CloneHeard
     | ProbeNotSent
     | HealthReport
+    | PortsServed
     | UplinksFound
     | TrafficObserved
     | GuestsChecked
@@ -374,6 +383,13 @@ class ReserveTerms:
     """Reserve the term counters up to ``upto`` on disk; answered by :class:`TermsReserved`."""
 
     upto: int
+
+
+@dataclass(slots=True)
+class RecordPortsWithGuests:
+    """Store the ports on which either gateway has ever served a guest."""
+
+    ports: frozenset[str]
 
 
 @dataclass(slots=True)
@@ -494,6 +510,7 @@ Effect = (
     | ExtendAddressLease
     | Announce
     | ReserveTerms
+    | RecordPortsWithGuests
     | RecordFailedTakeover
     | PromoteData
     | KeepData

@@ -3,10 +3,28 @@
 Each gateway remembers how it last served, and sends that as its :class:`.Position`. An active gateway's writes wait for
 a peer whose position shows that it may know more. That peer then compares the data itself (:class:`.DataCompared`). The
 wait ends when this gateway has fetched what it lacks, has given the role back, or overrules the peer.
+
+Two states say what the gateways may lack of each other:
+
+=================  ===================================================  ========================================
+state              meaning                                              effect
+=================  ===================================================  ========================================
+``Lack.NOTHING``   This gateway has every confirmed write, or has       It writes as soon as it is active.
+                   overruled the peer.
+``Lack.NEWS``      It has started, stalled or been cut off, and has     Writes wait, unless it has served alone.
+                   not heard the peer since.
+``Lack.WRITES``    The peer may have confirmed writes alone.            Writes wait, if the positions agree.
+``Lack.COPY``      Its first copy is unfinished.                        Writes wait without an end.
+``Lead.UNKNOWN``   This gateway is active, or has not compared yet.     The positions decide.
+``Lead.ROWS``      It is passive, and has rows that the peer lacks.     The peer hands over, or fetches them.
+``Lead.FILES``     The peer lacks only files or bulk rows.              A peer that sells keeps the role.
+``Lead.NONE``      The peer has all its rows, or has overruled them.    The peer need not wait.
+=================  ===================================================  ========================================
 """
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
@@ -30,6 +48,24 @@ REBOOT_FACTOR = 10
 _URGENT = (HandoverReason.STOP, HandoverReason.HEALTH)
 
 
+class Lack(Enum):
+    """What this gateway may lack of the peer's."""
+
+    NOTHING = auto()
+    NEWS = auto()
+    WRITES = auto()
+    COPY = auto()
+
+
+class Lead(Enum):
+    """What the peer lacks of this passive gateway's. If writes never wait, all data counts as rows."""
+
+    UNKNOWN = auto()
+    ROWS = auto()
+    FILES = auto()
+    NONE = auto()
+
+
 class NewestData:
     """Orders this gateway's data and the peer's."""
 
@@ -39,13 +75,8 @@ class NewestData:
         self.served = core.start.served
         #: the data may be older than the peer's
         self.behind = core.plan.data and core.start.behind
-        #: this gateway has joined, and its first copy is unfinished
-        self.lacks_copy = core.plan.data and core.start.lacks_copy
-        #: on the passive gateway: the peer need not wait for any of its rows
-        self.has_delivered = False
-        self._is_newer = False
-        #: the peer may have confirmed writes that this gateway lacks
-        self._may_lack = not core.start.claim and (core.start.adopt is None or core.start.writes_waited)
+        self._lack = _find_lack_at_start(core)
+        self._lead = Lead.UNKNOWN
         self._has_followed = False
         #: this gateway has followed the peer, and its database has not been writable since
         self.is_unwritten = False
@@ -55,8 +86,17 @@ class NewestData:
         self._peer_stopped_at = core.began if core.start.awaits_reboot else -NEVER
 
     @property
+    def lacks_copy(self) -> bool:
+        return self._lack is Lack.COPY
+
+    @property
+    def has_delivered(self) -> bool:
+        """Whether the peer need not wait for any row of this passive gateway."""
+        return self._lead in (Lead.FILES, Lead.NONE)
+
+    @property
     def position(self) -> Position:
-        if self._is_newer:
+        if self._lead in (Lead.ROWS, Lead.FILES):
             return Position.NEWER
         return self.served or (Position.BEHIND if self.behind else Position.IN_STEP)
 
@@ -72,7 +112,7 @@ class NewestData:
 
     def writes_wait(self) -> bool:
         """Return whether this gateway is active, but keeps its database read-only for a peer that may know more."""
-        return (self._may_lack or self.lacks_copy) and self.core.role is Role.ACTIVE
+        return self._lack is not Lack.NOTHING and self.core.role is Role.ACTIVE
 
     def wait_ends_at(self) -> float:
         """Return when this gateway overrules the peer, in seconds on the boot clock."""
@@ -84,13 +124,13 @@ class NewestData:
 
     def awaits_reboot(self) -> bool:
         """Return whether the peer was stopped cleanly with writes that this gateway may lack."""
-        return self._may_lack and self._peer_stopped_at > -NEVER
+        return self._lack is not Lack.NOTHING and self._peer_stopped_at > -NEVER
 
     def is_standby_starting_alone(self) -> bool:
         """Return whether this former standby needs proof that its ports pass frames before it claims."""
         core = self.core
         is_early = core.now < core.passive.boot_until + core.plan.timing.stale_wait_s
-        return self._may_lack and self.served is None and core.peer is None and is_early
+        return self._lack is not Lack.NOTHING and self.served is None and core.peer is None and is_early
 
     def is_peer_newer(self) -> bool:
         """Return whether the peer has writes that this gateway lacks, and this gateway has accepted none."""
@@ -107,7 +147,7 @@ class NewestData:
         peer = self.core.peer
         if peer is None or peer.listening or not self.writes_wait():
             return False
-        return self.is_peer_newer() and self._can_peer_deliver() and not self._can_peer_serve()
+        return self.is_peer_newer() and self._can_peer_deliver() and not self.can_peer_serve()
 
     def delays_stop(self, has_peer_files: bool) -> bool:
         """Return whether the peer lacks writes of this active gateway, and could get them before its clean stop."""
@@ -130,7 +170,7 @@ class NewestData:
         peer = core.peer
         if not core.plan.data or not core.plan.peer:
             return False
-        if peer is None:
+        if peer is None or self._lack is Lack.NEWS:
             return self.position < Position.ALONE
         is_unfit = peer.maintenance or peer.causes - core.health.causes - {DATABASE_DOWN}
         if peer.synchronous and is_unfit and self._has_followed and not (peer.listening or self.lacks_copy):
@@ -138,11 +178,16 @@ class NewestData:
         return self._rank(peer) >= min(max(self.position, Position.SERVED), Position.ALONE)
 
     def on_copy_completed(self) -> None:
-        self.lacks_copy = False
+        if self.lacks_copy:
+            self._lack = Lack.WRITES
+
+    def _set_lack(self, lack: Lack) -> None:
+        if not self.lacks_copy:  # no message replaces the first copy
+            self._lack = lack
 
     def _end_wait(self, in_doubt: bool) -> None:
         core = self.core
-        self._may_lack = self.lacks_copy = False
+        self._lack = Lack.NOTHING
         self._peer_stopped_at = -NEVER
         if in_doubt or (core.peer is not None and (core.peer.role is Role.PASSIVE or self.served is Position.ALONE)):
             self.behind = in_doubt
@@ -164,14 +209,17 @@ class NewestData:
     def on_heartbeat(self, beat: Heartbeat, before: Heartbeat | None) -> None:
         """Record what a message says about the peer's writes."""
         core = self.core
+        if self._lack is Lack.NEWS:
+            self._lack = Lack.WRITES
         if core.role is Role.PASSIVE and beat.role is Role.ACTIVE:
             self._on_active_peer(beat)
         if not self.is_strict():
             return
         if core.role is Role.PASSIVE and beat.role is Role.ACTIVE:
-            self._may_lack = self.behind
+            self._set_lack(Lack.WRITES if self.behind else Lack.NOTHING)
         elif core.role is Role.PASSIVE and beat.synchronous:  # a handover has delivered the rest
-            self._may_lack = self.behind = False
+            self._set_lack(Lack.NOTHING)
+            self.behind = False
         if beat.synchronous or beat.role is Role.ACTIVE:
             self._forgotten = Position.BEHIND
         elif before and core.contact_since == core.now and _has_forgotten_term(before, beat):
@@ -186,19 +234,28 @@ class NewestData:
         core = self.core
         if beat.synchronous:
             self.served = None
-            self._is_newer = self._may_lack = self.lacks_copy = False
+            self._lack = Lack.NOTHING
+            self._drop_lead()
         self._has_followed |= core.phase is not Phase.LISTENING
         was_behind = self.behind
-        self.behind = core.plan.data and not beat.synchronous and not self._is_newer
+        self.behind = core.plan.data and not beat.synchronous and self.position is not Position.NEWER
         if self.behind and not was_behind:
             core.send(MessageType.BEAT)  # the peer's commits wait for this acknowledgement
 
     def on_data_compared(self, event: DataCompared) -> None:
-        if self.core.role is Role.PASSIVE:
-            self._is_newer = event.newer is True
-            self.has_delivered |= self.is_strict() and (event.newer is False or event.delivered)
-            if event.newer is False:
-                self.served = None
+        if self.core.role is Role.ACTIVE:
+            return
+        if self.is_strict() and (event.newer is False or event.delivered):
+            self._lead = Lead.FILES if event.newer else Lead.NONE
+        elif event.newer:
+            self._lead = Lead.ROWS
+        else:
+            self._drop_lead()
+        if event.newer is False:
+            self.served = None
+
+    def _drop_lead(self) -> None:
+        self._lead = Lead.NONE if self.has_delivered else Lead.UNKNOWN
 
     def on_follower_report(self, caught_up: bool) -> None:
         if caught_up:  # the peer has set its unreplicated writes aside, so this gateway's data is current
@@ -209,30 +266,40 @@ class NewestData:
 
     def on_stall(self) -> None:
         """Note that the peer may have written alone while this gateway stood still."""
-        self._may_lack |= self.is_strict() and self.served is None
+        if self.is_strict() and self._lack is Lack.NOTHING and self.served is None:
+            self._lack = Lack.NEWS
+
+    def on_cut_off(self) -> None:
+        """Note that this passive gateway's own cables explain the silence, so the peer may be writing alone."""
+        if self.is_strict() and self._lack is Lack.NOTHING:
+            self._lack = Lack.NEWS
+            self.behind |= self.served is None
 
     def on_role_granted(self, delivered: bool) -> None:
         """End a term by a handover. The peer may write at once if it has every confirmed write."""
         if self.is_strict() and not self.writes_wait():
-            self.has_delivered = delivered
+            self._lead = Lead.NONE if delivered else Lead.UNKNOWN
             self.served = Position.SERVED if delivered else max(self.position, Position.ALONE)
 
     def on_claim(self, grant: Heartbeat | None) -> None:
         """Start a term, and decide whether its writes wait."""
         core = self.core
-        self._is_newer = self.has_delivered = False
+        self._lead = Lead.UNKNOWN
         self.is_unwritten = self.served is None and core.term != core.start.adopt
         if not self.is_strict():
-            self._may_lack &= not self._has_followed or core.faults.began_in_doubt()
+            if self._has_followed and not core.faults.began_in_doubt():
+                self._set_lack(Lack.NOTHING)
         elif grant and grant.motive not in _URGENT:
-            self._may_lack = False
+            self._set_lack(Lack.NOTHING)
             self.behind &= grant.motive is not HandoverReason.DATA
         elif core.peer is not None:
             self._awaited_at = core.now
         self._update_own_position()
 
     def forget_peer(self) -> None:
-        self.behind = self._is_newer = self._may_lack = self.lacks_copy = self.has_delivered = False
+        self.behind = False
+        self._lack = Lack.NOTHING
+        self._lead = Lead.UNKNOWN
 
     # With each heartbeat of the active gateway -----------------------------------------------------------
 
@@ -242,8 +309,10 @@ class NewestData:
         if core.active.handover is not None or core.renewed_at is None:
             return
         self._update_own_position()
+        if core.peer and core.peer.synchronous and not self.writes_wait():
+            return  # the peer's rows have arrived, and it would not get the sales made since
         is_due = self.is_peer_newer() or (self.awaits_peer() and self._can_peer_deliver() and not self._can_compare())
-        if is_due and core.now - self._offered_at >= RETRY_INTERVAL_S and self._can_peer_serve():
+        if is_due and core.now - self._offered_at >= RETRY_INTERVAL_S and self.can_peer_serve():
             self._offered_at = core.now
             core.active.begin_handover(HandoverReason.DATA, forced=True)  # the peer has nothing to confirm
 
@@ -273,7 +342,7 @@ class NewestData:
         since = core.now - core.plan.timing.path_down_s
         return any(path.path.direct and (path.heard_at or -NEVER) > since for path in core.paths.values())
 
-    def _can_peer_serve(self) -> bool:
+    def can_peer_serve(self) -> bool:
         """Return whether guests lose nothing if the peer gets the role."""
         core = self.core
         peer = core.peer
@@ -282,6 +351,7 @@ class NewestData:
         is_blocked = any(  # a switch port passes nothing for a while after its carrier has come up
             port.hears_other_hosts(core.now) and not (report.strangers or report.answered or report.peer_seen)
             for port, report in zip(core.ports.values(), core.peer_ports(), strict=False)
+            if port.port not in core.guest_ports.idle()
         )
         if is_blocked:
             return False
@@ -293,6 +363,13 @@ class NewestData:
             and not (core.faults.began_in_doubt() or core.lan.ports_without_peer())
             and core.faults.check_damping.allows(core.now)
         )
+
+
+def _find_lack_at_start(core: Core) -> Lack:
+    start = core.start
+    if core.plan.data and start.lacks_copy:
+        return Lack.COPY
+    return Lack.NOTHING if start.claim or (start.adopt and not start.writes_waited) else Lack.NEWS
 
 
 def _has_started(peer: Heartbeat) -> bool:

@@ -215,6 +215,8 @@ class Passive:
         if self.granted:
             self._accept_grant(self.granted)
             return
+        if core.peer_at and not core.is_peer_fresh() and core.guest_ports.have_all_lost_carrier(since=core.peer_at):
+            core.newest.on_cut_off()
         if self.probing:
             self._step_probe_round(self.probing)
             return

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from ..decision.events import GuestsChecked, TrafficObserved
+from ..decision.events import GuestsChecked, PortsServed, TrafficObserved
 from ..decision.model import Cause
 from ..health.ports import PortJson
 from ..health.snapshot import Snapshot
@@ -76,7 +76,7 @@ class HeartbeatService(Protocol):
     def report_health(self, cause: Cause, bad: bool, age_s: float = 0.0) -> None:
         """Report the result of a health check that began ``age_s`` ago."""
 
-    def report_guests(self, observation: TrafficObserved | GuestsChecked) -> None:
+    def report_guests(self, observation: TrafficObserved | GuestsChecked | PortsServed) -> None:
         """Report what guests get from this gateway while it is active."""
 
     def report_app(self, works: bool) -> None:

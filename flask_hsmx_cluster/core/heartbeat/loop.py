@@ -129,6 +129,7 @@ class HeartbeatLoop:
         self._terms = (1, 0)
         self._peer_macs: dict[str, str] = {}
         self._failed_takeover = False
+        self._ports_with_guests: frozenset[str] = frozenset()
         self._reapply_failed = ""
         self._reference_check_at = 0.0
         #: Called on a thread of its own when this gateway has been replaced in the cluster.
@@ -217,6 +218,7 @@ class HeartbeatLoop:
             self._terms = reserve_initial_terms(self.writer)
         self._peer_macs = self.writer.store.peer_macs()
         self._failed_takeover = self.writer.store.has_failed_takeover()
+        self._ports_with_guests = self.writer.store.ports_with_guests()
         devices = ensure_virtual_devices(membership, ports)
         lease = create_address_lease(membership, self._requests, ports, devices)
         if is_first and not membership.claim:
@@ -244,7 +246,7 @@ class HeartbeatLoop:
             report = events.HealthReport(cause, bad, age_s)
             self.call(lambda: self._runtime.dispatch(report) if self._runtime else None)
 
-    def report_guests(self, observation: events.TrafficObserved | events.GuestsChecked) -> None:
+    def report_guests(self, observation: events.TrafficObserved | events.GuestsChecked | events.PortsServed) -> None:
         self.call(lambda: self._runtime.dispatch(observation) if self._runtime else None)
 
     def report_app(self, works: bool) -> None:
@@ -491,6 +493,7 @@ class HeartbeatLoop:
             on_direct_datagram=self.on_direct_datagram,
         )
         self._monitor.watch_added_addresses(core.role is not Role.ACTIVE)
+        runtime.dispatch(events.PortsServed(self._ports_with_guests))
         for name, index in runtime.link_index.items():
             link = kernel_links.get(name)
             runtime.dispatch(events.Carrier(name, link is not None and link.carrier))

@@ -413,6 +413,9 @@ class NodeRuntime:
                     self._announce(effect.again)
                 case events.ReserveTerms():
                     self._reserve_terms(effect.upto)
+                case events.RecordPortsWithGuests():
+                    write = partial(self.writer.store.add_ports_with_guests, effect.ports)
+                    self.writer.submit_with_retry("ports_with_guests", write)
                 case events.RecordFailedTakeover():
                     write = partial(self.writer.store.set_failed_takeover, effect.failed)
                     self.writer.submit_with_retry("failed_takeover", write)

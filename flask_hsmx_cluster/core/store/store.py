@@ -336,6 +336,7 @@ class NodeStore:
             clear_optional_table(session, m.SETTINGS_TRIAL)
             self.terms.reset_if_exhausted(session)
             self.takeovers.forget(session)
+            clear_optional_table(session, m.PORTS_WITH_GUESTS)
         self.file.truncate_wal()
 
     def joining(self) -> tuple[Revision, str, int] | None:
@@ -519,6 +520,15 @@ class NodeStore:
     def count_takeover(self) -> None:
         """Count a takeover by this gateway."""
         self.takeovers.add(self.node_id)
+
+    def ports_with_guests(self) -> frozenset[str]:
+        with self.file.session() as session:
+            return frozenset(port for (port,) in read_rows_of_optional_table(session, m.PORTS_WITH_GUESTS))
+
+    def add_ports_with_guests(self, ports: frozenset[str]) -> None:
+        with self.file.session() as session:
+            for port in ports:
+                insert_into_optional_table(session, m.PORTS_WITH_GUESTS, port=port)
 
     def has_failed_takeover(self) -> bool:
         """Return whether this gateway has returned the role, and no failover to it has worked since."""
