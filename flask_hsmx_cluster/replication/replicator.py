@@ -324,8 +324,9 @@ class Replicator:
     def promote(self, request: failover_api.Promote) -> failover_api.Promotion:
         synchronous = commits_wait = False
 
-        def await_commit_mode() -> None:
+        def prepare_first_write() -> None:
             nonlocal commits_wait
+            self._assign_server_run_number(connection)
             commits_wait = synchronous and self.commits.await_waiting_commits()
 
         with self._promoter_lock:
@@ -336,7 +337,7 @@ class Replicator:
                 self.commits.request(connection, True)
             try:
                 fork = promotion.promote(
-                    connection, sequences, request.term, request.until_s, self._applied, await_commit_mode
+                    connection, sequences, request.term, request.until_s, self._applied, prepare_first_write
                 )
             except DatabaseFailure as error:
                 text = Sentence("Shared data is read-only on the active gateway. %(why)s", why=error.message)
@@ -375,7 +376,6 @@ class Replicator:
             promotion.prepare_handover_statements(self.connection())
             return {"renewed": True}
         self.continuity.accept_restored_database_if_due(self.connection(), self.setup)
-        self._assign_server_run_number()  # before any write, so that the peer can detect a restore
         promoted = self.promote(failover_api.Promote(term=request.term, until_s=request.until_s))
         mode = self.get_commit_mode(failover_api.GetCommitMode(term=request.term))
         return {"renewed": False, "term": request.term, "lsn": promoted["lsn"], "synchronous": mode["synchronous"]}
@@ -398,14 +398,10 @@ class Replicator:
 
     @handles(worker_api.ConfirmWrites)
     def confirm_writes(self, request: worker_api.ConfirmWrites) -> worker_api.WriteConfirmation:
+        writable = schema.is_writable(self.connection())  # a test write before the promotion never reaches the peer
         began = time.monotonic()
-        ok = self._wait_for_confirmation(request.patience_s, bulk=True)
-        took_s = time.monotonic() - began
-        return {
-            "confirmed": ok,
-            "took_s": took_s,
-            "writable": schema.is_writable(self.connection()),
-        }
+        confirmed = writable and self._wait_for_confirmation(request.patience_s, bulk=True)
+        return {"confirmed": confirmed, "took_s": time.monotonic() - began, "writable": writable}
 
     def _wait_for_confirmation(self, patience_s: float, bulk: bool) -> bool:
         slot = subscriptions.get_slot_name(SUBSCRIPTION, self.setup.peer_id)
@@ -428,19 +424,17 @@ class Replicator:
 
     @handles(failover_api.SetSynchronous)
     def set_synchronous(self, request: failover_api.SetSynchronous) -> failover_api.CommitModeChange:
-        if request.on:  # the peer must receive the number of this server run before any synchronous write
-            self._assign_server_run_number()
         self.commits.request(self.connection(), request.on)
         return {"on": request.on}
 
-    def _assign_server_run_number(self) -> None:
+    def _assign_server_run_number(self, connection: Connection) -> None:
         """Assign a new identifying (incarnation) number after each start of this process or of the server.
 
-        The number is replicated to the peer.
+        The peer must receive the number. It resumes at the position of the promotion, so never call this earlier.
         """
         with self._incarnation_lock:
-            if not self._has_incarnation or not timelines.has_server_run_number(self.connection()):
-                timelines.assign_server_run_number(self.connection(), self.setup.node_id)
+            if not self._has_incarnation or not timelines.has_server_run_number(connection):
+                timelines.assign_server_run_number(connection, self.setup.node_id)
                 self._has_incarnation = True
 
     # -- periodic work -----------------------------------------------------------------------------------------
@@ -457,7 +451,7 @@ class Replicator:
         self._stalls.observe((), boot_time_s())
         if not promotion.complete_promotion(connection, setup.scope, setup.peer_id):
             return
-        self._assign_server_run_number()
+        self._assign_server_run_number(connection)
         if self._sequences is not None:
             self._sequences = self._sequences.refreshed(connection)
             self._sequences.publish_positions(connection)
@@ -524,7 +518,7 @@ class Replicator:
                 Sentence("The active gateway's database is not writable yet."),
                 Sentence("The gateway retries automatically."),
             )
-        self._assign_server_run_number()
+        self._assign_server_run_number(connection)
         [(term, lsn, bulk_lsn, own_lsn, peer_id)] = connection.execute(
             "SELECT term, coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text, "
             "coalesce(own_lsn, '0/0')::text, peer_id FROM hsmx_cluster.node"

@@ -68,7 +68,7 @@ def test_server_run_number_is_recorded_before_commits_become_synchronous(pair: P
     replicator.set_synchronous(SetSynchronous(on=False))
     gateway.close()
     replicator.close()
-    assert (before, after, again) == ((0,), (1,), (1,))
+    assert (before, after, again) == ((1,), (1,), (1,))
 
 
 def power_fails(*_: object) -> None:

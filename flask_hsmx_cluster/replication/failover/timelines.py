@@ -13,6 +13,8 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Final, NamedTuple
 
+from psycopg import sql
+
 from ...core.i18n.sentence import Sentence
 from ..postgres.connections import Connection, fetch_first_value
 
@@ -28,9 +30,12 @@ ON CONFLICT (single) DO UPDATE SET started = excluded.started, began_lsn = exclu
 WHERE life.started <> excluded.started"""
 _NUMBERED: Final = """SELECT EXISTS (SELECT FROM hsmx_cluster.life
     WHERE started = pg_postmaster_start_time() AND numbered_lsn >= began_lsn)"""
-_NUMBER: Final = b"""INSERT INTO hsmx_cluster.incarnation (node_id, seq, incarnation)
-SELECT %s, coalesce(max(seq), 0) + 1, gen_random_uuid() FROM hsmx_cluster.incarnation WHERE node_id = %s"""
-_NUMBER_STANDS: Final = b"UPDATE hsmx_cluster.life SET numbered_lsn = pg_current_wal_insert_lsn()"
+# A promotion must not wait for the disk. The first acknowledged commit flushes these two.
+_NUMBER: Final = """SET LOCAL synchronous_commit = off;
+INSERT INTO hsmx_cluster.incarnation (node_id, seq, incarnation)
+SELECT {0}, coalesce(max(seq), 0) + 1, gen_random_uuid() FROM hsmx_cluster.incarnation WHERE node_id = {0}"""
+_NUMBER_STANDS: Final = b"""SET LOCAL synchronous_commit = off;
+UPDATE hsmx_cluster.life SET numbered_lsn = pg_current_wal_insert_lsn()"""
 _IS_NOTED: Final = b"""UPDATE hsmx_cluster.life SET unnoted_lsn = NULL, follower_lsn = '0/0'
 WHERE unnoted_lsn IS NOT NULL OR follower_lsn <> '0/0'"""
 _NOTE: Final = b"UPDATE hsmx_cluster.life SET follower_lsn = %s WHERE follower_lsn <> %s"
@@ -70,7 +75,7 @@ def has_server_run_number(connection: Connection) -> bool:
 def assign_server_run_number(connection: Connection, node_id: str) -> None:
     """Give the server's current run a new identifying (incarnation) number, and record its WAL position."""
     record_start_lsn(connection)
-    connection.execute(_NUMBER, (node_id, node_id))
+    connection.execute(sql.SQL(_NUMBER).format(node_id))
     connection.execute(_NUMBER_STANDS)
 
 
