@@ -109,7 +109,7 @@ class Guests:
         self._tables = itertools.count(1000)
         self._wishes: list[Wish] = []
         self._logging_in: set[Device] = set()
-        self._hosts = itertools.count(100)
+        self._hosts = itertools.count(101)
         self._loop: asyncio.AbstractEventLoop
         self._closing = False
         self._thread = threading.Thread(target=self._run, daemon=True)
