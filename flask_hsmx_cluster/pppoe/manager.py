@@ -14,6 +14,8 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ..core.decision.events import GuestsChecked
+from ..core.decision.model import CheckResult
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.health.status import provides
@@ -43,6 +45,8 @@ REPORT_RETRY_INTERVAL_S = 10.0
 REPORT_INTERVAL_S = 30.0
 #: The passive gateway asks for the sessions and checks its ports this often, in seconds.
 STANDBY_INTERVAL_S = 5.0
+#: Seconds that a connection gets to dial after an operator has connected it again.
+REDIAL_S = 20.0
 _SESSIONS_UNKNOWN = Sentence("This gateway does not know which PPPoE sessions it must end after a failover.")
 
 
@@ -67,6 +71,7 @@ class PPPoEManager(AgentPart, Manager):
         self._services = services
         self._states: dict[str, str] = {}
         self._sent_sessions: list[Session] = []
+        self._held_until = 0.0
         self._retry_at = 0.0
         self._sent_at = float("-inf")
         #: Since when this gateway is passive with an enabled connection; None otherwise.
@@ -115,6 +120,7 @@ class PPPoEManager(AgentPart, Manager):
         for row in rows:
             self._record_state_change(row)
         self._states = {row["name"]: row["state"] for row in rows}
+        self._report_disconnect()
         if report := self._services.get_participant_report(PPPOE):
             self._last.own = _merge(self._last.own, [read(Session, session) for session in report.get("sessions", ())])
         connections = self._list_enabled_connections()
@@ -131,6 +137,17 @@ class PPPoEManager(AgentPart, Manager):
                 self._services.set_up()
         self._save_sessions()
         return f"{sum(row['state'] == 'up' for row in rows)} of {len(rows)} up"
+
+    def _report_disconnect(self) -> None:
+        """Bar trials while an operator has disconnected the uplink, because a failover would dial again."""
+        connections = self._list_enabled_connections()
+        uplinks = [one for one in connections if one.default_route] or connections
+        if {self._states.get(one.name) for one in uplinks} == {"held"}:
+            self._held_until = boot_time_s() + REDIAL_S
+            self._heartbeat.report_guests(GuestsChecked(PPPOE_JOB, CheckResult.FAILS_ON_BOTH))
+        elif self._held_until and (not uplinks or boot_time_s() >= self._held_until):
+            self._held_until = 0.0
+            self._heartbeat.report_guests(GuestsChecked(PPPOE_JOB, CheckResult.PASSES))
 
     def proofs(self) -> Iterator[Proof]:
         if not self._list_enabled_connections() or self._cluster.role() != "passive":

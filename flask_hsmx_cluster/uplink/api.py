@@ -30,8 +30,8 @@ declare_alarms(
     "networks",
     #: The kernel can't run the uplink test. Fix: Load the named kernel modules.
     AlarmKind("uplink", Sentence("uplink test")),
-    #: Critical: three formerly served guests get no answer, or one while the uplink test fails. Warning: fewer or new
-    #: guests get none, or the test fails and no served guest refutes it. Fix: Check what the alarm names.
+    #: Critical: the site is dark, or a formerly served guest gets no answer while the uplink test fails. Warning: no
+    #: guest was answered since then, or the test fails and no served guest refutes it. Fix: Check what the alarm names.
     AlarmKind(
         "uplink_*",
         Sentence("way to the internet from %(name)s", name=""),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import StrEnum
 from typing import NamedTuple, TypeVar
 
@@ -51,6 +52,31 @@ class Flow(NamedTuple):
 
 #: Flows, each with the time of its last attempt or answer, in seconds on the boot clock.
 Flows = dict[Flow, float]
+#: Destinations, each with the time of its last answer. Those that answered through the peer have minus infinity.
+Destinations = dict[Destination, float]
+
+
+class Attempt(NamedTuple):
+    """A flow that a guest has tried in vain, once or repeatedly. ``has_left`` says that the gateway passed it on."""
+
+    flow: Flow
+    first_at: float
+    last_at: float
+    has_left: bool = False
+
+
+def clip(attempts: Iterable[Attempt], since: float) -> list[Attempt]:
+    """Return the part of each attempt that came after a success."""
+    return [one if one.first_at >= since else one._replace(first_at=since) for one in attempts if one.last_at > since]
+
+
+def measure_waits(attempts: Iterable[Attempt]) -> dict[bytes, tuple[float, float]]:
+    """Return the times of each guest's first and last attempt."""
+    waits: dict[bytes, tuple[float, float]] = {}
+    for one in attempts:
+        first_at, last_at = waits.get(one.flow.source, (one.first_at, one.last_at))
+        waits[one.flow.source] = min(first_at, one.first_at), max(last_at, one.last_at)
+    return waits
 
 
 def remember(memory: dict[_Key, _Value], key: _Key, value: _Value) -> None:

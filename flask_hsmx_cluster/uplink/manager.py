@@ -27,7 +27,7 @@ from .findings import build_outage_alarm, build_warning, summarise_tests
 from .model import Step, UplinkTestResult, find_dialled_port, list_guest_paths
 from .peer_api import MAX_RETRACED, ExchangeUplinkReports, UplinkReport
 from .tracer import Tracer
-from .watch import PathWatch, is_line_answering
+from .watch import PathWatch
 
 UPLINK_JOB = "uplink"
 #: Seconds between uplink tests: normally, and while a path's result is still uncertain.
@@ -229,10 +229,12 @@ class UplinkManager(AgentPart, Manager):
         if self._problem is not None and watches:
             text = Sentence("The guests' way to the internet cannot be tested. %(why)s", why=self._problem.message)
             yield Alarm("uplink", "warning", text, self._problem.remedy)
-        failing = sorted((watch for watch in watches if watch.has_failing_guests(now)), key=lambda one: one.is_offline)
+        failing = sorted(
+            (watch for watch in watches if watch.has_failing_guests(now)), key=lambda one: bool(one.outage)
+        )
         outages = {watch.path.port: watch for watch in failing}  # the last of a port counts
         for watch in outages.values():
-            yield build_outage_alarm(watch, is_line_answering(watches, now))
+            yield build_outage_alarm(watch)
         for watch in watches:
             if watch.path.port not in outages and (step := watch.find_lasting_fault(now)):
                 yield build_warning(step, watch)

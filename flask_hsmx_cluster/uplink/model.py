@@ -25,6 +25,7 @@ class Step(StrEnum):
 
     CARRIER = "carrier"  #: the uplink has a carrier
     ROUTER = "router"  #: the uplink's router answers ARP
+    SESSION = "session"  #: a PPPoE session or a DHCP lease has brought a route
     ROUTE = "route"  #: the kernel routes a guest's packet to the uplink
     LOCAL_ROUTE = "local_route"  #: the gateway's own packets to a guest leave through the guests' port
     ARP = "arp"  #: the gateway answers a guest's ARP request
@@ -79,9 +80,6 @@ class GuestInternetPath:
         """
         network = self.address.network
         return network[0 if network.version == 4 else _IPV6_GUEST % network.num_addresses].packed
-
-    def has_guest(self, address: bytes) -> bool:
-        return len(address) == len(self.guest) and any(ip_address(address) in network for network in self.networks)
 
     @property
     def is_negotiated(self) -> bool:

@@ -74,19 +74,25 @@ class LostGuest:
 
 @dataclass(frozen=True)
 class NetworkSample:
-    """Some guests of one path who were ever served, and some of them who get nothing now."""
+    """Some guests of one path who were ever served, and some of them who get nothing now.
+
+    :param lacks_names: they are offline because the resolver at the shared address is silent.
+    :param captured: some guests who have met the portal, and have not logged in since.
+    """
 
     key: str
     known: _Addresses
     lost: Annotated[tuple[LostGuest, ...], max_length(MAX_SAMPLE)]
     is_offline: bool
     awaits_answer: bool = False
+    lacks_names: bool = False
+    captured: _Addresses = ()
 
 
 class ShareServedGuests(PeerRequest[None], name="served_guests", timeout_s=3.0):
     """Name some guests whom the active gateway serves, by kind of flow, and some of their destinations.
 
-    This replaces the previous sample. Version 0.4 knows only the first two arguments.
+    This replaces the previous sample. Version 0.4 knows only the first two arguments. Only 0.5 sends ``dead``.
     """
 
     connecting: _Addresses

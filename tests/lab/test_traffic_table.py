@@ -139,6 +139,7 @@ def test_udp_is_new_until_its_first_answer_and_dns_always(
         guest.sendto(b"?", server.getsockname())
         answer(server, guest)
     assert table.read_changes() == ({number: {kind}} if kind is Kind.LOOKUP else {})
+    assert (table.delivered_at > 0) == (kind is Kind.DATAGRAM)
 
 
 def test_servfail_is_no_good_news(lab: Lab, table: TrafficTable) -> None:
@@ -197,6 +198,15 @@ def test_guests_who_are_served_through_a_bridge_are_good_news(lab: Lab, table: T
         wait_until(lambda: connect(lab, 4))
         wait_until(lambda: table.read_changes() == {0: {Kind.CONNECTION}}, timeout_s=2)
     wait_until(lambda: connect(lab, 4) and connect(lab, 6))
+
+
+@pytest.mark.parametrize("version", [4, 6])
+def test_a_refusal_from_outside_proves_the_line_but_serves_nobody(lab: Lab, table: TrafficTable, version: int) -> None:
+    with open_line(lab, version) as line:
+        line.connect_ex((SERVERS[version], 444))
+    wait_until(lambda: list_sets_with_guest(table, version) == {"left"}, timeout_s=2)
+    assert table.read_changes() == {int(version == 6): {Kind.PING}}
+    assert table.delivered_at > 0
 
 
 def test_an_old_connection_is_no_good_news(lab: Lab, table: TrafficTable) -> None:

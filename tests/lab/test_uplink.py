@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.uplink.traffic import PATIENCE_S
+from flask_hsmx_cluster.uplink.traffic import PERSISTENCE_S
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.forming import connect_uplink
 from tests.support.waiting import wait_until
@@ -133,6 +133,6 @@ def test_a_failed_test_and_a_pinging_guest_move_the_role_and_name_the_fault(comm
             wait_until(
                 lambda: browse(lab) and get_outage(active).get("until") == "served", lambda: f"{get_outage(active)}"
             )
-            assert get_outage(active)["ms"] >= 1000 * PATIENCE_S, "it counts the time before the trial"
+            assert get_outage(active)["ms"] >= 1000 * PERSISTENCE_S, "it counts the time before the trial"
             wait_until(lambda: "could not serve" in alarms(active).get("uplink_lan0", ""))
         wait_until_calm(lab)

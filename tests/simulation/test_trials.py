@@ -11,6 +11,9 @@ from flask_hsmx_cluster.core.heartbeat.status import alarms
 from .traffic import UPLINK, Internet
 from .world import World, active
 
+#: The seconds within which a trial helps: the test finds the first fault, and the second makes the site dark.
+HELPED_S = {"blocked": 10, "unanswered": 30}
+
 
 def form_hotel(data: bool = False, preferred: str = "") -> tuple[World, Internet]:
     world = World(1, data=data, replicates=data)
@@ -93,7 +96,7 @@ def test_failed_test_does_not_bar_the_failover_for_a_fact() -> None:
 def test_guests_without_answers_get_a_trial_of_the_other_gateway(fault: str) -> None:
     world, internet = form_hotel(data=True)
     getattr(internet, fault).add("a")
-    world.run(10)
+    world.run(HELPED_S[fault])
     assert internet.serves_everybody(), world.log
     world.run(40)
     assert len(world.terms) == 2, world.log
@@ -110,7 +113,7 @@ def test_trial_that_does_not_help_comes_back_and_is_not_repeated() -> None:
 
 
 @pytest.mark.parametrize("fault", ["blocked", "unanswered"])
-@pytest.mark.parametrize("outage_s", [9, 14, 40])
+@pytest.mark.parametrize("outage_s", [9, 29, 40])
 def test_outage_of_the_provider_does_not_disarm_the_pair(fault: str, outage_s: int) -> None:
     world, internet = form_hotel(data=True)
     internet.unanswered.update("ab")
@@ -119,7 +122,7 @@ def test_outage_of_the_provider_does_not_disarm_the_pair(fault: str, outage_s: i
     world.run(10)
     assert not list_warned(world)
     getattr(internet, fault).update(active(world))
-    world.run(15)
+    world.run(HELPED_S[fault])
     assert internet.serves_everybody(), world.log
 
 
@@ -144,7 +147,7 @@ def test_port_that_dies_during_an_outage_of_the_provider_loses_the_role_for_good
 def test_outage_of_the_provider_does_not_undo_a_trial_that_has_helped() -> None:
     world, internet = form_hotel()
     internet.unanswered.add("a")
-    world.run(10)
+    world.run(30)
     internet.unanswered.add("b")
     world.run(40)
     internet.unanswered.remove("b")
@@ -166,9 +169,9 @@ def test_flapping_line_causes_two_trials_in_ten_minutes() -> None:
     world, internet = form_hotel()
     for _ in range(10):
         internet.unanswered.update("ab")
-        world.run(30)
+        world.run(38)
         internet.unanswered.clear()
-        world.run(30)
+        world.run(22)
     assert len(world.terms) == 5, world.log
 
 
@@ -181,7 +184,7 @@ def test_gateway_that_alone_failed_guests_gets_a_trial_when_the_other_fails_them
     internet.blocked.clear()
     assert list_warned(world) == ["a", "b"]
     getattr(internet, fault).add("a")
-    world.run(15)
+    world.run(HELPED_S[fault])
     assert internet.serves_everybody(), world.log
 
 
@@ -331,11 +334,11 @@ def test_guests_who_come_to_a_port_that_died_at_night_are_served() -> None:
     assert world.serving() == ["b"], world.log
 
 
-def test_one_guest_with_forged_addresses_causes_two_failovers_at_most() -> None:
+def test_one_guest_with_forged_addresses_and_short_silences_causes_no_failover() -> None:
     world, internet = form_hotel()
     internet.forging = True
     world.run(600)
-    assert 1 <= len(world.terms) - 1 <= 2, world.log
+    assert len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize("late_s", [0.3, 0.6])

@@ -10,6 +10,7 @@ from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.faults import Move
 from flask_hsmx_cluster.core.decision.model import (
+    DISK_FULL,
     NOT_FORWARDING,
     UPLINK_DOWN,
     Cause,
@@ -28,6 +29,7 @@ from tests.tools.guarantees.cores import DATABASE, MAC, NOW, make_plan
 LAN0, LAN1 = (Cause(CauseKind.NO_CARRIER, index) for index in range(2))
 REFERENCE = Cause(CauseKind.NO_REFERENCE)
 DISK = Cause(CauseKind.DISK)
+DARK = Traffic("lan0", False, 3, 3, is_dark=True, is_offline=True)
 PASSIVE = Heartbeat(MessageType.BEAT, Role.PASSIVE, ports=(PortReport(MAC, carrier=True, answered=True),) * 2)
 
 
@@ -77,19 +79,19 @@ def test_fact_moves_the_role_unless_a_served_network_is_lost(mine, theirs, serve
 
 
 @pytest.mark.parametrize(
-    ("trying", "unanswered", "check", "move"),
+    ("trying", "is_dark", "check", "move"),
     [
-        (9, 2, CheckResult.PASSES, None),
-        (3, 3, CheckResult.PASSES, Move.TRIAL),
-        (0, 0, CheckResult.FAILS_HERE, None),
-        (1, 0, CheckResult.FAILS_HERE, Move.TRIAL),
-        (9, 9, CheckResult.FAILS_ON_BOTH, None),
+        (9, False, CheckResult.PASSES, None),
+        (3, True, CheckResult.PASSES, Move.TRIAL),
+        (0, False, CheckResult.FAILS_HERE, None),
+        (1, False, CheckResult.FAILS_HERE, Move.TRIAL),
+        (9, True, CheckResult.FAILS_ON_BOTH, None),
     ],
 )
-def test_trial_needs_several_guests_or_one_and_a_failed_test(trying, unanswered, check, move) -> None:
+def test_trial_needs_a_dark_site_or_one_guest_and_a_failed_test(trying, is_dark, check, move) -> None:
     core = create_gateway()
     core.handle(events.GuestsChecked("test", check), core.now)
-    assert observe(core, Traffic("lan0", served=True), Traffic("lan1", False, trying, unanswered)) is move
+    assert observe(core, Traffic("lan0", served=True), Traffic("lan1", False, trying, trying, is_dark=is_dark)) is move
 
 
 @pytest.mark.parametrize(("after_failover", "move"), [(False, Move.TRIAL), (True, Move.RETURN)])
@@ -145,7 +147,7 @@ def test_only_a_used_port_without_a_cable_bars_a_trial_or_a_failover_for_a_check
     core = create_gateway()
     core.peer = replace(PASSIVE, causes=frozenset({LAN1}))
     other = Traffic("lan1", served=is_used)
-    assert observe(core, Traffic("lan0", False, 3, 3), other) is (None if is_used else Move.TRIAL)
+    assert observe(core, DARK, other) is (None if is_used else Move.TRIAL)
     core.health.causes = {DISK}
     assert observe(core, Traffic("lan0", served=True), other) is (None if is_used else Move.CHECK)
 
@@ -160,7 +162,7 @@ def test_unused_port_without_a_cable_does_not_undo_a_trial_but_a_new_fact_does()
     assert observe(core) is Move.FACT
 
 
-@pytest.mark.parametrize(("fault", "move"), [(DISK, Move.CHECK), (Cause(CauseKind.SERVICE), None)])
+@pytest.mark.parametrize(("fault", "move"), [(DISK_FULL, Move.CHECK), (DISK, None), (Cause(CauseKind.SERVICE), None)])
 def test_full_disk_does_not_wait_for_an_earlier_failover(fault: Cause, move) -> None:
     core = create_gateway()
     core.faults.check_damping.record_failover(core.now)
@@ -175,7 +177,7 @@ def test_full_disk_does_not_wait_for_an_earlier_failover(fault: Cause, move) -> 
 def test_maintenance_yields_only_to_a_fact_that_cuts_all_guests_off(fault: Cause, served: str, move) -> None:
     core = create_gateway()
     core.peer = replace(PASSIVE, maintenance=True)
-    assert observe(core, Traffic("lan0", False, 9, 9)) is None
+    assert observe(core, DARK) is None
     core.health.causes = {fault}
     assert observe(core, *(Traffic(port, served=True) for port in served.split())) is move
 
@@ -185,7 +187,7 @@ def test_peer_that_lacks_writes_gets_a_trial_only_if_it_passes_the_failed_test(c
     core = create_gateway(data=True)
     observe(core, Traffic("lan0", served=True))
     core.handle(events.GuestsChecked("test", check), core.now)
-    assert observe(core, Traffic("lan0", False, 9, 9)) is move
+    assert observe(core, DARK) is move
 
 
 DROPPED = Traffic("lan0", False, 1, 1, 1)

@@ -43,6 +43,7 @@ class Table:
         self.exists = True
         self.sets = {}
         self.changes = {}
+        self.delivered_at = float("-inf")
 
     def maintain(self, _paths):
         return self.exists
@@ -55,7 +56,10 @@ class Table:
         return {flow: at for flow, at in self.sets.get((name, owner), {}).items() if at > self.pair.now - MEMORY_S}
 
     def note(self, outcome, guest, owner, destination):
-        flow = Flow(((10 << 24) + guest).to_bytes(4), destination)
+        if outcome == "delivered":  # on an open connection
+            self.delivered_at = self.pair.now
+            return
+        flow = Flow(((10 << 24) + guest).to_bytes(len(destination.address)), destination)
         if isinstance(owner, int):
             self.changes.setdefault(owner, set()).update([flow.kind] if outcome == "served" else [])
         self.sets.get(("tried", owner), {}).pop(flow, None)
@@ -79,7 +83,7 @@ class Gateway:
         self.peer = None
         self.table = Table(pair)
         self.due_at = {}
-        self.snapshot = {"unanswered_by_peer": [], "unreached_by_peer": []}
+        self.snapshot = {"unreached_by_peer": []}
         heartbeat = SimpleNamespace(
             report_guests=self.report_guests, peer_revision=lambda: 1, snapshot=lambda: self.snapshot
         )
@@ -108,7 +112,11 @@ class Gateway:
             self.verdict = event.result
         else:
             self.observed = event
-            self.pair.reports += [(self.verdict, network) for network in event.networks if network.trying]
+            self.pair.reports += [
+                (self.verdict, network)
+                for network in event.networks
+                if network.trying or network.is_dark or network.formerly_served
+            ]
 
     def send(self, request):
         self.sent.append(request)
@@ -170,6 +178,9 @@ class Pair:
 
     def alarms(self):
         return self.a.alarms() + self.b.alarms()
+
+    def was_dark(self):
+        return any(network.is_dark for _verdict, network in self.reports)
 
     def verdicts(self):
         return {verdict for verdict, _network in self.reports}

@@ -33,12 +33,12 @@ def test_a_network_is_served_or_unknown(pair):
     assert pair.b.traffic.get_status() == []
 
 
-def test_several_unanswered_guests_raise_one_critical_alarm_until_one_is_served(pair):
+def test_a_dead_line_is_critical_after_ten_seconds_until_a_guest_is_served(pair):
     pair.run(1, served=[1, 2, 3])
-    pair.run(5, left=[1, 2, 3])
-    assert not pair.reports
+    pair.run(10, left=[1, 2, 3])
+    assert not pair.alarms()
     pair.run(1, left=[1, 2, 3])
-    assert pair.a.observed.networks == (Traffic("lan0", trying=3, unanswered=3, cut_off=3),)
+    assert pair.a.observed.networks == (Traffic("lan0", trying=3, unanswered=3, is_offline=True),)
     assert pair.alarms().startswith("critical: The provider's line seems to be down. Guests on lan0 get no answer")
     assert pair.a.state() == "not_served"
     pair.run(1, left=[1, 2, 3], served=[4])
@@ -80,7 +80,8 @@ def test_ipv4_makes_up_for_ipv6_but_not_the_reverse(pair, served, broken, is_bad
 
 
 def test_a_missing_table_means_unknown(pair):
-    pair.run(left=[1, 2, 3])
+    pair.run(1, served=[1, 2, 3])
+    pair.run(30, left=[1, 2, 3])
     pair.a.table.exists = False
     pair.run(1)
     assert pair.a.observed.networks == (NOTHING,)
@@ -99,7 +100,7 @@ def test_guests_whom_the_peer_served_are_counted_after_a_failover(pair):
     pair.run(1, served=[1])
     pair.fail_over()
     pair.run(6, stopped=[1, 2])
-    assert pair.b.observed.networks == (Traffic("lan0", trying=2, unanswered=1, formerly_served=1, cut_off=1),)
+    assert pair.b.observed.networks == (Traffic("lan0", trying=2, unanswered=1, formerly_served=1),)
 
 
 @pytest.mark.parametrize("pause_s", [0, 20])
@@ -122,26 +123,17 @@ def test_a_served_guest_whose_dns_fails_only_since_the_failover_is_counted(pair,
     assert pair.b.observed.networks[0].formerly_served == formerly_served
 
 
-@pytest.mark.parametrize(
-    ("ports", "guests", "result", "is_outage"),
-    [
-        (["lan0"], [1, 2, 3], failing(Step.FORWARD), True),
-        (["lan0"], [1], failing(Step.FORWARD), False),
-        (["lan1"], [1, 2, 3], failing(Step.FORWARD), False),
-        (["lan0"], [1, 2, 3], PORTAL, False),
-    ],
-)
-def test_an_outage_outlasts_its_failover_until_a_guest_is_served(pair, ports, guests, result, is_outage):
-    pair.settings = replace(SETTINGS, networks=(Network(ip_interface("10.9.0.1/16"), "lan0"),))
+@pytest.mark.parametrize("result", [failing(Step.FORWARD), PORTAL])
+def test_an_outage_outlasts_its_failover_until_a_guest_is_served(pair, result):
+    pair.run(1, served=[1, 2, 3])
     pair.a.result = NO_UPLINK
     pair.b.result = result
-    pair.b.snapshot["unanswered_by_peer"] = ports
+    pair.run(4, stopped=[1, 2, 3])
     pair.fail_over()
-    pair.run(stopped=guests)
-    assert (pair.b.state() == "not_served") == is_outage
-    pair.run(2, network=1, served=[9])
-    pair.run(40, stopped=guests)
-    assert pair.b.state() != "not_served"
+    pair.run(100, stopped=[1, 2, 3])
+    assert pair.b.state() == "not_served"
+    pair.run(1, served=[9])
+    assert pair.b.state() == "served"
 
 
 def test_a_sample_counts_for_one_term_only(pair):
@@ -193,7 +185,7 @@ def test_a_failure_that_the_peer_lacks_comes_with_the_first_bad_news(pair, step)
     pair.run(1, served=[1])
     pair.run(ANSWER_MEMORY_S)
     pair.a.result = failing(step)
-    pair.run(6, stopped=[1])
+    pair.run(3, stopped=[1])
     assert pair.verdicts() == {CheckResult.PASSES_ON_PEER}
     assert pair.alarms().startswith("critical: Guests on lan0 are not served")
 
@@ -260,12 +252,13 @@ def test_a_site_that_stops_the_test_and_a_phone_on_purpose_is_calm(pair, on_pass
     assert (pair.verdicts(), pair.alarms()) == ({CheckResult.PASSES}, "")
 
 
-def test_a_silent_router_counts_against_the_gateway_once_the_dhcp_client_has_had_its_time(pair, monkeypatch):
+@pytest.mark.parametrize("step", [Step.ROUTER, Step.SESSION])
+def test_a_silent_modem_counts_against_the_gateway_once_the_client_has_had_its_time(pair, monkeypatch, step):
     monkeypatch.setattr(traffic_manager, "has_negotiated_route", lambda _port: True)
     pair.b.cluster.leased_port = LeasedPort("wan0")
     pair.a.result = UplinkTestResult({Step.CARRIER: True})
     pair.fail_over()
-    pair.b.result = failing(Step.ROUTER)
+    pair.b.result = failing(step)
     pair.run(12, left=[1, 2, 3])
     assert pair.verdicts() == {CheckResult.FAILS_ON_BOTH}
     pair.run(5, left=[1, 2, 3])

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from types import SimpleNamespace
+from ipaddress import ip_interface
 
 import pytest
 
+from flask_hsmx_cluster.core.decision.model import CheckResult
+from flask_hsmx_cluster.core.settings.networks import Network
 from flask_hsmx_cluster.uplink.flows import Destination, Kind
-from flask_hsmx_cluster.uplink.kernel import Kernel
 from flask_hsmx_cluster.uplink.model import Step
-from flask_hsmx_cluster.uplink.peer_api import ShareServedGuests
+from flask_hsmx_cluster.uplink.peer_api import Endpoint, LostGuest, NetworkSample, ShareServedGuests
 
 from .pair import GATEWAY, OWN_RESOLVER, SITES, TWELVE, failing
 
@@ -27,20 +28,41 @@ OWN_ANSWERS = ("relayed", GUESTS, 0, OWN_RESOLVER)
 OWN_NAMES = [OWN_ANSWERS, ("served", [0], "resolver4", RESOLVER)]
 NO_UPSTREAM = ("left", [0], "resolver4", RESOLVER)
 PROXIED = ("relayed", GUESTS, 0, SITE)
-#: By name: the traffic before and during an outage.
-OUTAGES = {
+CALL = ("delivered", [9], 0, SITE)
+SURFING, LEAVING, STOPPED = ([(outcome, GUESTS, 0, one) for one in SITES] for outcome in ("served", "left", "stopped"))
+MEETING_PORTAL = ("relayed", GUESTS, 0, SITE._replace(port=80))
+#: By name: the traffic before and while the site is dark.
+DARK = {
     "by address": ([BROWSING], [("left", GUESTS, 0, SITE)]),
     "stopped on the gateway": ([BROWSING], [("stopped", GUESTS, 0, SITE)]),
     "names first": ([NAMES, BROWSING], [("left", GUESTS, 0, RESOLVER)]),
     "only names work": ([NAMES, BROWSING], [NAMES, ("left", GUESTS, 0, SITE)]),
-    "only names fail": ([NAMES, BROWSING], [("left", GUESTS, 0, RESOLVER), ("served", [9], 0, SITE)]),
     "own resolver answers": ([*OWN_NAMES, BROWSING], [OWN_ANSWERS, NO_UPSTREAM]),
     "own resolver is silent": ([*OWN_NAMES, BROWSING], [("stopped", GUESTS, 0, OWN_RESOLVER)]),
+    "proxy": ([PROXIED, ("served", [0], "proxy4", SITE)], [PROXIED, ("left", [0], "proxy4", SITE)]),
+    "only the gateway gets out": ([BROWSING], [("left", GUESTS, 0, SITE), ("served", [0], "proxy4", MAKER)]),
+    "only open connections work": (SURFING, [*LEAVING, CALL]),
+    "some need no names": ([*OWN_NAMES, BROWSING], [("stopped", GUESTS, 0, OWN_RESOLVER), ("served", [9], 0, SITE)]),
+}
+#: A healthy site may show these too. They count only if they begin with a failover.
+AMBIGUOUS = {
+    "only names fail": ([NAMES, BROWSING], [("left", GUESTS, 0, RESOLVER), ("served", [9], 0, SITE)]),
     "only UDP": ([("served", GUESTS, 0, QUIC)], [("left", GUESTS, 0, QUIC)]),
     "only UDP works": ([BROWSING], [("served", GUESTS, 0, QUIC), *(("left", GUESTS, 0, one) for one in SITES)]),
-    "proxy": ([PROXIED, ("served", [0], "proxy4", SITE)], [PROXIED, ("left", [0], "proxy4", SITE)]),
     "one network": ([BROWSING], [("left", GUESTS, 0, SITE), ("served", [9], 1, SITE), ("served", [9], 1, MAKER)]),
-    "only the gateway gets out": ([BROWSING], [("left", GUESTS, 0, SITE), ("served", [0], "proxy4", MAKER)]),
+    "a service of four addresses": (SURFING, [*LEAVING[:4], CALL]),
+    "logins end beside a call": (SURFING, [*STOPPED, CALL]),
+    "logins end at night": (SURFING, [*STOPPED, MEETING_PORTAL]),
+}
+HEALTHY = AMBIGUOUS | {
+    "two guests": (SURFING, [("left", [1, 2], 0, one) for one in SITES]),
+    "new guests": (SURFING, [("left", TELEVISIONS, 0, one) for one in SITES]),
+    "a torrent": ([("served", GUESTS, 0, BANK)], LEAVING),
+    "only the own resolver is allowed": ([NAMES, BROWSING], [("stopped", GUESTS, 0, RESOLVER), OWN_ANSWERS]),
+    "the upstream resolver is down": (
+        [*OWN_NAMES, BROWSING],
+        [("stopped", GUESTS, 0, OWN_RESOLVER), NO_UPSTREAM, CALL],
+    ),
 }
 
 
@@ -50,26 +72,97 @@ def two_networks(pair):
     pair.run(1)
 
 
-@pytest.mark.parametrize("outage", OUTAGES)
-def test_an_outage_is_critical_through_a_trial_and_its_return_until_it_ends(pair, outage):
-    before, during = OUTAGES[outage]
+@pytest.mark.parametrize("outage", DARK)
+def test_a_dark_site_is_critical_through_a_trial_and_its_return_until_it_ends(pair, outage):
+    before, during = DARK[outage]
     pair.play(10, *before)
-    pair.play(10 if outage == "only names fail" else 6, *during)  # a served network is only sampled
-    for active, seconds in ((pair.a, 0), (pair.b, 8), (pair.a, 600 if outage == "names first" else 130)):
+    pair.play(25, *during)
+    assert not pair.was_dark()
+    pair.play(5 if outage == "some need no names" else 1, *during)  # a served network is only sampled
+    for active, seconds in ((pair.a, 0), (pair.b, 6), (pair.a, 100)):
         if active.role != "active":
             pair.fail_over()
-        for _ in range(seconds + 1):
+        for _ in range(seconds):
             assert active.alarms().startswith("critical")
             pair.play(1, *during)
         traffic = active.observed.networks[0]
-        assert (traffic.served, traffic.unanswered, traffic.formerly_served) == (False, 3, 0)
+        assert (traffic.is_dark, traffic.is_offline) == (True, True)
     pair.play(1, *before)
     assert (pair.alarms(), pair.a.state()) == ("", "served")
 
 
-@pytest.mark.parametrize("outage", OUTAGES)
+@pytest.mark.parametrize("habit", HEALTHY)
+def test_a_healthy_site_is_calm_even_after_a_later_failover(pair, habit):
+    before, during = HEALTHY[habit]
+    pair.play(10, *before)
+    for _ in range(2):
+        pair.play(40, *during)
+        assert (pair.was_dark(), pair.alarms()) == (False, "")
+        pair.fail_over()
+    assert not any(network.formerly_served for _verdict, network in pair.reports)
+
+
+def test_a_gateway_that_has_served_nobody_is_dark_as_soon_as_guests_are_offline(pair):
+    pair.play(5, *SURFING)
+    pair.fail_over()
+    pair.play(10, *LEAVING)
+    assert (pair.was_dark(), pair.alarms()) == (False, "")
+    pair.play(1, *LEAVING)
+    assert pair.was_dark()
+
+
+def test_guests_who_try_once_a_minute_make_a_site_dark(pair):
+    pair.play(5, BROWSING)
+    for is_dark in (False, True):
+        pair.play(1, LEAVING[0])
+        pair.play(59)
+        assert pair.was_dark() == is_dark
+
+
+def test_a_test_that_fails_on_both_gateways_bars_a_trial_through_the_guests_pauses(pair):
+    pair.play(5, BROWSING)
+    pair.a.result = pair.b.result = failing(Step.ROUTER)
+    pair.play(30, LEAVING[0])
+    pair.play(20)
+    pair.a.result = pair.b.result = failing()
+    pair.play(30)
+    assert pair.verdicts() == {CheckResult.FAILS_ON_BOTH}
+
+
+@pytest.mark.parametrize(
+    ("served_s", "then", "is_dark"),
+    [(2, STOPPED, False), (2, LEAVING, True), (15, STOPPED, True)],
+    ids=["login page outside", "just logged in", "served since"],
+)
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_guests_who_have_met_the_portal_count_once_they_have_logged_in(pair, served_s, then, is_dark, fails_over):
+    pair.play(1, MEETING_PORTAL)
+    pair.play(served_s, *SURFING)
+    pair.play(6)
+    if fails_over:
+        pair.fail_over()
+    pair.play(30, *then)
+    assert pair.was_dark() == is_dark
+
+
+@pytest.mark.parametrize(
+    ("guests", "addresses", "is_dark"), [([1, 2], 5, False), (GUESTS, 4, False), (GUESTS, 5, True)]
+)
+def test_a_guest_or_server_with_both_ip_versions_counts_once(pair, guests, addresses, is_dark):
+    pair.settings = replace(TWELVE, networks=(Network(ip_interface("fd00::1/64"), "lan0"),))
+    flows = [
+        (guests, number, one._replace(address=one.address * factor))
+        for number, factor in enumerate((1, 4))
+        for one in SITES[:addresses]
+    ]
+    pair.play(5, *(("served", *flow) for flow in flows))
+    pair.play(30, CALL, *(("left", *flow) for flow in flows))
+    assert [network.is_dark for network in pair.a.observed.networks] == [is_dark] * 2
+
+
+@pytest.mark.parametrize("outage", DARK | AMBIGUOUS)
 def test_guests_whom_a_failover_cuts_off_are_formerly_served(pair, outage):
-    before, during = OUTAGES[outage]
+    before, during = (DARK | AMBIGUOUS)[outage]
     pair.play(10, *before)
     pair.fail_over()
     pair.play(6, *during)
@@ -87,7 +180,7 @@ def test_televisions_count_for_nothing_even_at_night_and_after_a_failover(pair, 
         pair.play(1, calling, BROWSING)
     for _ in range(2):
         pair.play(100, calling)
-        assert (pair.reports, pair.alarms()) == ([], "")
+        assert (pair.was_dark(), pair.alarms()) == (False, "")
         pair.fail_over()
 
 
@@ -135,15 +228,6 @@ def test_udp_is_no_good_news_on_a_port_that_may_not_send(pair):
     assert pair.a.state() == "unknown"
 
 
-@pytest.mark.parametrize(("served", "unanswered"), [([1], [1]), ([], GUESTS)], ids=["one guest", "new guests"])
-def test_less_evidence_is_a_warning_until_the_guests_have_left(pair, served, unanswered):
-    pair.run(served=served)
-    pair.run(left=unanswered)
-    assert pair.alarms().startswith("warning: Guests on lan0 may not be served")
-    pair.run(80)
-    assert not pair.alarms()
-
-
 def test_an_expired_login_raises_no_alarm(pair):
     pair.run(served=[1])
     pair.play(20, ("stopped", [1], 0, SITE), ("relayed", [1], 0, MAKER))
@@ -152,7 +236,7 @@ def test_an_expired_login_raises_no_alarm(pair):
 
 def test_a_gateway_on_trial_blames_the_provider_only_once_it_has_failed_too(pair):
     pair.run(1, served=GUESTS)
-    pair.run(6, left=GUESTS)
+    pair.run(26, left=GUESTS)
     pair.fail_over()
     assert "provider" not in pair.b.alarms()
     pair.run(6, left=GUESTS)
@@ -185,20 +269,6 @@ def test_the_sample_of_version_0_4_needs_no_destinations(pair, destination):
     assert pair.b.observed.networks[0].formerly_served == 1
 
 
-@pytest.mark.parametrize("fails_over", [False, True])
-@pytest.mark.parametrize("one_by_one", [False, True])
-def test_another_network_excuses_only_a_few_lost_destinations(pair, fails_over, one_by_one):
-    pair.play(10, TILL, *(("served", GUESTS, 0, one) for one in SITES))
-    if fails_over:
-        pair.fail_over()
-    losses = [("left", GUESTS, 0, one) for one in SITES]
-    for loss in losses[:3] * one_by_one:
-        pair.play(4, TILL, loss)
-    pair.play(8, TILL, *losses)
-    assert (pair.reports[-1][1].unanswered, pair.reports[-1][1].formerly_served) == (3, 3 * fails_over)
-    assert pair.alarms().startswith("critical")
-
-
 def test_a_networks_own_answers_excuse_many_lost_destinations(pair):
     pair.run(10, served=TELEVISIONS)
     pair.play(15, ("served", GUESTS, 0, BANK), *(("left", TELEVISIONS, 0, one) for one in SITES))
@@ -206,34 +276,30 @@ def test_a_networks_own_answers_excuse_many_lost_destinations(pair):
     assert (pair.reports, pair.alarms()) == ([], "")
 
 
-@pytest.mark.parametrize(("macs", "devices"), [("aaa", 1), ("abc", 3), ("aa", 2), ("", 3)])
-def test_guests_who_are_cut_off_are_counted_by_device(pair, monkeypatch, macs, devices):
-    known = {number: mac.encode() * 6 for number, mac in enumerate(macs, 1)}
-    monkeypatch.setattr(Kernel, "get_link", lambda *_: SimpleNamespace(device=1))
-    monkeypatch.setattr(Kernel, "get_neighbour_mac", lambda _self, address, _device: known.get(address[-1], b""))
-    pair.run(5, served=GUESTS)
-    pair.run(8, left=GUESTS)
-    assert (pair.reports[-1][1].unanswered, pair.reports[-1][1].cut_off) == (3, devices)
+@pytest.mark.parametrize(
+    "outage", ["only names work", "stopped on the gateway", "own resolver is silent", "only open connections work"]
+)
+def test_the_provider_is_named_only_if_packets_leave_and_nothing_comes_back(pair, outage):
+    before, during = DARK[outage]
+    pair.play(5, *before)
+    pair.play(30, *during)
+    (alarm,) = pair.a.tests.alarms()
+    assert alarm.text == "Guests on lan0 are not served: Their requests get no answer."
+    assert "provider" not in alarm.remedy
 
 
-@pytest.mark.parametrize(("port", "counts"), [(123, False), (3478, False), (443, True), (500, True), (51820, True)])
-def test_background_udp_counts_for_nothing(pair, port, counts):
-    pair.run(5, to=[QUIC._replace(port=port)], served=GUESTS)
-    pair.run(to=[QUIC._replace(port=port)], left=GUESTS)
-    assert bool(pair.reports) == bool(pair.alarms()) == counts
-
-
-def test_the_provider_is_not_named_while_names_are_answered(pair):
-    pair.play(5, BROWSING)
-    pair.play(20, NAMES, ("left", GUESTS, 0, SITE))
-    assert pair.alarms() == "critical: Guests on lan0 are not served: Their requests get no answer."
-
-
-@pytest.mark.parametrize("served", [[], GUESTS])
-def test_many_new_addresses_count_in_a_pause_only_for_served_guests(pair, served):
-    pair.play(5, TILL, ("served", served, 0, BANK))
-    pair.run(15, left=GUESTS)
-    assert bool(pair.reports) == bool(served)
+@pytest.mark.parametrize(("is_offline", "is_dead"), [(True, False), (False, True)])
+def test_the_sample_of_version_0_5_passes_on_its_outage_and_its_dead_destinations(pair, is_offline, is_dead):
+    guests = tuple(bytes((10, 0, 0, number)) for number in GUESTS)
+    site = Endpoint(SITE.address, "connection", 443)
+    network = NetworkSample("lan0 10.0.0.0/24", guests, (LostGuest(guests[0], site),), is_offline)
+    pair.a.send(
+        ShareServedGuests(connecting=(), pinging=(), networks=(network,), answering=(site,), dead=(site,) * is_dead)
+    )
+    pair.fail_over()
+    assert bool(pair.alarms()) == is_offline
+    pair.play(30, LEAVING[0])
+    assert pair.was_dark() != is_dead
 
 
 @pytest.mark.parametrize("guests", [[1], [1, 2]])
@@ -248,7 +314,7 @@ def test_a_blocked_device_raises_no_alarm(pair, guests, others):
 @pytest.mark.parametrize("failovers", [0, 1, 2])
 def test_guests_who_give_up_leave_a_warning_until_any_is_answered(pair, failovers):
     pair.run(5, served=GUESTS)
-    pair.run(10, left=GUESTS)
+    pair.run(11, left=GUESTS)
     pair.run(200)
     for _ in range(failovers):
         pair.fail_over()
@@ -277,5 +343,5 @@ def test_the_first_guests_of_a_new_cluster_are_seen(pair, monkeypatch):
         patch.setattr(pair.a.cluster, "revision_state", lambda: None)
         pair.run(1)
     pair.play(3, BROWSING)
-    pair.play(20, ("left", GUESTS, 0, SITE))
+    pair.play(26, ("left", GUESTS, 0, SITE))
     assert pair.a.alarms().startswith("critical")
