@@ -59,7 +59,7 @@ def weigh(core: Core, causes: frozenset[Cause], lost: Collection[str] = ()) -> L
         with_guests = core.guest_ports.ever_served() or with_hosts
     return Loss(
         guests=count_guests(core, dead & in_use),
-        all_ports=bool(dead) and dead >= list_guest_ports(core),
+        all_ports=bool(dead) and dead >= core.guest_ports.all(),
         forwarding=NOT_FORWARDING in causes,
         ports_with_guests=len(dead & with_guests),
         database=DATABASE_DOWN in causes,
@@ -95,19 +95,15 @@ def would_peer_sell(core: Core, peer: Heartbeat) -> bool:
     return not core.is_peer_app_down and weigh(core, peer.causes, lost) < weigh(core, mine | {DATABASE_DOWN})
 
 
-def list_guest_ports(core: Core) -> set[str]:
-    return core.guest_ports.all()
-
-
 def find_dead_ports(core: Core, causes: Collection[Cause]) -> set[str]:
-    ports = list_guest_ports(core)
+    ports = core.guest_ports.all()
     return ports if UPLINK_DOWN in causes else ports & name_ports(core, causes, DEAD_PORT)
 
 
 def find_ports_lost_with(core: Core, peer: Heartbeat) -> set[str]:
     """Return the guest ports that the peer, by its own report, might not serve."""
     if NOT_FORWARDING in peer.causes - core.health.causes:
-        return list_guest_ports(core)
+        return core.guest_ports.all()
     return find_dead_ports(core, peer.causes) | name_ports(core, peer.causes)
 
 

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from ..decision import tables
-from ..decision.comparison import list_guest_ports
 from ..decision.core import Core
 from ..decision.evidence import PathEvidence, PortEvidence
 from ..decision.model import (
@@ -470,7 +469,7 @@ def snapshot(
         "virtual_ips": [_build_virtual_ip_status(runtime, vip, now) for vip in runtime.membership.settings.virtual_ips],
         "router_advertisements": runtime.advertiser.status(now),
         "guest_path": {
-            "ports": sorted(list_guest_ports(core)),
+            "ports": sorted(core.guest_ports.all()),
             "uplinks": sorted(core.lan.uplinks),
             "served_s": core.doubts.get_served_ages() if core.role is Role.ACTIVE else None,
         },

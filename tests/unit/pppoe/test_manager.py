@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.decision.model import CheckResult
 from flask_hsmx_cluster.core.node.peer import NOT_UNDERSTOOD
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
 from flask_hsmx_cluster.core.values import write
@@ -35,12 +36,16 @@ class FakeCluster:
         self.absent = False
         self.role_queries = 0
         self.config = SimpleNamespace(pppd="sh", state_dir=str(directory))
-        self.connections = [SimpleNamespace(port="lo", enabled=True, default_route=False)]
+        self.connections = [SimpleNamespace(name="fibre", port="lo", enabled=True, default_route=False)]
         self.own_sessions: list[dict[str, Any]] = []
         self.reply: dict[str, Any] | Exception = {}
         self.workers_sessions: list[dict[str, Any]] = []
+        self.checks: list[Any] = []
+        self.report_guests = self.checks.append
 
-        self.manager = PPPoEManager(make_core(cluster=self, config=self.config, store=self, rpc=self), self)
+        self.manager = PPPoEManager(
+            make_core(cluster=self, config=self.config, store=self, rpc=self, heartbeat=self), self
+        )
 
     @property
     def peer_sessions(self) -> Any:
@@ -260,3 +265,14 @@ def test_sessions_are_resent_periodically_for_an_older_peer(
     clock.now += manager.REPORT_INTERVAL_S
     pppoe.poll()
     assert cluster.peer_requests == [("pppoe_sessions", {"sessions": [SESSION]})] * 2
+
+
+def test_operators_disconnect_bars_trials_until_there_was_time_to_dial_again(
+    pppoe: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace
+) -> None:
+    barred, free = CheckResult.FAILS_ON_BOTH, CheckResult.PASSES
+    for state, results in (("error", []), ("held", [barred]), ("dialling", [barred]), ("error", [barred, free])):
+        clock.now += manager.REDIAL_S / 2
+        cluster.rows = [row(state)]
+        pppoe.poll()
+        assert [check.result for check in cluster.checks] == results
