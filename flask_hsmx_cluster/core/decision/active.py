@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from . import reasons, tables
+from .choice import Move
 from .events import AddressLeaseRenewed, Announce, FailoverRequested, HandoverEnded, Refused, Renew, Send
 from .evidence import PortEvidence
-from .faults import Move
 from .model import NEVER, REFUSED, HandoverReason, Heartbeat, MessageType, Phase, Role
 from .tables import TieBreakInfo
 from .takeover import YIELD_TIMEOUT_S

@@ -13,13 +13,14 @@ from ..i18n.sentence import Sentence
 from . import events, reasons, tables
 from .active import Active
 from .arbiter import Arbiter
+from .choice import Move
 from .commit_mode import DatabaseState
 from .doubts import Doubts
 from .events import Announce, Effect, Event, Note, ProbeAddresses, Send, Severity
 from .evidence import PathEvidence, PortEvidence
 from .failback import Failback
 from .failure_detection import PortMonitor, StallTracker
-from .faults import FaultRules, Move
+from .faults import FaultRules
 from .graceful_restart import Restart
 from .guest_ports import GuestPorts
 from .health import Health

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.choice import Move
 from flask_hsmx_cluster.core.decision.core import Core
-from flask_hsmx_cluster.core.decision.faults import Move
 from flask_hsmx_cluster.core.decision.model import (
     DISK_FULL,
     NOT_FORWARDING,
@@ -231,3 +231,27 @@ def test_offer_is_withdrawn_if_the_answer_shows_the_same_fact() -> None:
     core.handle(events.HeartbeatReceived("sync", answer), core.now)
     assert core.role is Role.ACTIVE
     assert core.active.handover is None
+
+
+def begin_term_in_outage(core: Core, is_return: bool) -> None:
+    causes = frozenset({Cause(CauseKind.UNREACHABLE)})
+    grant = replace(PASSIVE, motive=HandoverReason.HEALTH, causes=causes, failed_takeover=is_return)
+    core.faults.on_term_started(grant, resumed=False)
+    core.faults.trial_damping.release()
+
+
+@pytest.mark.parametrize(("is_return", "move"), [(False, Move.RETURN), (True, None)])
+def test_dead_resolver_gets_one_trial_although_some_guests_need_no_names(is_return: bool, move) -> None:
+    core = create_gateway(after_failover=True)
+    begin_term_in_outage(core, is_return)
+    assert observe(core, DARK._replace(served=True)) is move
+
+
+@pytest.mark.parametrize(("before", "move"), [(CheckResult.PASSES, Move.TRIAL), (CheckResult.FAILS_HERE, None)])
+def test_test_that_begins_to_fail_during_an_outage_gets_its_own_trial(before: CheckResult, move) -> None:
+    core = create_gateway()
+    core.handle(events.GuestsChecked("test", before), core.now)
+    core.faults.on_role_granted(observe(core, DARK), HandoverReason.HEALTH)
+    begin_term_in_outage(core, is_return=True)
+    core.handle(events.GuestsChecked("test", CheckResult.FAILS_HERE), core.now)
+    assert observe(core, DARK) is move

@@ -1,0 +1,122 @@
+"""Whether a fault moves the role, and why: a pure function of what the active gateway sees.
+
+Facts come first, then doubts, then failed checks. In each table, the first row that holds decides.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from .comparison import Loss
+from .doubts import Doubt
+from .evidence import QUIET_S
+
+#: The line may come back for the peer only. So an outage gets another trial after this many seconds.
+RETRIAL_S = 3600.0
+
+
+class Move(Enum):
+    """Why the role moves."""
+
+    FACT = auto()
+    RETURN = auto()
+    TRIAL = auto()
+    CHECK = auto()
+
+
+class Stay(Enum):
+    """Why the role stays despite a fault."""
+
+    NO_BETTER = auto()  #: the peer would serve no more guests
+    MAINTENANCE = auto()  #: the peer is in maintenance
+    LACKS_WRITES = auto()  #: the peer may lack writes, so it could not sell
+    APP_DOWN = auto()  #: the peer's web app does not answer
+    TRIED = auto()  #: guests got nothing from the peer either
+    TOO_SOON = auto()  #: the wait or the limit after earlier failovers
+    UNCONFIRMED = auto()  #: the fault is too new, has just ended, or is refuted by served guests
+
+
+class Costs(NamedTuple):
+    """What the faults of each gateway cost guests."""
+
+    peer: Loss
+    peer_as_reported: Loss  #: without the writes that it lacks, and without its dead web app
+    facts: Loss  #: this gateway's facts, and the faults that both have
+    urgent: Loss  #: its full disk, and the faults that both have
+    confirmed: Loss  #: all its faults that count by now
+    has_unconfirmed: bool
+    cuts_all_off: bool
+    peer_misses_port: bool  #: the peer might not serve a port that works here
+    may_lose_writes: bool  #: this gateway sells, and the peer has not confirmed each sale
+
+
+class Trial(NamedTuple):
+    """What speaks for and against trying the peer."""
+
+    doubts: tuple[Doubt, ...]
+    used_up: frozenset[Doubt]  #: these have had their trials for now
+    gains_guests: bool  #: more guests are in doubt than the peer would lose, and it would lose none who is served
+    risks_sales_for_idle_ports: bool
+    peer_lacks_writes: bool
+    is_worth_a_wait: bool  #: the ports in doubt were served, and the peer would wait for the writes that it lacks
+    may_return: bool
+    has_served: bool
+    peer_failed_unheard: bool  #: it has returned the role, and has not reached a virtual IP since
+
+
+class View(NamedTuple):
+    """All that decides. ``began_by`` and ``term_s`` say how and how long ago this gateway got the role."""
+
+    costs: Costs
+    trial: Trial
+    began_by: Move | None
+    term_s: float
+    peer_in_maintenance: bool
+    is_peer_app_down: bool
+    checks_wait: bool
+
+
+def choose(view: View) -> Move | Stay:
+    """Return why the role moves, or why it stays."""
+    costs = view.costs
+    in_doubt = [_choose_in_doubt(view, doubt) for doubt in view.trial.doubts]
+    return _find_first(
+        # A new gateway has not seen yet which networks are in use.
+        (view.term_s < QUIET_S and costs.peer_misses_port, Stay.UNCONFIRMED),
+        (costs.peer < costs.facts and costs.cuts_all_off, Move.FACT),
+        (view.peer_in_maintenance, Stay.MAINTENANCE),
+        (costs.peer < costs.facts, Move.FACT),
+        (Move.RETURN in in_doubt, Move.RETURN),
+        (Move.TRIAL in in_doubt, Move.TRIAL),
+        (costs.peer < costs.urgent, Move.CHECK),
+        # A check may follow the role, and a peer that has just caught up may fall behind again.
+        (costs.peer < costs.confirmed and view.checks_wait, Stay.TOO_SOON),
+        (costs.peer < costs.confirmed and not costs.may_lose_writes, Move.CHECK),
+        # The role stays. The other rows only say why.
+        (costs.peer_as_reported < costs.confirmed and view.is_peer_app_down, Stay.APP_DOWN),
+        (costs.peer_as_reported < costs.confirmed, Stay.LACKS_WRITES),
+        (costs.has_unconfirmed, Stay.UNCONFIRMED),
+        otherwise=in_doubt[0] if in_doubt else Stay.NO_BETTER,
+    )
+
+
+def _choose_in_doubt(view: View, doubt: Doubt) -> Move | Stay:
+    trial = view.trial
+    is_certain = doubt is Doubt.GUESTS_UNHEARD or (doubt is Doubt.OWN_FAULT and trial.is_worth_a_wait)
+    came_with_role = doubt in (Doubt.ADDRESS_SILENT, Doubt.GUESTS_DROPPED, Doubt.GUESTS_UNHEARD)
+    outlasts_trial = view.began_by is Move.TRIAL and doubt is not Doubt.GUESTS_VANISHED
+    return _find_first(
+        (not trial.gains_guests or trial.risks_sales_for_idle_ports, Stay.NO_BETTER),
+        (trial.peer_lacks_writes and not is_certain, Stay.LACKS_WRITES),
+        (trial.may_return and not trial.peer_lacks_writes and (came_with_role or outlasts_trial), Move.RETURN),
+        (doubt in (Doubt.DARK, Doubt.COMMON_OUTAGE) and view.is_peer_app_down, Stay.APP_DOWN),
+        (doubt is Doubt.COMMON_OUTAGE and (trial.has_served or view.term_s < RETRIAL_S), Stay.TRIED),
+        (doubt is Doubt.GUESTS_UNHEARD and trial.peer_failed_unheard, Stay.TRIED),
+        (doubt in trial.used_up, Stay.TOO_SOON),
+        otherwise=Move.TRIAL,
+    )
+
+
+def _find_first(*rows: tuple[bool, Move | Stay], otherwise: Move | Stay) -> Move | Stay:
+    return next((choice for holds, choice in rows if holds), otherwise)
