@@ -78,7 +78,6 @@ class Replicator:
         self._incarnation_lock = threading.Lock()
         self._writes_drained = False  #: writes are fenced, and no commit is still waiting
         self._fenced_lsn: str | None = None  #: no shared row was written here after this WAL position
-        self._applied: dict[str, str] = {}  #: the applied position in the peer's WAL, by subscription
         self._pinned = ("", "")  #: paths of the peer's certificate, for the server and for this process
         self._peer_dsn = self._peer_here = ""  #: the peer's DSN as PostgreSQL uses it, and as this process uses it
         self._stalls = ApplyStallDetector()
@@ -110,7 +109,7 @@ class Replicator:
         self.following = CopyOrRejoinTask(
             lambda: self._open(FOLLOWING),
             lambda: self.setup.scope,
-            self._require_compatible_schema,
+            self._require_fit_to_follow,
             self._on_replication_started,
             lambda took_s: self._stalls.record_failed_resync(took_s, boot_time_s()),
         )
@@ -278,7 +277,13 @@ class Replicator:
             return {"number": self.checking.state()["number"]}
         return {"number": self.checking.begin(self.setup, self._declared, self._peer_here if request.passive else "")}
 
-    def _require_compatible_schema(self, connection: Connection, peer: Connection) -> None:
+    def _require_read_only(self, connection: Connection) -> None:
+        with self._promoter_lock:
+            if schema.is_writable(connection):
+                raise RequestRefused(Sentence("This gateway has become active."))
+
+    def _require_fit_to_follow(self, connection: Connection, peer: Connection) -> None:
+        self._require_read_only(connection)  # a promotion ends only the sessions that are open when it begins
         checks.require_compatible_schema(connection, peer, self.setup.scope, self.setup.name, self.setup.peer_name)
 
     @property
@@ -336,14 +341,11 @@ class Replicator:
             if synchronous := request.synchronous and not self.migrator.running:
                 self.commits.request(connection, True)
             try:
-                fork = promotion.promote(
-                    connection, sequences, request.term, request.until_s, self._applied, prepare_first_write
-                )
+                fork = promotion.promote(connection, sequences, request.term, request.until_s, prepare_first_write)
             except DatabaseFailure as error:
                 text = Sentence("Shared data is read-only on the active gateway. %(why)s", why=error.message)
                 self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
                 raise
-            self._applied = {}
             self._writes_drained = False
             self._read_only = []
         return {"term": request.term, "lsn": fork.lsn, "commits_wait": commits_wait}
@@ -465,6 +467,7 @@ class Replicator:
             if any(stream.enabled for stream in subscriptions.read_subscription_states(self.connection())):
                 subscriptions.pause(self.connection())
                 promotion.terminate_apply_workers(self.connection())  # a blocked one would hold up the peer's shutdown
+        timelines.record_start_lsn(self.connection())  # the wait may outlast the next checkpoint
 
     @handles(worker_api.MaintainPassive)
     def maintain_passive(self) -> None:
@@ -484,9 +487,6 @@ class Replicator:
         streams = subscriptions.read_subscription_states(connection)
         if not (self._stalls.stall and self.following.under_way()):  # a resync stops the stream, but not its stall
             self._stalled = self._stalls.observe(streams, boot_time_s())
-        for stream in streams:
-            if stream.reported_lsn != promotion.ZERO_LSN:
-                self._applied[stream.name] = stream.reported_lsn
         # Until this gateway replicates from its peer, its slots may hold writes that must be quarantined.
         if self._are_all_subscriptions_enabled(connection, streams) and not self.following.under_way():
             subscriptions.replace_lost_slots(connection, setup.scope, setup.peer_id)
@@ -566,11 +566,9 @@ class Replicator:
     def follow(self, request: worker_api.Follow) -> CopyOrResyncStatus:
         setup = self.setup
         self._require_peer()
-        if schema.is_writable(self.connection()):
-            raise RequestRefused(Sentence("This gateway has become active."))
+        self._require_read_only(self.connection())
         self.migrator.resume(cut_off=False)  # the other gateway has taken over
         self.continuity.request_resync_if_ahead_of_peer(self.connection(), request.fork.get("system", ""))
-        self._applied = {}  # these positions may refer to another WAL history
         # A stalled stream is not resynced while the last copy or rejoin still reports an error.
         due = self._stalled and not self.following.state()["error"]
         self._stalled = False

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
+from unittest.mock import Mock
 
 import pytest
 
+from flask_hsmx_cluster.replication.failover import subscriptions
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
 from tests.support.waiting import wait_until
 
 from .gateway_database import boot_time_s
@@ -39,15 +44,24 @@ def waiting(form: Form) -> MigratingPair:
 
 
 def await_idle_slots(gateway: Gateway) -> None:
-    wait_until(lambda: not gateway.sql("SELECT FROM pg_replication_slots WHERE active"))
+    wait_until(lambda: not gateway.sql("SELECT 1 FROM pg_replication_slots WHERE active"))
+
+
+def begin_fetch(gateways: MigratingPair) -> None:
+    gateways.b.ask("follow", fork=gateways.a.ask("fork", is_passive=True))
+
+
+def await_resync(gateway: Gateway) -> str:
+    """Return the error of the resync."""
+    wait_until(lambda: not gateway.replicator.following.under_way())
+    return gateway.replicator.following.state()["error"]
 
 
 def fetch(gateways: MigratingPair) -> None:
     b = gateways.b
-    b.ask("follow", fork=gateways.a.ask("fork", is_passive=True))
-    wait_until(lambda: not b.replicator.following.under_way())
-    assert b.replicator.following.state()["error"] == ""
-    wait_until(lambda: b.sql("SELECT FROM guest WHERE id = 4"))
+    begin_fetch(gateways)
+    assert await_resync(b) == ""
+    wait_until(lambda: b.sql("SELECT 1 FROM guest WHERE id = 4"))
     b.ask("tend_passive")
 
 
@@ -81,10 +95,52 @@ def failover_is_requested(gateways: MigratingPair) -> None:
     assert gateways.b.sql(CONTENTS[-1], user="postgres") == before
 
 
+def restart(gateway: Gateway) -> None:
+    gateway.stop()
+    gateway.server.kill()
+    gateway.server.start()
+    gateway.start()
+
+
+def long_wait_after_a_restart(gateways: MigratingPair) -> None:
+    b = gateways.b
+    gateways.a.sql("UPDATE hsmx_cluster.life SET follower_lsn = greatest(follower_lsn, '0/1')", user="postgres")
+    restart(b)
+    b.replicator.pause_subscriptions()
+    with b.server.connect() as connection:
+        connection.execute("CHECKPOINT")
+
+
+def peer_restarts(gateways: MigratingPair) -> None:
+    """Its stream resumes, and reports a position after the restart."""
+    a, b = gateways.a, gateways.b
+    restart(a)
+    a.ask("tend_passive")
+    [(began,)] = a.sql("SELECT began_lsn FROM hsmx_cluster.life", user="postgres")
+    wait_until(lambda: b.sql(f"SELECT 1 FROM pg_stat_subscription WHERE latest_end_lsn > '{began}'", user="postgres"))
+
+
+def term_was_promoted_before(gateways: MigratingPair) -> None:
+    """An agent that restarts may resume its term with a wait."""
+    gateways.b.ask("promote", term=2, until_s=boot_time_s() + 3600)
+    gateways.b.ask("demote")
+
+
+def fetch_without_a_slot_is_interrupted(gateways: MigratingPair) -> None:
+    subscriptions.drop_all_slots(gateways.a.replicator.connection())
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(RowReplacement, "apply", Mock(side_effect=DatabaseFailure("The cable is pulled.")))
+        begin_fetch(gateways)
+        assert await_resync(gateways.b) == "The cable is pulled."
+
+
 @pytest.mark.parametrize(
     "events",
     [
         (commits_are_told_to_wait, failover_is_requested, fetch),
+        (long_wait_after_a_restart, fetch, peer_restarts),
+        pytest.param((term_was_promoted_before, fetch), marks=pytest.mark.thorough),
+        pytest.param((fetch_without_a_slot_is_interrupted, fetch), marks=pytest.mark.thorough),
     ],
     ids=lambda events: "-".join(event.__name__ for event in events),
 )
@@ -96,7 +152,23 @@ def test_wait_that_ends_with_a_fetch_quarantines_nothing(waiting: MigratingPair,
     assert quarantine(waiting) == []
 
 
-def test_wait_that_ends_without_a_fetch_quarantines_only_the_missing_writes(waiting: MigratingPair) -> None:
+def test_fetch_that_begins_as_the_wait_is_overruled_replaces_no_sale(
+    waiting: MigratingPair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = waiting.b.replicator.following
+    promoted, open_session = threading.Event(), task._open
+    monkeypatch.setattr(task, "_open", lambda: promoted.wait(60) and open_session())
+    begin_fetch(waiting)
     end_wait(waiting)
+    promoted.set()
+    assert await_resync(waiting.b) == "This gateway has become active."
     assert reunite(waiting) == [1, 2, 5]
     assert sorted(quarantine(waiting)) == [("guest", "delete"), ("guest", "insert")]
+
+
+def test_comparison_does_not_offer_to_insert_a_row_that_the_active_gateway_has_deleted(waiting: MigratingPair) -> None:
+    fetch_without_a_slot_is_interrupted(waiting)
+    end_wait(waiting)
+    assert reunite(waiting) == [1, 2, 5]
+    kept = waiting.a.sql("SELECT key ->> 'id', operation FROM hsmx_cluster.quarantine WHERE table_name = 'guest'")
+    assert dict(kept) == {"2": "delete", "3": "update", "4": "insert"}

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, ReplicationSource
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
-from flask_hsmx_cluster.replication.worker_api import Follow, GetForkPoint, LeaveCluster, StandBy
+from flask_hsmx_cluster.replication.worker_api import GetForkPoint, LeaveCluster, StandBy
 from tests.support.waiting import wait_until
 
 from .conftest import FOLLOWER, PASSWORD, Pair
@@ -230,27 +230,6 @@ def test_lost_slot_on_the_passive_gateway_is_recreated_once_replication_is_runni
     replicator = build_replicator(b)
     replicator.maintain_passive()
     assert b.connection.execute(state).fetchall() == [("reserved",)]
-    for closable in (a, b, replicator):
-        closable.close()
-
-
-def test_applied_wal_position_is_forgotten_when_replication_from_the_peer_restarts(
-    pair: Pair, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The peer's WAL restarts, so its writes before the remembered position would not be quarantined."""
-    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
-    a.promote(1)
-    b.follow(a)
-    replicator = build_replicator(b)
-    b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-    wait_until(lambda: subscriptions.read_subscription_states(b.connection)[0].worker_pid is None)
-    replicator._applied = {SUBSCRIPTION: "FF/0"}
-    replicator._peer_dsn = replicator._peer_here = a.server.dsn
-    monkeypatch.setattr(replicator.following, "begin", lambda other: {})
-    replicator.follow(Follow(fork={}))
-    replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
-    assert replicator.get_divergence_point(GetForkPoint())["lsn"] != "FF/0"
     for closable in (a, b, replicator):
         closable.close()
 

@@ -48,9 +48,9 @@ SELECT data FROM pg_logical_slot_get_binary_changes(%s, %s, %s, 'proto_version',
 
 
 def read_received_positions(connection: Connection) -> ReceivedPositions:
-    """Return how far this database has the other gateway's WAL."""
+    """Return how far this database has the other gateway's WAL on its disk."""
     # The subscriptions are read first, because a promotion records their positions before it drops them.
-    applied = {name: lsn for name, lsn, _reported in promotion.read_applied_positions(connection)}
+    applied = {stream.name: stream.origin_lsn for stream in subscriptions.read_subscription_states(connection)}
     [(lsn, bulk_lsn)] = connection.execute(_FORK).fetchall()
     return {
         "lsn": max(lsn, applied.get(SUBSCRIPTION, promotion.ZERO_LSN), key=lsn_to_int),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from weakref import WeakSet
@@ -28,20 +28,21 @@ TERMINATE_TIMEOUT_S = 1.0
 
 #: The lowest possible WAL position.
 ZERO_LSN = "0/0"
-# The fork position must not move when the same term is promoted again after a crash or a failed handover.
+# The positions stay when the same term is promoted again, unless rows were fetched in between.
 # A promotion that was never completed leaves its subscriptions behind.
 # If nothing was applied since then, the peer still lacks that term's writes, so the slots must not skip them.
+# An interrupted resync leaves subscriptions without a position, so the fork position never moves back.
 _REMEMBER_FORK = b"""UPDATE hsmx_cluster.node
-SET term = %s, fork_lsn = greatest(applied, reported), fork_bulk_lsn = greatest(bulk_applied, bulk_reported),
+SET term = %s, fork_lsn = greatest(fork_lsn, applied), fork_bulk_lsn = greatest(fork_bulk_lsn, bulk_applied),
     own_lsn = CASE WHEN fork_lsn > '0/0' AND fork_lsn >= applied AND fork_bulk_lsn >= bulk_applied
         AND own_lsn IS NOT NULL THEN own_lsn ELSE pg_current_wal_insert_lsn() END
-FROM (VALUES (%s::pg_lsn, %s::pg_lsn, %s::pg_lsn, %s::pg_lsn))
-    AS reached (applied, reported, bulk_applied, bulk_reported)
-WHERE term <> %s RETURNING own_lsn::text"""
+FROM (VALUES (%s::pg_lsn, %s::pg_lsn)) AS reached (applied, bulk_applied)
+WHERE term <> %s OR applied > coalesce(fork_lsn, '0/0') RETURNING own_lsn::text"""
 _REMEMBER_TERM = b"UPDATE hsmx_cluster.node SET term = %s RETURNING coalesce(own_lsn, '0/0')::text"
-#: Selects for each subscription the WAL position that was applied, and the position reported to the peer.
-_REACHED = b"""SELECT s.subname, pg_replication_origin_progress('pg_' || s.oid, false)::text, latest_end_lsn::text
-FROM pg_subscription s LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
+#: Selects for each subscription the end of the last applied transaction. The position that its worker reports is
+#: no substitute: that also passes the start of a restarted peer, which then seems to have gone back in time.
+_REACHED = b"""SELECT s.subname, coalesce(pg_replication_origin_progress('pg_' || s.oid, false), '0/0')::text
+FROM pg_subscription s
 WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
     AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')"""
 # The DO block hides ALTER from psycopg, which would discard all prepared statements.
@@ -97,7 +98,6 @@ def promote(
     sequences: SharedSequences,
     term: int,
     until_s: float,
-    known: Mapping[str, str] | None = None,
     before_lease: Callable[[], None] = lambda: None,
 ) -> DivergencePoint:
     """Make the database writable, whatever the peer's state.
@@ -106,8 +106,6 @@ def promote(
     another transaction. :func:`complete_promotion` does the rest, off the critical path.
 
     :param until_s: the time at which the write lease ends, in seconds on the boot clock.
-    :param known: the applied WAL positions that were seen earlier, by subscription. They are needed because a worker
-        that has exited reports no position.
     :param before_lease: called just before the first write is accepted.
     """
     with translate_errors(Sentence("The database cannot be made writable")):
@@ -127,23 +125,18 @@ def promote(
             raise DatabaseFailure(finding.text, finding.remedy)
         if following:
             terminate_resync_sessions(connection)
-        reported = {
-            **(known or {}),
-            **{name: lsn for name, _, lsn in read_applied_positions(connection) if lsn != ZERO_LSN},
-        }
         connection.execute(_DISABLE)
         # Only busy apply workers are terminated, because terminating takes 10 ms, or 1 s if the peer is frozen.
         # An idle worker exits by itself when it sees the disabled subscription.
         terminate_apply_workers(connection)
-        applied = {name: lsn for name, lsn, _ in read_applied_positions(connection)}
+        applied = read_applied_positions(connection)
         main, bulk = (applied.get(name, ZERO_LSN) for name in (SUBSCRIPTION, SUBSCRIPTION_BULK))
         with connection.transaction():
             # No flush is needed: every commit acknowledged in this term follows this one in the WAL.
             connection.execute(b"SET LOCAL synchronous_commit = off", prepare=True)
             row = None
             if applied:
-                reached = (main, reported.get(SUBSCRIPTION), bulk, reported.get(SUBSCRIPTION_BULK))
-                row = connection.execute(_REMEMBER_FORK, (term, *reached, term), prepare=True).fetchone()
+                row = connection.execute(_REMEMBER_FORK, (term, main, bulk, term), prepare=True).fetchone()
                 sequences.move(connection)
             if row is None:
                 row = connection.execute(_REMEMBER_TERM, (term,), prepare=True).fetchone()
@@ -152,10 +145,9 @@ def promote(
         return DivergencePoint(term, main, bulk, row[0] if row else ZERO_LSN)
 
 
-def read_applied_positions(connection: Connection) -> list[tuple[str, str, str]]:
-    """Return the name, the applied position and the reported position of each subscription."""
-    rows = connection.execute(_REACHED, prepare=True).fetchall()
-    return [(name, applied or ZERO_LSN, reported or ZERO_LSN) for name, applied, reported in rows]
+def read_applied_positions(connection: Connection) -> dict[str, str]:
+    """Return the applied position in the peer's WAL, by subscription."""
+    return dict(connection.execute(_REACHED, prepare=True).fetchall())
 
 
 def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bool:
@@ -191,7 +183,7 @@ def prepare_promotion_statements(connection: Connection, sequences: SharedSequen
         sequences.advance_ahead_of_peer(connection)
         if connection not in _warm:  # EXPLAIN plans these writes without executing them
             _warm.add(connection)
-            connection.execute(b"EXPLAIN " + _REMEMBER_FORK, (0, *[ZERO_LSN] * 4, 0))
+            connection.execute(b"EXPLAIN " + _REMEMBER_FORK, (0, ZERO_LSN, ZERO_LSN, 0))
             connection.execute(b"EXPLAIN " + write_fence.GRANT_LEASE_SQL, (0, 0))
 
 

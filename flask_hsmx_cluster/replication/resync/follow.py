@@ -184,7 +184,7 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
 
     :param open_connection: opens a connection to this gateway's database.
     :param scope: the tables that are shared at present.
-    :param require_same: a check that raises if this gateway's tables cannot store the peer's rows.
+    :param require_same: a check that raises if this gateway's database cannot take the peer's rows.
     :param follows: a callback that runs once the subscriptions are streaming.
     :param still_stalled: a callback that runs instead if a resync has not resolved a stall. It gets the seconds spent.
     """

@@ -97,6 +97,14 @@ UPDATE hsmx_cluster.quarantine SET old_row = NULL WHERE id = ANY(ARRAY(
     HAVING bool_or(id IS NULL)
         OR (schema_name, table_name) IN (SELECT schema_name, table_name FROM pg_temp.hsmx_changed WHERE key IS NULL)))
 """
+# The peer has changed such a row and lacks it, so it has deleted it. An insert would bring it back without a conflict.
+_MARK_DELETED: Final = b"""
+UPDATE hsmx_cluster.quarantine SET operation = 'update' WHERE id = ANY(ARRAY(
+    SELECT unnest(array_agg(id)) FROM (
+        SELECT id, schema_name, table_name, key FROM hsmx_cluster.quarantine WHERE batch = %s AND operation = 'insert'
+        UNION ALL SELECT NULL, * FROM pg_temp.hsmx_changed
+    ) AS row GROUP BY schema_name, table_name, key HAVING bool_or(id IS NULL)))
+"""
 #: The columns that make a :class:`StoredChange`, and those that make a :class:`QuarantinedRow`.
 CHANGE_COLUMNS: Final = (
     "id, batch::text, source_node, schema_name, table_name, operation, key, new_row, old_row, state, note"
@@ -278,6 +286,7 @@ def clear_old_values_of_conflicting_rows(
         for table, key in changed:
             copy.write_row((table.schema, table.name, key and Jsonb(dict(zip(table.key, key, strict=True)))))
     own.execute(_FORGET_BASES, {"batch": batch})
+    own.execute(_MARK_DELETED, (batch,))
 
 
 class _QuarantineWriter:
