@@ -37,6 +37,7 @@ from .failover.subscriptions import ReplicationLauncherWatchdog
 from .migration import set_aside
 from .migration.migrator import Migrator
 from .migration.views import VIEWS_SESSION, ViewRefresher
+from .peer_api import ReceivedPositions
 from .postgres import identity, owner_rights
 from .postgres.connections import (
     FAST_KEEPALIVES,
@@ -78,6 +79,7 @@ class Replicator:
         self._incarnation_lock = threading.Lock()
         self._writes_drained = False  #: writes are fenced, and no commit is still waiting
         self._fenced_lsn: str | None = None  #: no shared row was written here after this WAL position
+        self._peer_received = ReceivedPositions(lsn="0/0", bulk_lsn="0/0")  #: at the last comparison
         self._pinned = ("", "")  #: paths of the peer's certificate, for the server and for this process
         self._peer_dsn = self._peer_here = ""  #: the peer's DSN as PostgreSQL uses it, and as this process uses it
         self._stalls = ApplyStallDetector()
@@ -391,6 +393,11 @@ class Replicator:
         until = time.monotonic() + request.within_s
         self.commits.suspend()
         self._writes_drained = promotion.drain_writes(self.connection(), request.patience_s)
+        if request.search:
+            with self._open() as connection:
+                if own_writes.has_own_writes(connection, [SUBSCRIPTION], self.setup.peer_id, self._peer_received):
+                    raise RequestRefused(Sentence("its database is not replicating"))
+            return {"orderly": self._writes_drained, "confirmed": True}
         if self._sequences is not None and not self._sequences.all_positions_derivable_from_rows:
             self._sequences.refreshed(self.connection()).publish_positions(self.connection())
         return {
@@ -548,6 +555,7 @@ class Replicator:
 
     @handles(worker_api.FindOwnWrites)
     def find_own_writes(self, request: worker_api.FindOwnWrites) -> worker_api.OwnWrites:
+        self._peer_received = request.received
         main, *bulk = subscriptions.list_subscription_names(self.setup.scope)
         with self._open() as connection:
             search = partial(

@@ -8,6 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
@@ -172,3 +173,19 @@ def test_comparison_does_not_offer_to_insert_a_row_that_the_active_gateway_has_d
     assert reunite(waiting) == [1, 2, 5]
     kept = waiting.a.sql("SELECT key ->> 'id', operation FROM hsmx_cluster.quarantine WHERE table_name = 'guest'")
     assert dict(kept) == {"2": "delete", "3": "update", "4": "insert"}
+
+
+def test_database_yields_to_newer_data_only_until_its_first_sale(waiting: MigratingPair) -> None:
+    b = waiting.b
+    b.ask("renew", term=2, until_s=boot_time_s() + 3600)
+    b.ask("tend_active")
+
+    def yields() -> bool:
+        try:
+            return b.ask("yield", patience_s=5, within_s=0, search=True)["confirmed"]
+        except RequestRefused:
+            return False
+
+    wait_until(yields)  # a search that runs out of time refuses
+    end_wait(waiting)
+    assert not yields()

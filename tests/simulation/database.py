@@ -166,7 +166,9 @@ class Database:
             self.until_s = until_s
         return {"kept": kept}, not self.broken
 
-    def _yield(self, patience_s: float, within_s: float, bulk: bool = False) -> tuple[dict[str, Any], bool]:
+    def _yield(
+        self, patience_s: float, within_s: float, bulk: bool = False, search: bool = False
+    ) -> tuple[dict[str, Any], bool]:
         self.term = None
         replication = self.machine.world.replication
         confirmed = self.confirms and (replication is None or replication.follower_has_all(self))

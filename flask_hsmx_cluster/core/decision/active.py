@@ -12,7 +12,6 @@ from .events import AddressLeaseRenewed, Announce, FailoverRequested, HandoverEn
 from .evidence import PortEvidence
 from .model import NEVER, REFUSED, HandoverReason, Heartbeat, MessageType, Phase, Role
 from .tables import TieBreakInfo
-from .takeover import YIELD_TIMEOUT_S
 
 if TYPE_CHECKING:
     from .core import Core
@@ -190,8 +189,10 @@ class Active:
             return
         handover.next_at = core.now + HANDOVER_REPEAT_INTERVAL_S
         if core.takeover.yielding:
+            if handover.motive is HandoverReason.DATA:  # the peer must stay ready during a long search
+                core.emit(Send(MessageType.OFFER, motive=handover.motive))
             return  # stopping services and writes has its own timeout
-        timeout_s = HANDOVER_TIMEOUT_S + (YIELD_TIMEOUT_S if core.plan.data else 0) + core.takeover.services_timeout_s()
+        timeout_s = HANDOVER_TIMEOUT_S + core.takeover.yield_timeout_s() + core.takeover.services_timeout_s()
         if core.now - handover.started > timeout_s:
             text = (
                 Sentence("%(peer)s did not acknowledge the restart in time", peer=core.plan.peer_name)

@@ -423,9 +423,11 @@ class YieldData:
     """Refuse writes and wait until the peer has the last one; answered by :class:`DatabaseWritesStopped`.
 
     :param bulk: also wait until the peer has the last writes to the asynchronously replicated bulk tables.
+    :param search: the peer does not replicate, so search the WAL for a write that it lacks.
     """
 
     bulk: bool
+    search: bool = False
 
 
 @dataclass(slots=True)

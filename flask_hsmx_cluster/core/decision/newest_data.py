@@ -314,7 +314,7 @@ class NewestData:
         is_due = self.is_peer_newer() or (self.awaits_peer() and self._can_peer_deliver() and not self._can_compare())
         if is_due and core.now - self._offered_at >= RETRY_INTERVAL_S and self.can_peer_serve():
             self._offered_at = core.now
-            core.active.begin_handover(HandoverReason.DATA, forced=True)  # the peer has nothing to confirm
+            core.active.begin_handover(HandoverReason.DATA, forced=not self.is_strict())
 
     def _update_own_position(self) -> None:
         core = self.core

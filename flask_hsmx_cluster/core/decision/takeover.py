@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 #: Timeouts of the steps of a takeover or handover, in seconds.
 PROMOTE_TIMEOUT_S = 0.1
 YIELD_TIMEOUT_S = 0.2
+SEARCH_TIMEOUT_S = 2.0
 SERVICES_TIMEOUT_S = 1.0
 #: How many term counters are reserved on disk at a time, and how few may remain before more are reserved.
 TERM_BLOCK = 10
@@ -124,10 +125,10 @@ class Takeover:
             self._stop_database_writes()
 
     def _stop_database_writes(self) -> None:
-        if self.core.data.writable:
+        if self.core.data.writable or self._searches_wal():
             self.core.data.on_yield()
-            self._enter_state(State.YIELDING_DATABASE, YIELD_TIMEOUT_S)
-            self.core.emit(events.YieldData(bulk=self._is_planned_handover()))
+            self._enter_state(State.YIELDING_DATABASE, self.yield_timeout_s())
+            self.core.emit(events.YieldData(bulk=self._is_planned_handover(), search=self._searches_wal()))
         else:
             core = self.core
             is_down = DATABASE_DOWN in core.health.causes
@@ -140,6 +141,18 @@ class Takeover:
         handover = self.core.active.handover
         urgent = (HandoverReason.STOP, HandoverReason.HEALTH)
         return handover is not None and not handover.forced and handover.motive not in urgent
+
+    def _searches_wal(self) -> bool:
+        """Return whether the role goes to newer data, although a write may have come since the peer compared."""
+        handover = self.core.active.handover
+        is_for_data = handover is not None and handover.motive is HandoverReason.DATA and not handover.forced
+        return is_for_data and self._may_write()
+
+    def yield_timeout_s(self) -> float:
+        """Return how long the database may take to stop its writes."""
+        if not self.core.plan.data:
+            return 0.0
+        return SEARCH_TIMEOUT_S if self._searches_wal() else YIELD_TIMEOUT_S
 
     def _finish_handover(self, confirmed: bool, problem: str, delivered: bool) -> None:
         self._enter_state(State.IDLE)
@@ -224,7 +237,7 @@ class Takeover:
         elif self.state is State.YIELDING_DATABASE:
             self.on_database_writes_stopped(
                 events.DatabaseWritesStopped(
-                    False, Sentence("no confirmation within %(ms)s ms", ms=f"{YIELD_TIMEOUT_S * 1000:.0f}")
+                    False, Sentence("no confirmation within %(ms)s ms", ms=f"{self.yield_timeout_s() * 1000:.0f}")
                 ),
             )
         else:

@@ -429,7 +429,7 @@ class NodeRuntime:
                     if not self.database.extend_lease(effect.term, effect.lease_s):
                         self.dispatch(events.WriteLeaseExtended(False))
                 case events.YieldData():
-                    if not self.database.stop_writes(effect.bulk):
+                    if not self.database.stop_writes(effect.bulk, effect.search):
                         self.dispatch(events.DatabaseWritesStopped(False, Sentence("the replicator is not running")))
                 case events.DemoteData():
                     self.database.demote()

@@ -144,14 +144,13 @@ class DatabaseClient(WorkerClient):
         """Extend the write lease to cover a restart of this agent. An expired write lease is not granted again."""
         return self._post(ExtendWriteLease(term=term.counter, until_s=_write_lease_end(lease_s)))
 
-    def stop_writes(self, bulk: bool) -> bool:
-        """Ask the worker to refuse writes and wait until the peer has the last write. ``bulk`` includes bulk tables."""
+    def stop_writes(self, bulk: bool, search: bool = False) -> bool:
+        """Ask the worker to refuse writes as :class:`.YieldData` describes."""
         self._granted = NO_TERM
         self._is_renewing = False
-        if bulk:
-            return self._post(StopWrites(patience_s=TRANSACTION_TIMEOUT_S, within_s=YIELD_TIMEOUT_S, bulk=True))
-        # After a downgrade, the worker refuses the argument ``bulk``.
-        return self._post(StopWrites(patience_s=TRANSACTION_TIMEOUT_S, within_s=YIELD_TIMEOUT_S))
+        # After a downgrade, the worker refuses these arguments.
+        more = {"search": True} if search else {"bulk": True} if bulk else {}
+        return self._post(StopWrites(patience_s=TRANSACTION_TIMEOUT_S, within_s=YIELD_TIMEOUT_S, **more))
 
     def demote(self) -> None:
         """Ask to make the database read-only."""

@@ -81,6 +81,7 @@ class StopWrites(WorkerRequest[WritesStopped], name="yield"):
     patience_s: float  #: Seconds to wait for open transactions before their sessions are terminated.
     within_s: float  #: the timeout of the whole request
     bulk: bool = False  #: True also waits until the bulk tables are replicated.
+    search: bool = False  #: True does not wait, but refuses if the WAL has a write that the peer lacks.
 
 
 class Demote(WorkerRequest[None], name="demote"):

@@ -162,9 +162,10 @@ class Replicator:
         return {"on": request.on}
 
     @handles(failover_api.StopWrites)
-    def stop_writes(self) -> failover_api.WritesStopped:
+    def stop_writes(self, request: failover_api.StopWrites) -> failover_api.WritesStopped:
         self._server.lease_until = 0.0
-        return {"orderly": True, "confirmed": self._server.replicate()}
+        confirmed = not self._server.unreplicated if request.search else self._server.replicate()
+        return {"orderly": True, "confirmed": confirmed}
 
     @handles(worker_api.ConfirmWrites)
     def confirm_writes(self) -> worker_api.WriteConfirmation:
