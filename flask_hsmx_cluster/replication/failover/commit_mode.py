@@ -60,6 +60,7 @@ SELECT pg_current_wal_lsn()::text, s.confirmed_flush_lsn <= pg_current_wal_inser
 FROM pg_replication_slots s LEFT JOIN pg_stat_replication r ON r.pid = s.active_pid
 WHERE s.slot_name = %s
 """
+_FLUSH_APPLIED: Final = b"SELECT pg_replication_origin_progress(roname, true) FROM pg_replication_origin"
 _JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s, fork_lsn = NULL, fork_bulk_lsn = NULL"
 #: The report if the peer has no slot here, or if its state cannot be read.
 NO_FOLLOWER: Final = FollowerReport(
@@ -96,6 +97,11 @@ def set_standby_name(connection: Connection, standby: str) -> None:
     if standby == SUBSCRIPTION:
         # Tells the peer that commits now wait for it.
         connection.execute(sql.SQL("NOTIFY {}").format(sql.Identifier(WAITS)))
+
+
+def request_peer_flush(connection: Connection) -> None:
+    """Ask the peer to flush what it has applied. While commits wait, each of them does that anyway."""
+    connection.execute("SELECT pg_notify(%s, '') WHERE current_setting('synchronous_standby_names') = ''", (WAITS,))
 
 
 def follower(connection: Connection, slot: str) -> FollowerReport:
@@ -234,7 +240,8 @@ class ApplyFlushController:
                 set_apply_flushing(own, waits)
             before = waits
             if not waits and time.monotonic() - notified_at < SLOW_POLL_INTERVAL_S:
-                time.sleep(FAST_POLL_INTERVAL_S)  # the peer's synchronous standby name takes effect shortly
+                own.execute(_FLUSH_APPLIED)
+                time.sleep(FAST_POLL_INTERVAL_S)  # the peer hands over, or its standby name takes effect shortly
             else:
                 select.select([peer], [], [], SLOW_POLL_INTERVAL_S)
 

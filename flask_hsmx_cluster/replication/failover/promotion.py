@@ -231,14 +231,7 @@ def fence_writes(connection: Connection, timeout_s: float) -> bool:
         if not orderly and commit_mode.read_configured_standby_name(connection):
             with suppress(psycopg.Error):  # the sessions must end even if ALTER SYSTEM is refused
                 commit_mode.set_standby_name(connection, NOBODY)
-        deadline = time.monotonic() + TERMINATE_TIMEOUT_S
-        while not _wait_for_writers(connection, 0):
-            connection.execute(b"SELECT pg_terminate_backend(pid) FROM (" + _WRITERS + b") AS writer", prepare=True)
-            if time.monotonic() > deadline:
-                raise DatabaseFailure(
-                    Sentence("A database session does not end its transaction."), Sentence("Check the PostgreSQL log.")
-                )
-            time.sleep(POLL_INTERVAL_S)
+        _terminate_writers(connection)
         return orderly
 
 
@@ -246,13 +239,13 @@ def drain_writes(connection: Connection, timeout_s: float) -> bool:
     """Refuse new writes for a handover, and wait for the open write transactions to end.
 
     :return: True if they ended in time, so that the standby name can be cleared without ending sessions. False if a
-        transaction stayed open, and this gateway was therefore demoted immediately.
+        transaction stayed open, and its session was ended.
     """
     with translate_errors(Sentence("The database cannot be made read-only")):
         write_fence.revoke_lease(connection)
         orderly = _wait_for_writers(connection, timeout_s)
         if not orderly:
-            demote(connection, 0)
+            _terminate_writers(connection)
         return orderly
 
 
@@ -271,17 +264,33 @@ def wait_until_peer_confirms_writes(
     """
     # PostgreSQL sends only flushed WAL, so a small replicated commit forces a flush now.
     # The peer must apply that commit too, or this gateway would stay one change ahead.
-    [(position,)] = connection.execute(_MARK, prepare=True).fetchall()
-    return wait_until(
-        lambda: _has_peer_reached_wal_position(connection, position, slot, bulk_slot), timeout_s, POLL_INTERVAL_S
-    )
+    [(first,)] = connection.execute(_MARK, prepare=True).fetchall()
+    last = first
+
+    def is_confirmed() -> bool:
+        nonlocal last
+        rows = connection.execute(_CONFIRMED, prepare=True).fetchall()
+        if not any(name == slot and confirmed_lsn > last for name, confirmed_lsn, _ in rows):
+            return False
+        if bulk_slot is None or any(name == bulk_slot and applied_lsn > first for name, _, applied_lsn in rows):
+            return True
+        # A worker with unflushed commits stays silent for wal_writer_delay. Another mark wakes it after the flush.
+        commit_mode.request_peer_flush(connection)
+        [(last,)] = connection.execute(_MARK, prepare=True).fetchall()
+        return False
+
+    return wait_until(is_confirmed, timeout_s, POLL_INTERVAL_S)
 
 
-def _has_peer_reached_wal_position(connection: Connection, position: int, slot: str, bulk_slot: str | None) -> bool:
-    rows = connection.execute(_CONFIRMED, prepare=True).fetchall()
-    confirming = {name for name, confirmed_lsn, _ in rows if confirmed_lsn > position}
-    applying = {name for name, _, applied_lsn in rows if applied_lsn > position}
-    return slot in confirming and (bulk_slot is None or bulk_slot in applying)
+def _terminate_writers(connection: Connection) -> None:
+    deadline = time.monotonic() + TERMINATE_TIMEOUT_S
+    while not _wait_for_writers(connection, 0):
+        connection.execute(b"SELECT pg_terminate_backend(pid) FROM (" + _WRITERS + b") AS writer", prepare=True)
+        if time.monotonic() > deadline:
+            raise DatabaseFailure(
+                Sentence("A database session does not end its transaction."), Sentence("Check the PostgreSQL log.")
+            )
+        time.sleep(POLL_INTERVAL_S)
 
 
 def _wait_for_writers(connection: Connection, timeout_s: float) -> bool:
