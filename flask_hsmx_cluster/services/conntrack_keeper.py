@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import select
 import socket
 import threading
@@ -15,6 +16,8 @@ from . import conntrack_table as table
 _QUIET_S = 0.05
 #: At most this many events are read ahead.
 _MAX_EVENTS = 1 << 18
+#: Restoring a busy hotel's connections takes a second, so it gives up the agent's priority.
+_NICENESS = 10
 
 
 class MasqueradeKeeper:
@@ -50,6 +53,7 @@ class MasqueradeKeeper:
         return thread is None or not thread.is_alive()
 
     def _run(self, events: socket.socket) -> None:
+        os.nice(_NICENESS)  # on Linux, this affects only the calling thread
         with events:
             while True:
                 select.select([events], [], [], _QUIET_S)
