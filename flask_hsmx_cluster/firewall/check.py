@@ -184,13 +184,12 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
     protocol = ""
     ports = None
     sources = None
-    accepts = False
+    if not any("accept" in part for part in _get_list_or_empty(rule, "expr")):
+        return  # its sets, such as a block list, are not read
     for part in _get_list_or_empty(rule, "expr"):
         (kind, content), *more = part.items()
         if more or (kind not in _IGNORED_STATEMENTS and kind not in ("match", "accept")):
             raise _UnsupportedRule
-        if kind == "accept":
-            accepts = True
         if kind != "match":
             continue
         left = content["left"]
@@ -220,7 +219,7 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
             sources = tuple(_parse_networks(right, sets))
         elif meta != "nfproto" and field not in ("daddr",):
             raise _UnsupportedRule
-    if accepts and ports != () and sources != ():
+    if ports != () and sources != ():
         chain = Sentence(
             "the nftables rule in table %(table)s, chain %(chain)s",
             table=_make_printable(f"{rule['family']} {rule['table']}"),

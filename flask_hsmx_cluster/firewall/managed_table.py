@@ -16,7 +16,7 @@ class ManagedTable:
         self._family = family
         self._name = name
         self._body: str | None = None  # None means unknown: an earlier agent may have left a table
-        self._listing = ""
+        self._listing: str | None = None
 
     def apply(self, body: str, elements: str = "") -> bool:
         """Install the nftables table unless it is up to date. Return whether another program had changed or removed it.
@@ -29,13 +29,14 @@ class ManagedTable:
             self._remove()
             return False
         unchanged = body == self._body
-        if unchanged and self._list_table() == self._listing:
+        if unchanged and self._list_table() in (self._listing, None):
             return False
+        was_altered = unchanged and self._listing is not None
         self._body = None
         nftables.run("nft", "-f", "-", stdin=nftables.build_replace_script(self._name, body, self._family) + elements)
         self._body = body
         self._listing = self._list_table()
-        return unchanged
+        return was_altered
 
     def _remove(self) -> None:
         if self._body != "":
@@ -43,12 +44,13 @@ class ManagedTable:
                 nftables.run("nft", "-f", "-", stdin=nftables.build_replace_script(self._name, "", self._family))
             self._body = ""
 
-    def _list_table(self) -> str:
+    def _list_table(self) -> str | None:
+        """Return the table's listing, or None if that is unknown."""
         try:
             # --terse omits set elements, which change often. The handle reveals a saved copy, with stale elements.
-            return nftables.run("nft", "--terse", "--handle", f"list table {self._family} {self._name}")
+            return nftables.list_table(self._name, self._family, "--terse", "--handle")
         except ToolFailed:
-            return ""
+            return None
 
 
 def format_name_set(ports: Iterable[str]) -> str:

@@ -142,6 +142,7 @@ class FirewallManager(AgentPart, Manager):
         """
         try:
             listing = nftables.ruleset()
+            accept_rules = allowed(listing)
         except ClusterError:
             return [], None, False
         table = self.table.is_applied
@@ -150,7 +151,7 @@ class FirewallManager(AgentPart, Manager):
             for service in services
             if service.use is not Use.SETTINGS and not (table and firewall_rules.closes(service))
         ]
-        return list(check(allowed(listing), checked, peers)), closes(listing), not checked or drops_by_default(listing)
+        return list(check(accept_rules, checked, peers)), closes(listing), not checked or drops_by_default(listing)
 
     # -- trying the ports -------------------------------------------------------------------------------------
 

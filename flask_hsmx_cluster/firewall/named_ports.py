@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from fnmatch import fnmatchcase
@@ -16,7 +15,7 @@ from typing import Any
 
 from ..core.i18n.sentence import replace_unprintable
 from ..core.linux import nftables
-from ..core.linux.nftables import ToolFailed
+from ..core.linux.nftables import ToolFailed, ToolTimedOut
 from . import dnsmasq
 from .rules import OWN_TABLES
 
@@ -64,25 +63,54 @@ _OPTIONS = {"-i": PortRequirement.INCOMING, "-o": PortRequirement.OUTGOING}
 _VERSIONS = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
 _WITHOUT_EFFECT = {"match", "counter", "log", "limit"}
 _DHCP_CLIENT_PORTS = ("68", "546")
+#: The last result of each listing, by its function and arguments.
+_last_read: dict[tuple[object, ...], list[RuleOrServiceNamingPort]] = {}
 
 
 def read_references() -> list[RuleOrServiceNamingPort]:
-    """Return this machine's rules and services that name a port. Programs that are not installed are skipped."""
-    references = list(_read_dnsmasq_port_references())
-    with suppress(ToolFailed):
-        references += parse_nftables_port_references(nftables.ruleset())
-    with suppress(ToolFailed):
-        references += parse_port_bound_sockets(nftables.run("ss", "--no-header", "-lntu"))
+    """Return this machine's rules and services that name a port.
+
+    A listing that fails keeps its last result. One that has never worked is skipped, as for a missing program.
+
+    :raises ToolTimedOut: a first listing took too long.
+    """
+    references = [*_read_dnsmasq_port_references(), *_read_or_recall(_read_nftables), *_read_or_recall(_read_sockets)]
     for version, program in ((4, "iptables"), (6, "ip6tables")):
-        with suppress(ToolFailed):
-            references += parse_ip_rule_port_references(nftables.run("ip", f"-{version}", "rule", "show"), version)
+        references += _read_or_recall(_read_ip_rules, version)
         for table in ("filter", "nat", "mangle", "raw"):
             # Only loaded iptables tables are listed, because listing another would load its kernel module.
             if os.path.exists(f"/sys/module/{program[:-1]}_{table}") and shutil.which(f"{program}-legacy-save"):
-                with suppress(ToolFailed):
-                    listing = nftables.run(f"{program}-legacy-save", "-t", table)
-                    references += parse_iptables_port_references(listing, f"{program} -t {table}", version)
+                references += _read_or_recall(_read_iptables, program, table, version)
     return references
+
+
+def _read_or_recall(
+    read: Callable[..., Iterable[RuleOrServiceNamingPort]], *arguments: object
+) -> list[RuleOrServiceNamingPort]:
+    key = read, *arguments
+    try:
+        _last_read[key] = list(read(*arguments))
+    except ToolFailed as error:
+        if isinstance(error, ToolTimedOut) and key not in _last_read:
+            raise
+    return _last_read.get(key, [])
+
+
+def _read_nftables() -> Iterator[RuleOrServiceNamingPort]:
+    return parse_nftables_port_references(nftables.ruleset())
+
+
+def _read_sockets() -> Iterator[RuleOrServiceNamingPort]:
+    return parse_port_bound_sockets(nftables.run("ss", "--no-header", "-lntu"))
+
+
+def _read_ip_rules(version: int) -> Iterator[RuleOrServiceNamingPort]:
+    return parse_ip_rule_port_references(nftables.run("ip", f"-{version}", "rule", "show"), version)
+
+
+def _read_iptables(program: str, table: str, version: int) -> Iterator[RuleOrServiceNamingPort]:
+    listing = nftables.run(f"{program}-legacy-save", "-t", table)
+    return parse_iptables_port_references(listing, f"{program} -t {table}", version)
 
 
 def find_broken_references(

@@ -11,6 +11,7 @@ from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
+from ..core.linux.nftables import ToolTimedOut
 from ..core.linux.ports import exists
 from ..core.linux.virtual_mac import device_name
 from ..core.node.manager import Manager
@@ -191,7 +192,10 @@ class NetworksManager(AgentPart, Manager):
         if _has_interval_elapsed(
             self._firmware_read_at, ROLE_INTERVAL_S if self._is_shortly_after_takeover() else FIRMWARE_INTERVAL_S
         ):
-            self._steering = self._plan_virtual_mac_redirection(part.port for part in self._sysctls)
+            try:
+                self._steering = self._plan_virtual_mac_redirection(part.port for part in self._sysctls)
+            except ToolTimedOut:  # the table of an earlier agent stays until the rules are known
+                return
             self._firmware_read_at = boot_time_s()
         plans = self._steering
         try:

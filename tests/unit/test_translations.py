@@ -23,6 +23,7 @@ SHOWN = {
     "PeerUnavailable": (0, 1),
     "NetworkError": (0, 1),
     "ToolFailed": (0, 1),
+    "ToolTimedOut": (0, 1),
     "show_message": (0,),
 }
 #: These serve the command line, REST or tests alone.

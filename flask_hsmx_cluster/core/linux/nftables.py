@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import re
 import subprocess
+from collections.abc import Iterator
+from functools import cached_property
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
@@ -26,6 +28,10 @@ class ToolFailed(ClusterError):
     code = "tool"
 
 
+class ToolTimedOut(ToolFailed):
+    """A program took too long, so its result is unknown."""
+
+
 def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
     """Run a program and return its output.
 
@@ -40,7 +46,7 @@ def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
             Sentence("Install it (Debian: %(packages)s).", packages=_PACKAGES.get(name, name)),
         ) from None
     except subprocess.TimeoutExpired:
-        raise ToolFailed(
+        raise ToolTimedOut(
             Sentence("%(argv)s did not finish within %(seconds)s s.", argv=argv[0], seconds=f"{timeout_s:g}")
         ) from None
     except OSError as error:
@@ -69,22 +75,52 @@ def replace_table(name: str, body: str) -> None:
     run("nft", "-f", "-", stdin=build_replace_script(name, body))
 
 
-def list_table(name: str) -> str:
-    """Return the listing of an ``inet`` table; empty if it does not exist.
+def list_table(name: str, family: str = "inet", *options: str) -> str:
+    """Return the listing of a table; empty if it does not exist.
 
     :raises ToolFailed: it cannot be read.
     """
-    tables = run("nft", "list", "tables", "inet").split("\n")
-    return run("nft", "list", "table", "inet", name) if f"table inet {name}" in tables else ""
+    try:  # `nft list tables` would read the elements of all sets
+        return run("nft", *options, "list", "table", family, name)
+    except ToolFailed as error:
+        if "No such file or directory" in error.message:
+            return ""
+        raise
+
+
+class _Elements:
+    """The elements of a named set or map, which are listed at their first use."""
+
+    def __init__(self, kind: str, item: dict[str, Any]) -> None:
+        self._kind = kind
+        self._name = {key: item[key] for key in ("family", "table", "name")}
+
+    @cached_property
+    def _listing(self) -> Any:
+        # The command is JSON, because a name may be a keyword of nft's own syntax.
+        return _read_json(json.dumps({"nftables": [{"list": {self._kind: self._name}}]}))
+
+    def __iter__(self) -> Iterator[Any]:
+        for entry in self._listing.get("nftables", ()):
+            yield from entry.get(self._kind, {}).get("elem", ())
 
 
 def ruleset() -> Any:
-    """Return the parsed output of ``nft -j list ruleset``.
+    """Return the parsed output of ``nft -j list ruleset``. A set may be huge, so its ``elem`` is read on demand.
 
-    :raises ToolFailed: they cannot be read.
+    :raises ToolFailed: the rules, or later the elements, cannot be read.
     """
-    try:
-        return json.loads(run("nft", "-j", "list", "ruleset") or "{}", strict=False)
+    listing = _read_json("--terse", "list", "ruleset")
+    for entry in listing.get("nftables", ()):
+        for kind in entry.keys() & {"set", "map"}:
+            entry[kind]["elem"] = _Elements(kind, entry[kind])
+    return listing
+
+
+def _read_json(*arguments: str) -> Any:
+    output = run("nft", "-j", *arguments)
+    try:  # With a hook in Python, the heartbeats' thread gets its turns during a long listing.
+        return json.loads(output or "{}", strict=False, object_hook=lambda item: item)
     except (ValueError, RecursionError):
         raise ToolFailed(
             Sentence("The firewall rules printed by nft cannot be parsed."), Sentence("Update nft (Debian: nftables).")

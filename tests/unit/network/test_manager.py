@@ -49,3 +49,18 @@ def test_the_sysctls_of_a_dhcp_uplink_are_restored(monkeypatch):
     monkeypatch.setattr(manager, "ManagedTable", lambda *_: Mock(apply=lambda *_: False))
     manager.NetworksManager(Mock(cluster=cluster, heartbeat=Mock(ports=list))).check()
     assert kernel == wanted
+
+
+def test_steering_table_of_an_earlier_agent_stays_while_the_rules_are_unknown(monkeypatch):
+    settings = replace(GOOD, virtual_ips=(replace(GOOD.virtual_ips[0], virtual_mac=True),))
+    cluster = Mock(replaced=False, leased_port=None, settings=lambda: settings)
+    apply = Mock(return_value=False)
+    monkeypatch.setattr(manager, "read_references", Mock(side_effect=[manager.ToolTimedOut("It is slow."), []]))
+    monkeypatch.setattr(manager, "PortSysctls", lambda port: Mock(port=port, restore=list))
+    monkeypatch.setattr(manager, "MachineSysctls", lambda *_: Mock(restore=list))
+    monkeypatch.setattr(manager, "ProxyGuard", lambda: Mock(needed=False, apply=lambda _active: False))
+    monkeypatch.setattr(manager, "ManagedTable", lambda *_: Mock(apply=apply))
+    networks = manager.NetworksManager(Mock(cluster=cluster, heartbeat=Mock(ports=list)))
+    for count in (0, 1):
+        networks.check()
+        assert apply.call_count == count

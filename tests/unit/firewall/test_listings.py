@@ -1,0 +1,74 @@
+"""The agent lists only the sets that it needs, and takes no failed listing for an empty one."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from unittest.mock import Mock
+
+import pytest
+
+from flask_hsmx_cluster.core.linux import nftables
+from flask_hsmx_cluster.core.linux.nftables import ToolFailed, ToolTimedOut
+from flask_hsmx_cluster.firewall import named_ports
+from flask_hsmx_cluster.firewall.managed_table import ManagedTable
+from tests.support.marks import needs_a_kernel
+
+RULES = """table inet site {
+    set blocked { type ipv4_addr; elements = { 192.0.2.66 }; }
+    set admins { type ipv4_addr; elements = { 192.0.2.7 }; }
+    set lans { type ifname; elements = { "lan0" }; }
+    map zones { type ifname : verdict; elements = { "lan1" : accept }; }
+    chain in { type filter hook input priority 0; ip saddr @blocked drop; ip saddr @admins tcp dport 22 accept; }
+    chain through { type filter hook forward priority 0; iifname @lans accept; iifname vmap @zones; }
+}"""
+READER = """
+import sys
+from flask_hsmx_cluster.core.linux import nftables
+from flask_hsmx_cluster.firewall import check, named_ports
+run, outputs = nftables.run, []
+run("nft", sys.argv[1])
+nftables.run = lambda *argv: outputs.append(run(*argv)) or outputs[-1]
+listing = nftables.ruleset()
+assert [each.names for each in named_ports.parse_nftables_port_references(listing)] == [{"lan0"}, {"lan1"}]
+assert [str(*each.sources) for each in check.allowed(listing)] == ["192.0.2.7/32"]
+assert nftables.list_table("absent") == ""
+assert "192.0.2.66" not in "".join(outputs)
+"""
+
+
+@needs_a_kernel
+def test_sets_of_ports_and_of_allowed_sources_are_read_but_no_block_list() -> None:
+    subprocess.run(["unshare", "--net", sys.executable, "-c", READER, RULES], check=True)
+
+
+@pytest.fixture
+def run(monkeypatch: pytest.MonkeyPatch) -> Mock:
+    monkeypatch.setattr(named_ports, "_last_read", {})
+    monkeypatch.setattr(named_ports, "_read_dnsmasq_port_references", list)
+    monkeypatch.setattr(nftables, "run", run := Mock(return_value=""))
+    return run
+
+
+@pytest.mark.parametrize("failure", [ToolFailed, ToolTimedOut])
+def test_failed_listing_keeps_its_last_result(run: Mock, failure: type[ToolFailed]) -> None:
+    run.side_effect = lambda *argv: "100: from all iif lan0 lookup 7" if "-4" in argv else ""
+    [reference] = named_ports.read_references()
+    run.side_effect = failure("It fails.")
+    assert named_ports.read_references() == [reference]
+    run.side_effect = None
+    assert named_ports.read_references() == []
+
+
+def test_missing_program_has_no_rules_but_a_slow_one_has_unknown_rules(run: Mock) -> None:
+    run.side_effect = ToolFailed("It is not installed.")
+    assert named_ports.read_references() == []
+    run.side_effect = ToolTimedOut("It is slow.")
+    with pytest.raises(ToolTimedOut):
+        named_ports.read_references()
+
+
+def test_table_that_cannot_be_listed_is_left_alone(run: Mock) -> None:
+    table = ManagedTable("inet", "own")
+    run.side_effect = ["", "its listing", ToolTimedOut("It is slow."), "its listing"]
+    assert [table.apply("chain c { }") for _ in range(3)] == [False] * 3
