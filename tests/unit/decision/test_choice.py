@@ -69,6 +69,7 @@ def create_gateway(has: Situation) -> Core:
         core.now += ago_s
     for n, port in enumerate(core.ports.values()):
         core.doubts.current |= {FAULTS[f"unanswered{n}"]: doubt for doubt in Doubt if has(f"{doubt.name}{n}")}
+        core.guest_ports.on_served([port.port] * has(f"known{n}"))
         port.both_ways_at = NOW
     core.health.causes |= list_faults(has) | core.doubts.current.keys()
     core.doubts.reached = {"lan0"} if has("reached") else set()
@@ -84,6 +85,9 @@ def create_gateway(has: Situation) -> Core:
         maintenance=has("peer_maintenance"),
         failed_takeover=has("peer_failed_takeover"),
     )
+    if has("lasting"):
+        core.guest_ports.step()
+        core.now += 5
     return core
 
 
@@ -101,6 +105,8 @@ SITUATIONS = {
     "cable0 serves0 peer_cable0 peer_maintenance": Stay.MAINTENANCE,
     "cable0 peer_maintenance": Stay.MAINTENANCE,
     "cable1 serves0": Stay.UNCONFIRMED,
+    "cable1 serves0 lasting check peer_check": Move.FACT,
+    "cable0 serves0 peer_behind peer_cable0": Stay.NO_BETTER,
     "cable1 peer_app_down": Stay.APP_DOWN,
     "old_cable1 after_unanswered0": Stay.NO_BETTER,
     # Checks
@@ -135,13 +141,13 @@ SITUATIONS = {
     "refused peer_database": Move.TRIAL,
     "refused after_refused returned": Stay.NO_BETTER,
     # A trial and sales
-    "GUESTS_UNHEARD1 serves0": Move.TRIAL,
+    "GUESTS_UNHEARD1 serves0 peer_check": Move.TRIAL,
     "GUESTS_UNHEARD1 serves0 peer_behind": Stay.NO_BETTER,
     "GUESTS_UNHEARD1 serves0 peer_app_down": Stay.NO_BETTER,
     "GUESTS_UNHEARD1 serves0 peer_database": Stay.NO_BETTER,
     "GUESTS_UNHEARD1 serves0 peer_full_disk": Stay.NO_BETTER,
     "GUESTS_UNHEARD0 peer_behind requested": Move.TRIAL,
-    "OWN_FAULT0 peer_behind": Stay.LACKS_WRITES,
+    "OWN_FAULT0 peer_behind had_guests1 known0": Stay.LACKS_WRITES,
     "OWN_FAULT0 peer_behind had_guests0": Move.TRIAL,
     "OWN_FAULT0 peer_behind had_guests0 writes_never_wait": Stay.LACKS_WRITES,
     "DARK0 peer_behind had_guests0": Stay.LACKS_WRITES,
