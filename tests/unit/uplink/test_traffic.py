@@ -111,6 +111,16 @@ def test_a_gateway_that_has_served_nobody_is_dark_as_soon_as_guests_are_offline(
     assert pair.was_dark()
 
 
+def test_a_crowd_makes_a_site_dark_although_few_attempts_are_kept(pair, monkeypatch):
+    monkeypatch.setattr("flask_hsmx_cluster.uplink.traffic.MAX_EXPIRED", 12)
+    pair.run(1, served=range(20))
+    for site in SITES[:4]:
+        pair.run(1, to=[site], left=range(20))
+        pair.run(9)
+    assert pair.was_dark()
+    assert len(pair.a.tests.get_site().watches[0].traffic.attempts) == 12
+
+
 def test_guests_who_try_once_a_minute_make_a_site_dark(pair):
     pair.play(5, BROWSING)
     for is_dark in (False, True):
