@@ -197,7 +197,7 @@ def run(
         exit_process=leave,
         post=post_to_peer or partial(post, stalled=set()),
     )
-    agent.add(WebAppMonitor(agent, agent.get(ReadinessManager), probe_app))
+    agent.add(WebAppMonitor(agent, agent.get(ReadinessManager), agent.status, probe_app))
     if post_to_peer is None:
         agent.rpc.direct = DirectChannel(loop.send_direct_datagrams, agent.rpc.answer)
         loop.on_direct_datagram = agent.rpc.direct.receive

@@ -8,6 +8,7 @@ from typing import NoReturn
 
 from ..core.cli.base import echo
 from ..core.health import alarms
+from ..core.health.idle_ports import list_proofs_for_guests
 from ..core.health.status import Status
 from ..core.health.verdict import OUTAGES, get_verdict
 from . import text as status_text
@@ -34,7 +35,7 @@ def evaluate_status(status: Status) -> tuple[Level, str]:
     if not problems:
         return Level.OK, f"{headline} {status_text.describe_roles(status)}. A failover would work now."
     # Readiness is critical only if a check has failed, not during maintenance or while a check has no result.
-    has_failed = any(proof["state"] == "failed" for proof in readiness.get("proofs", ()))
+    has_failed = any(proof["state"] == "failed" for proof in list_proofs_for_guests(status))
     critical = (has_failed and not _in_maintenance(status)) or any(alarm["severity"] == "critical" for alarm in causes)
     critical |= bool(status["cluster"]) and get_verdict(status)["state"] in OUTAGES
     lines = (headline, status_text.describe_cause(status), *problems) if status["cluster"] else problems

@@ -12,10 +12,20 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from flask import Blueprint, Flask, Response, after_this_request, current_app, request, request_started
+from flask import (
+    Blueprint,
+    Flask,
+    Response,
+    after_this_request,
+    current_app,
+    got_request_exception,
+    request,
+    request_finished,
+    request_started,
+)
 from flask.blueprints import BlueprintSetupState
 
-from ..core.node.api import RelayedMessage, RelayPeerMessage
+from ..core.node.api import APP_HEADER, RelayedMessage, RelayPeerMessage
 from ..core.rpc.client import MAX_MESSAGE
 from ..core.rpc.request import ControlRequest
 from ..core.web import host_compatibility
@@ -38,12 +48,25 @@ _ACCESS_DENIED = (401, 403, 429)
 def register(blueprint: Blueprint) -> None:
     """Add the endpoints that relay the peer's messages to the agent."""
     blueprint.add_url_rule("/pair", view_func=pair, methods=["POST"])
-    blueprint.add_url_rule("/peer", view_func=peer, methods=["POST"])
-    blueprint.record_once(_connect_signal)
+    blueprint.add_url_rule("/peer", view_func=peer, methods=["POST", "HEAD"])
+    blueprint.record_once(_connect_signals)
 
 
-def _connect_signal(setup: BlueprintSetupState) -> None:
+def _connect_signals(setup: BlueprintSetupState) -> None:
     request_started.connect(_accept_peer_host_header, setup.app)
+    request_finished.connect(_mark_own_answer, setup.app)
+    got_request_exception.connect(_mark_coming_error_page, setup.app)
+
+
+def _mark_own_answer(_app: Flask, response: Any, **_extra: Any) -> Any:
+    if is_peer_request():
+        response.headers[APP_HEADER] = "1"
+    return response
+
+
+def _mark_coming_error_page(app: Flask, **_extra: Any) -> None:
+    """Mark the page early: Flask sends no ``request_finished`` if a hook or the session fails for that page too."""
+    after_this_request(partial(_mark_own_answer, app))
 
 
 def _accept_peer_host_header(app: Flask, **_extra: Any) -> None:
@@ -51,7 +74,7 @@ def _accept_peer_host_header(app: Flask, **_extra: Any) -> None:
 
     The address may be missing from TRUSTED_HOSTS, or differ from SERVER_NAME. The host may also check it by itself.
     """
-    if request.method != "POST":
+    if request.method not in ("POST", "HEAD"):
         return
     if request.routing_exception is not None:
         for rule in app.url_map.iter_rules():
@@ -88,6 +111,8 @@ def peer() -> Response:
 
 def _relay_request_body_to_agent(make_request: Callable[[str], ControlRequest[RelayedMessage]]) -> Response:
     request.environ[_RELAYED] = True
+    if request.method == "HEAD":  # an agent asks whether the app is alive
+        return _make_empty_response(200)
     if request.mimetype != _CONTENT_TYPE:
         return _make_empty_response(415)
     if (request.content_length or 0) > MAX_MESSAGE:

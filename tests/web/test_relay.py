@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster import ChecksFailed, Finding, NotAllowed, PairingFailed, PeerUnavailable, RequestRefused
+from flask_hsmx_cluster.core.node.api import APP_HEADER
 
 from .calls import TYPE
 from .conftest import PREFIX
@@ -65,6 +66,29 @@ def test_a_body_without_content_length_is_limited_in_size(client: Any, standalon
     )
     assert answer.status_code == 413
     assert standalone.calls == []
+
+
+def fail(*_: object) -> None:
+    raise RuntimeError("the app's own fault")
+
+
+@pytest.mark.parametrize(
+    ("habit", "code"),
+    [
+        pytest.param(lambda app: None, 200, id="plain"),
+        pytest.param(lambda app: app.config.update(TRUSTED_HOSTS=["portal.example"]), 200, id="trusted hosts"),
+        pytest.param(lambda app: app.before_request(lambda: ("Maintenance", 503)), 200, id="maintenance"),
+        pytest.param(lambda app: app.before_request(fail), 200, id="early error"),
+        pytest.param(lambda app: app.after_request(lambda _: app.response_class(status=503)), 503, id="late page"),
+        pytest.param(lambda app: app.after_request(fail), 500, id="late error"),
+    ],
+)
+def test_whatever_the_app_answers_to_a_probe_is_marked_as_its_own(own_app: Any, habit: Any, code: int) -> None:
+    own_app.config["PROPAGATE_EXCEPTIONS"] = False
+    habit(own_app)
+    answer = own_app.test_client().head(f"{PREFIX}/peer")
+    assert (answer.status_code, APP_HEADER in answer.headers) == (code, True)
+    assert APP_HEADER not in own_app.test_client().head("/").headers
 
 
 @BOTH

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from . import tables
-from .model import NEVER, Cause, CauseKind, HandoverReason, Role
+from .model import NEVER, WEB_APP_DOWN, Cause, CauseKind, HandoverReason, Role
 
 if TYPE_CHECKING:
     from .core import Core
@@ -72,7 +72,7 @@ class Failback:
         if peer.failed_takeover:
             return Sentence("the last failover to %(peer)s did not work", peer=core.plan.peer_name)
         unreached = {Cause(CauseKind.UNSEEN, core.plan.ports.index(port)) for port in core.lan.ports_without_peer()}
-        if causes := peer.causes or unreached:
+        if causes := peer.causes or ({WEB_APP_DOWN} if core.is_peer_app_down else unreached):
             return Sentence(
                 "%(peer)s is not healthy: %(causes)s",
                 peer=core.plan.peer_name,

@@ -41,6 +41,7 @@ class RoleStatus(TypedDict):
     phase_text: str
     maintenance_left_s: float | None
     health: list[HealthStatus]
+    ports_with_guests: NotRequired[list[str]]  #: where either gateway has ever served a guest; until then, all
 
 
 class NodeStatus(RoleStatus):

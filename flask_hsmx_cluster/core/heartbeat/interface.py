@@ -79,8 +79,8 @@ class HeartbeatService(Protocol):
     def report_guests(self, observation: TrafficObserved | GuestsChecked | PortsServed) -> None:
         """Report what guests get from this gateway while it is active."""
 
-    def report_app(self, works: bool) -> None:
-        """Say whether the web app answers, and its database needs no migration."""
+    def report_app(self, works: bool, is_peer_down: bool = False) -> None:
+        """Report on both gateways' web apps: see :class:`.AppChecked`."""
 
     def report_data_comparison(self, newer: bool | None, delivered: bool = False) -> None:
         """Report how this passive gateway's data compares with the active one's: see :class:`.DataCompared`."""

@@ -249,9 +249,10 @@ class HeartbeatLoop:
     def report_guests(self, observation: events.TrafficObserved | events.GuestsChecked | events.PortsServed) -> None:
         self.call(lambda: self._runtime.dispatch(observation) if self._runtime else None)
 
-    def report_app(self, works: bool) -> None:
-        if (runtime := self._runtime) and runtime.core.app_works != works:
-            self.call(lambda: runtime.dispatch(events.AppChecked(works)))
+    def report_app(self, works: bool, is_peer_down: bool = False) -> None:
+        runtime = self._runtime
+        if runtime and (runtime.core.app_works, runtime.core.is_peer_app_down) != (works, is_peer_down):
+            self.call(lambda: runtime.dispatch(events.AppChecked(works, is_peer_down)))
 
     def report_data_comparison(self, newer: bool | None, delivered: bool = False) -> None:
         self.call(lambda: self._runtime.dispatch(events.DataCompared(newer, delivered)) if self._runtime else None)

@@ -27,6 +27,8 @@ MAX_REPORTED_ALARMS = 50
 MAX_REASON_LENGTH = 500
 MAX_SESSION_KEYS = 8
 MAX_COOKIE_NAME = 200
+#: This header tells the web app's own answer to an agent from one that its web server gives in its place.
+APP_HEADER = "HSMX-Cluster-App"
 
 _CookieName = Annotated[str, max_length(MAX_COOKIE_NAME)]
 _Hash = Annotated[str, max_length(64)]

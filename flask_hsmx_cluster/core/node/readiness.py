@@ -69,6 +69,8 @@ class ReadinessManager(AgentPart, Manager):
         self._session_keys = session_keys
         self._list_alarms = list_alarms
         self.last_served = LastServed()
+        #: When the peer's last request for proofs came through this gateway's web app, in seconds on the boot clock.
+        self.asked_at = float("-inf")
         self._answer: _PeerReport | None = None
         self._answered = threading.Event()
         self._requested_at = float("-inf")
@@ -156,6 +158,11 @@ class ReadinessManager(AgentPart, Manager):
             self._wake(JOB)
         return readiness
 
+    def reach_peer_app(self) -> bool:
+        """Fetch the peer's report, and return whether its web app has relayed the request."""
+        self.fetch_peer_readiness_checks()
+        return self._answer is not None and not self._failure
+
     def require_ready(self) -> None:
         """Refuse a failover unless all readiness checks pass.
 
@@ -230,6 +237,7 @@ class ReadinessManager(AgentPart, Manager):
 
     @handles(api.GetProofs)
     def get_proofs(self) -> api.ProofReport:
+        self.asked_at = boot_time_s()
         snapshot = self._heartbeat.snapshot()
         node = snapshot["node"]
         evidence = self._collect_own_check_results(boot_time_s())

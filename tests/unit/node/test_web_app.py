@@ -1,7 +1,8 @@
-"""When the active gateway's web app counts as dead."""
+"""When either gateway's web app counts as dead."""
 
 from __future__ import annotations
 
+import math
 import socket
 import threading
 from unittest.mock import MagicMock, Mock
@@ -15,49 +16,78 @@ from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 DIES = [True, *[False] * 7]
 
 
+def watch(answers: list[bool | None], situation: str, monkeypatch) -> tuple[web_app.WebAppMonitor, Mock]:
+    """Let the own app give these answers. Return the monitor, and the heartbeat service that it reports to."""
+    agent, readiness, own_app = MagicMock(), Mock(asked_at=-math.inf), Mock()
+    agent.rpc.peer().routes = [PeerRoute("own", "spare")]
+    agent.managers = [Mock(is_migrating=lambda: situation == "migrating" and own_app.called)]
+    agent.heartbeat.role = "passive" if situation == "passive" else "active"
+    agent.heartbeat.snapshot.return_value = {
+        "peer": {"role": "unknown" if situation == "spare off" else "passive"},
+        "paths": [{"kind": "sync", "state": "down" if situation in ("spare off", "no cable") else "up"}],
+    }
+    spare = {"spare dead": False, "spare hung": None, "no cable": False, "only relays": False}.get(situation, True)
+    readiness.reach_peer_app.return_value = bool(spare) or situation == "only relays"
+    proofs = [{"state": "failed" if situation == "spare not ready" else "proven"}]
+    monkeypatch.setattr(web_app, "list_proofs_for_guests", Mock(return_value=proofs))
+    monitor = web_app.WebAppMonitor(agent, readiness, Mock(), lambda host, *_: own_app() if host == "own" else spare)
+    for number, own_app.return_value in enumerate(answers):
+        monkeypatch.setattr(web_app, "boot_time_s", Mock(return_value=number * web_app.INTERVAL_S))
+        if situation == "only relays" and number % 3 == 0:
+            readiness.asked_at = web_app.boot_time_s()
+        monitor.check_spare()
+        monitor.check()
+    return monitor, agent.heartbeat
+
+
 @pytest.mark.parametrize(
     ("answers", "situation", "alarmed", "moves"),
     [
         (DIES, "", True, True),
         (DIES[:-1], "", False, False),
         ([*DIES, True], "", False, False),
-        ([False] * 20, "", False, False),
+        ([False] * 7, "", True, True),
+        ([False] * 20, "spare dead", False, False),
+        ([False] * 20, "only relays", False, False),
+        (DIES, "only relays", False, False),
         ([True, *[False, False, None] * 9], "", False, False),
-        (DIES, "peer not ready", True, False),
-        (DIES, "both dead", True, False),
+        (DIES, "spare not ready", True, False),
+        (DIES, "spare dead", True, False),
         (DIES, "migrating", False, False),
         (DIES, "passive", False, False),
     ],
 )
-def test_app_is_dead_after_30_s_of_refusals_where_it_answered(answers, situation, alarmed, moves, monkeypatch) -> None:
-    agent, readiness, probe = MagicMock(), Mock(), Mock()
-    agent.rpc.peer().routes = [PeerRoute("10.99.0.1", "10.99.0.2")]
-    agent.managers = [Mock(is_migrating=lambda: situation == "migrating" and probe.called)]
-    agent.heartbeat.role = "passive" if situation == "passive" else "active"
-    readiness.watch().ready = situation != "peer not ready"
-    readiness.get_report.return_value = None if situation == "both dead" else Mock()
-    monitor = web_app.WebAppMonitor(agent, readiness, probe)
-    for number, probe.return_value in enumerate(answers):
-        monkeypatch.setattr(web_app, "boot_time_s", Mock(return_value=number * web_app.INTERVAL_S))
-        monitor.check()
+def test_own_app_is_dead_after_30_s_of_refusals(answers, situation, alarmed, moves, monkeypatch) -> None:
+    monitor, heartbeat = watch(answers, situation, monkeypatch)
     assert [alarm.key for alarm in monitor.alarms()] == ["web_app"] * alarmed
-    agent.heartbeat.report_health.assert_called_with(WEB_APP_DOWN, moves)
-    agent.heartbeat.report_app.assert_called_with(bool(answers[-1]))
+    heartbeat.report_health.assert_called_with(WEB_APP_DOWN, moves)
+    heartbeat.report_app.assert_called_with(bool(answers[-1]), is_peer_down=False)
 
 
-@pytest.mark.parametrize(("status", "answers"), [(200, True), (403, True), (500, True), (502, False)])
-def test_only_a_502_is_no_answer(status: int, answers: bool, monkeypatch) -> None:
+@pytest.mark.parametrize("answers", [[True], [True, None], DIES[:-1]], ids=["answers", "slow", "restarts"])
+@pytest.mark.parametrize(
+    ("situation", "is_down"),
+    [("spare dead", True), ("spare hung", True), ("spare off", True), ("no cable", False), ("only relays", False)],
+)
+def test_spare_cannot_sell_while_only_the_own_app_is_alive(answers, situation, is_down, monkeypatch) -> None:
+    _, heartbeat = watch(answers, situation, monkeypatch)
+    heartbeat.report_app.assert_called_with(bool(answers[-1]), is_peer_down=is_down)
+
+
+@pytest.mark.parametrize("header", ["Server", web_app.APP_HEADER.lower()])
+@pytest.mark.parametrize(("status", "answers"), [(200, True), (405, True), (500, False), (502, False), (503, False)])
+def test_only_the_web_servers_error_is_no_answer(status: int, answers: bool, header: str, monkeypatch) -> None:
     monkeypatch.setattr(web_app, "TIMEOUT_S", 60)
 
     def answer() -> None:
         with server.accept()[0] as line:
-            line.recv(1000)
-            line.sendall(b"HTTP/1.0 %d X\r\n\r\n" % status)
+            if line.recv(1000).startswith(b"HEAD /peer "):
+                line.sendall(f"HTTP/1.0 {status} X\r\n{header}: 1\r\n\r\n".encode())
 
     with socket.create_server(("127.0.0.1", 0)) as server:
         thread = threading.Thread(target=answer)
         thread.start()
-        assert web_app.probe_web_app(*server.getsockname(), "/peer") is answers
+        assert web_app.probe_web_app(*server.getsockname(), "/peer") is (answers or header != "Server")
         thread.join()
 
 

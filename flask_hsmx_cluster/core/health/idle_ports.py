@@ -1,0 +1,38 @@
+"""A fault on a port that never had guests is only a warning."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from .alarm_kinds import identify
+from .alarms import Alarm
+from .status import ProofStatus, Status
+from .verdict import list_alarms_of, list_idle_ports
+
+
+def downgrade_if_idle(alarm: Alarm, idle_ports: Collection[str]) -> Alarm:
+    is_idle = alarm.subject in idle_ports and not identify(alarm.key).kind.is_shared
+    return alarm._replace(severity="warning") if is_idle else alarm
+
+
+def list_proofs_for_guests(status: Status) -> list[ProofStatus]:
+    """Return the proofs without those that only idle ports can have spoilt.
+
+    One proof may cover many ports. The spare's alarms say which of them fail, also in the released versions.
+    """
+    idle = list_idle_ports(status)
+    is_spare = status["node"]["role"] != "active"
+    spare = status["node"] if is_spare else status["peer"]
+    alarms = list_alarms_of(status, own=is_spare)
+    excused = {f"{kind}_{port}" for kind in ("port", "guest_link") for port in idle}
+    excused |= {
+        f"guests_{identify(key).subject}"
+        for key, alarm in alarms.items()
+        if identify(key).kind.name == "standby_*" and identify(alarm.get("cause") or "").subject in idle
+    }
+    broken = {port for kind, port, _ in map(identify, alarms) if kind.stops == "port"}
+    if spare and broken and broken <= idle:
+        excused.add("uplink")
+        if all(fault["key"].startswith(("no_carrier_", "enslaved_")) for fault in spare["health"]):
+            excused.add("health")
+    return [proof for proof in status["readiness"].get("proofs", ()) if proof["key"] not in excused]
