@@ -13,6 +13,7 @@ from ..core.decision.events import GuestsChecked
 from ..core.decision.model import Cause, CauseKind, CheckResult
 from ..core.health.alarms import Alarm
 from ..core.health.status import HealthStatus
+from ..core.health.verdict import list_idle_ports
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
@@ -196,7 +197,7 @@ class GuestMonitor:
                 )
             yield Alarm(
                 "guests_*",
-                "critical",
+                "warning" if check.port in list_idle_ports(self._heartbeat.snapshot()["guest_path"]) else "critical",
                 Sentence(
                     "Guests are not served (%(name)s): %(problem)s",
                     name=describe_guest_check(name, self._checks[name].port),

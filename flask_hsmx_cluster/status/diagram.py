@@ -13,6 +13,7 @@ from ..core.health.verdict import (
     is_cause_upstream,
     is_on_both_gateways,
     list_alarms_of,
+    list_idle_ports,
     list_unplugged,
 )
 from ..core.i18n.formats import strip_prefix_length
@@ -84,18 +85,19 @@ def _draw_way(status: Status, own_side: str, other_side: str) -> Json:
     def draw_switch(ports: list[str]) -> str:
         return "down" if any(is_on_both_gateways(status, f"carrier_{port}") for port in ports) else "spare"
 
-    guest_cables = draw_cables(path["ports"], ("carrier", "missing", "enslaved", "unseen"))
-    crossing = [each for each in status["paths"] if each["kind"] != "sync" and each["port"] in path["ports"]]
+    ports = sorted(set(path["ports"]) - list_idle_ports(path))
+    guest_cables = draw_cables(ports, ("carrier", "missing", "enslaved", "unseen"))
+    crossing = [each for each in status["paths"] if each["kind"] != "sync" and each["port"] in ports]
     # Without a known fault, a switch that parts the gateways is to blame.
     is_parted = _combine_path_states(crossing) == "down" and set(guest_cables.values()) <= {"used", "spare"}
     ends = intact["active"]
     is_line_dead = verdict["state"] == "offline" and is_cause_upstream(verdict)
     return {
         "is_served": is_served,
-        "ports": _shorten(", ".join(path["ports"])),
+        "ports": _shorten(", ".join(ports)),
         "uplinks": _shorten(", ".join(path["uplinks"])),
         "guests": ends,
-        "guest_switch": "down" if is_parted else draw_switch(path["ports"]),
+        "guest_switch": "down" if is_parted else draw_switch(ports),
         "guest_cables": guest_cables,
         "wan_cables": draw_cables(path["uplinks"], ("carrier", "missing")),
         "wan_switch": draw_switch(path["uplinks"]),

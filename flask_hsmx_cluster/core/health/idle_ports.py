@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from .alarm_kinds import identify
 from .alarms import Alarm
@@ -10,9 +10,8 @@ from .status import ProofStatus, Status
 from .verdict import list_alarms_of, list_idle_ports
 
 
-def downgrade_if_idle(alarm: Alarm, idle_ports: Collection[str]) -> Alarm:
-    is_idle = alarm.subject in idle_ports and not identify(alarm.key).kind.is_shared
-    return alarm._replace(severity="warning") if is_idle else alarm
+def downgrade_for_idle_ports(alarms: Iterable[Alarm], idle: Collection[str]) -> list[Alarm]:
+    return [alarm._replace(severity="warning") if alarm.subject in idle else alarm for alarm in alarms]
 
 
 def list_proofs_for_guests(status: Status) -> list[ProofStatus]:
@@ -20,7 +19,7 @@ def list_proofs_for_guests(status: Status) -> list[ProofStatus]:
 
     One proof may cover many ports. The spare's alarms say which of them fail, also in the released versions.
     """
-    idle = list_idle_ports(status)
+    idle = list_idle_ports(status.get("guest_path"))
     is_spare = status["node"]["role"] != "active"
     spare = status["node"] if is_spare else status["peer"]
     alarms = list_alarms_of(status, own=is_spare)

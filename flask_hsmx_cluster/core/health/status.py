@@ -41,7 +41,6 @@ class RoleStatus(TypedDict):
     phase_text: str
     maintenance_left_s: float | None
     health: list[HealthStatus]
-    ports_with_guests: NotRequired[list[str]]  #: where either gateway has ever served a guest; until then, all
 
 
 class NodeStatus(RoleStatus):
@@ -146,6 +145,7 @@ class GuestPathStatus(TypedDict):
     ports: list[str]
     uplinks: list[str]
     served_s: dict[str, float] | None
+    ever_served: NotRequired[list[str]]  #: the ports on which either gateway has ever served a guest
     last_served_s: NotRequired[dict[str, float]]
     served_just_now: NotRequired[bool]
 

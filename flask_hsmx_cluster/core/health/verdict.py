@@ -8,7 +8,6 @@ from ..i18n.sentence import Sentence
 from .alarm_kinds import PEER_PREFIX, identify
 from .alarms import WEB_APP, select_root_causes
 from .cause_wording import describe_cause
-from .snapshot import Snapshot
 from .status import AlarmStatus, GuestPathStatus, Status, VerdictState, VerdictStatus
 
 #: The worst comes first.
@@ -49,7 +48,7 @@ def judge(status: Status) -> VerdictStatus:
         cause = Sentence("This gateway is cut off from the guests and from %(peer)s.", peer=peer["name"])
         remedy = Sentence("%(peer)s may be active. Open its page, and check this gateway's cables.", peer=peer["name"])
         return _explain("unknown", status, alarms[f"carrier_{path['ports'][0]}"]) | {"cause": cause, "remedy": remedy}
-    if trouble := find_trouble(alarms, path, list_idle_ports(status)):
+    if trouble := find_trouble(alarms, path):
         return _explain(trouble[0], status, trouble[1])
     is_unreported = node["role"] != "active" and path["served_s"] is None
     if peer and is_unreported and (peer["health"] or WEB_APP in alarms or not status["readiness"]["ready"]):
@@ -74,10 +73,9 @@ def get_guest_path(status: Status) -> GuestPathStatus:
     return status.get("guest_path") or {"ports": ports, "uplinks": [], "served_s": None}
 
 
-def list_idle_ports(status: Status | Snapshot) -> set[str]:
-    """Return the guest ports that never had guests. An agent up to version 0.5.0 knows of none."""
-    ports = path["ports"] if (path := status.get("guest_path")) else []
-    return set(ports).difference(status["node"].get("ports_with_guests", ports))
+def list_idle_ports(path: GuestPathStatus | None) -> set[str]:
+    """Return the guest ports that never had guests. While no port has had any, none is idle."""
+    return set(path["ports"]).difference(path.get("ever_served") or path["ports"]) if path else set()
 
 
 def list_alarms_of(status: Status, own: bool) -> dict[str, AlarmStatus]:
@@ -94,11 +92,10 @@ def list_unplugged(keys: Collection[str]) -> set[str]:
     return {port for kind, port, _ in map(identify, keys) if kind.name == "carrier_*"}
 
 
-def find_trouble(
-    alarms: Mapping[str, AlarmStatus], path: GuestPathStatus, idle_ports: set[str]
-) -> tuple[VerdictState, AlarmStatus] | None:
+def find_trouble(alarms: Mapping[str, AlarmStatus], path: GuestPathStatus) -> tuple[VerdictState, AlarmStatus] | None:
     """Return the worst that the active gateway's alarms mean for guests, and the alarm that says so."""
-    ports = set(path["ports"]) - idle_ports
+    idle = list_idle_ports(path)
+    ports = set(path["ports"]) - idle
     critical = [identify(key) for key, alarm in alarms.items() if alarm["severity"] == "critical"]
     cut_off = {port for kind, port, _ in critical if kind.stops == "port"}
     lost_lines = sum(kind.stops == "internet" for kind, _, _ in critical)
@@ -110,7 +107,7 @@ def find_trouble(
         stops = kind.stops if alarm["severity"] == "critical" else None
         within_s = min(alarm["since_s"] - OBSERVATION_LAG_S, _MAX_ANSWER_AGE_S)
         served = {name for name, ago_s in (path["served_s"] or {}).items() if ago_s < within_s}
-        if port in idle_ports or (kind.name == "unreachable_*" and port in served):  # only IPv6 may be unforwarded
+        if port in idle or (kind.name == "unreachable_*" and port in served):  # forwarding may be off for IPv6 only
             continue
         if stops == "port" and port in ports:
             # If the guests who try get nothing, the idle networks are no better off.
@@ -173,7 +170,10 @@ def _find_alarm_of_failing_proof(status: Status) -> AlarmStatus | None:
         key = alarm["key"]
         if key in links or (get_gateway_name(status, key), key.removeprefix(PEER_PREFIX)) in failing:
             return alarm
-    return None
+    # An idle port's fault is only a warning, but it still spoils the spare's health.
+    idle = list_idle_ports(status.get("guest_path")) if ("", "health") in failing else set()
+    spare = list_alarms_of(status, own=status["node"]["role"] != "active")
+    return next((alarm for key, alarm in spare.items() if identify(key).subject in idle), None)
 
 
 def list_root_causes(status: Status) -> list[AlarmStatus]:

@@ -25,6 +25,7 @@ from ..decision.model import NEVER, Cause, HandoverReason, MessageType, Role, St
 from ..decision.newest_data import DELIVERY_TIMEOUT_S
 from ..health.alarm_journal import AlarmJournal
 from ..health.alarms import AlarmRegistry
+from ..health.idle_ports import downgrade_for_idle_ports
 from ..health.ports import PortJson
 from ..health.snapshot import Snapshot
 from ..health.status import AlarmStatus, FailoverResult
@@ -386,7 +387,8 @@ class HeartbeatLoop:
             self._reference_check_at = now + REFERENCE_CHECK_INTERVAL_S
             threading.Thread(target=self._check_reference_ports, args=(runtime.membership,), daemon=True).start()
         found = (*self._reachability.alarms, *self._uplinks.alarms(runtime), *self._absence.alarms(runtime.core))
-        self._alarms.update((*alarms(runtime, now, self._freshness.known), *found), now)
+        present = (*alarms(runtime, now, self._freshness.known), *found)
+        self._alarms.update(downgrade_for_idle_ports(present, runtime.core.guest_ports.idle()), now)
 
     def _on_netlink(self) -> None:
         messages = self._monitor.receive()

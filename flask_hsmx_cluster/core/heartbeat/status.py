@@ -167,9 +167,10 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
             named: str = Sentence("%(address)s and %(count)s more", address=address, count=len(refused) - 1)
         else:
             named = address
+        ports = {each.port for each in runtime.lease.addresses if each.key in refused}
         yield Alarm(
             "refused",
-            "critical",
+            "warning" if ports and ports <= core.guest_ports.idle() else "critical",
             Sentence(
                 "This gateway's kernel refuses %(address)s: %(why)s.", address=named, why=refused[device, address].why
             ),
@@ -360,7 +361,7 @@ def _list_stale_data_alarms(core: Core, freshness: DataFreshness) -> Iterator[Al
         logins = Sentence("Logins and purchases wait.")
         yield Alarm("stale_wait", "critical", join_sentences([text, logins, why, age]), remedy)
     elif _may_serve_older_data(core):
-        if core.newest.is_peer_newer():
+        if core.newest.is_peer_newer() and not (core.peer and core.peer.synchronous):
             remedy = Sentence(
                 "Make %(peer)s fit to serve. It then takes over, unless this gateway accepts a write first.", peer=peer
             )
@@ -470,6 +471,7 @@ def snapshot(
         "router_advertisements": runtime.advertiser.status(now),
         "guest_path": {
             "ports": sorted(core.guest_ports.all()),
+            "ever_served": sorted(core.guest_ports.ever_served()),
             "uplinks": sorted(core.lan.uplinks),
             "served_s": core.doubts.get_served_ages() if core.role is Role.ACTIVE else None,
         },

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import NamedTuple, TypeGuard
 
 from ...errors import ClusterError, RequestRefused
+from ..decision.events import PortsServed
 from ..health.alarms import Alarm, sort_by_severity
 from ..health.last_served import LastServed
 from ..health.proofs import READY_TIMEOUT_S, Evidence, Proof, Readiness
@@ -110,7 +111,7 @@ class ReadinessManager(AgentPart, Manager):
         now = boot_time_s()
         self.last_served.record(path, now)
         if snapshot["node"]["role"] != "active" and (report := self.get_report(snapshot["peer"])):
-            path = report.guest_path or path
+            path = path | (report.guest_path or path)
         return self.last_served.add_to(path, now)
 
     def get_peer_term(self, peer: PeerStatus) -> tuple[float | None, str]:
@@ -228,12 +229,19 @@ class ReadinessManager(AgentPart, Manager):
         self._session_keys.peer = report.session_keys if report else None
         if report and report.guest_path:
             self.last_served.record(report.guest_path, requested_at)
+            self._learn_served_ports(report.guest_path, snapshot["guest_path"])
         self._answered.set()
         if report is None:
             return "the other gateway's version reports no proofs"
         with suppress(StoreError):  # Ignore a failed write, because a failing state disk has its own alarm.
             self._store.takeovers.merge(report.takeovers)
         return f"{len(report.evidence)} proofs"
+
+    def _learn_served_ports(self, theirs: GuestPathStatus, own: GuestPathStatus | None) -> None:
+        """Adopt the ports on which the peer has served guests. Released versions name only the recent ones."""
+        served = {*theirs.get("ever_served", ()), *theirs.get("last_served_s", ()), *(theirs["served_s"] or ())}
+        if own and (new := served.intersection(own["ports"]).difference(own.get("ever_served", ()))):
+            self._heartbeat.report_guests(PortsServed(frozenset(new)))
 
     @handles(api.GetProofs)
     def get_proofs(self) -> api.ProofReport:

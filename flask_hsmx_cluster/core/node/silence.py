@@ -13,7 +13,7 @@ from ..health.alarms import Alarm
 from ..health.last_served import LastServed
 from ..health.snapshot import Snapshot
 from ..health.status import GuestPathStatus
-from ..health.verdict import OBSERVATION_LAG_S, find_trouble, list_idle_ports
+from ..health.verdict import OBSERVATION_LAG_S, find_trouble
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from .manager import Manager
@@ -91,8 +91,7 @@ def _measure_outage(snapshot: Snapshot, path: GuestPathStatus) -> float | None:
     alarms = snapshot["alarms"]
     if snapshot["node"]["role"] != "active" and not any(alarm["key"].startswith("peer_carrier_") for alarm in alarms):
         return None
-    own = {alarm["key"]: alarm for alarm in alarms if not identify(alarm["key"]).of_peer}
-    trouble = find_trouble(own, path, list_idle_ports(snapshot))
+    trouble = find_trouble({alarm["key"]: alarm for alarm in alarms if not identify(alarm["key"]).of_peer}, path)
     return trouble[1]["since_s"] if trouble and trouble[0] == "offline" else None
 
 

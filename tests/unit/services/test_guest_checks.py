@@ -66,7 +66,7 @@ class Gateway:
         return deliver(self.pair.passive.monitor, request)
 
     def snapshot(self) -> dict[str, Any]:
-        return {"peer": {"role": "passive"}}
+        return {"peer": {"role": "passive"}, "guest_path": None}
 
     def report_guests(self, checked: GuestsChecked) -> None:
         self.reported[checked.name] = checked.result

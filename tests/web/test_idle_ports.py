@@ -1,0 +1,67 @@
+"""A port that never had guests gets a warning, and makes no guest offline."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from flask import Flask
+
+from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster.core.health.idle_ports import list_proofs_for_guests
+from flask_hsmx_cluster.status.nagios import Level, evaluate_status
+from flask_hsmx_cluster.testing import SimulatedPair, site
+from flask_hsmx_cluster.testing.machine.loader import load
+
+
+@pytest.fixture
+def pair(monkeypatch: pytest.MonkeyPatch) -> Iterator[SimulatedPair]:
+    """A pair with a second guest port, lan1. Only lan0 has had guests."""
+    monkeypatch.setitem(site.NETWORKS, "office", site.Network("lan1", "10.5.0.{}/24", False))
+    app = Flask("firmware")
+    app.config.update(SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="6.0")
+    HSMXCluster(app, permission=lambda action: True)
+    with SimulatedPair(app) as pair:
+        held = pair.a.call("settings")
+        networks = [{"address": "10.6.0.1/24", "port": "lan1"}]
+        pair.a.call("propose", settings={**held["settings"], "networks": networks}, base_revision=held["revision"])
+        serve_guest(pair, "lan0")
+        yield pair
+
+
+def serve_guest(pair: SimulatedPair, port: str) -> None:
+    event = load("core.decision.events").PortsServed(frozenset({port}))
+    pair.active.inspector._call(lambda agent: agent.heartbeat.report_guests(event))
+    pair.wait(20)
+
+
+def switch_off(pair: SimulatedPair, link: str) -> list[dict]:
+    pair.b.cut(link)
+    pair.a.cut(link)
+    pair.wait(12)
+    return [gateway.status() for gateway in pair.gateways]
+
+
+def test_the_switch_of_an_idle_port_is_a_warning_on_both_gateways(pair: SimulatedPair) -> None:
+    for status in switch_off(pair, "office"):
+        assert (status["verdict"]["state"], status["verdict"]["alarm"]) == ("unprotected", "carrier_lan1")
+        assert {alarm["severity"] for alarm in status["alarms"]} == {"warning"}
+        assert {proof["state"] for proof in list_proofs_for_guests(status)} <= {"proven", "untested"}
+        assert evaluate_status(status)[0] is Level.WARNING
+
+
+def test_all_guests_are_offline_if_only_an_idle_port_is_left(pair: SimulatedPair) -> None:
+    assert {status["verdict"]["state"] for status in switch_off(pair, "lan")} == {"offline"}
+
+
+def test_both_gateways_remember_a_ports_first_guest_through_a_blackout(pair: SimulatedPair) -> None:
+    serve_guest(pair, "lan1")
+    pair.b.power_off()
+    pair.a.power_off()
+    pair.b.power_on()
+    assert pair.b.status()["guest_path"]["ever_served"] == ["lan0", "lan1"]
+    pair.a.power_on()
+    pair.wait_until_ready()
+    for status in switch_off(pair, "office"):
+        assert status["verdict"]["state"] == "partly_offline"
+        assert "failed" in {proof["state"] for proof in list_proofs_for_guests(status)}
