@@ -39,6 +39,8 @@ def print_status(status: Status) -> None:
         elif raised[0]["text"] not in cause:  # the verdict knows both gateways, so its words are better
             raised[0] = {**raised[0], "text": cause, "remedy": verdict["remedy"]}
     _print_alarms(raised)
+    if (active := status.get("active")) and (why_stays := active.get("why_stays")):
+        print_line(why_stays)
     if last_served := status_text.describe_last_served(status)[0]:
         print_line(last_served)
     click.echo()

@@ -13,15 +13,22 @@ from flask_hsmx_cluster.status.nagios import Level, evaluate_status
 from flask_hsmx_cluster.testing import SimulatedPair, site
 from flask_hsmx_cluster.testing.machine.loader import load
 
+from .conftest import PREFIX
+
 
 @pytest.fixture
-def pair(monkeypatch: pytest.MonkeyPatch) -> Iterator[SimulatedPair]:
-    """A pair with a second guest port, lan1. Only lan0 has had guests."""
-    monkeypatch.setitem(site.NETWORKS, "office", site.Network("lan1", "10.5.0.{}/24", False))
+def firmware() -> Flask:
     app = Flask("firmware")
     app.config.update(SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="6.0")
     HSMXCluster(app, permission=lambda action: True)
-    with SimulatedPair(app) as pair:
+    return app
+
+
+@pytest.fixture
+def pair(firmware: Flask, monkeypatch: pytest.MonkeyPatch) -> Iterator[SimulatedPair]:
+    """A pair with a second guest port, lan1. Only lan0 has had guests."""
+    monkeypatch.setitem(site.NETWORKS, "office", site.Network("lan1", "10.5.0.{}/24", False))
+    with SimulatedPair(firmware) as pair:
         held = pair.a.call("settings")
         networks = [{"address": "10.6.0.1/24", "port": "lan1"}]
         pair.a.call("propose", settings={**held["settings"], "networks": networks}, base_revision=held["revision"])
@@ -48,6 +55,23 @@ def test_the_switch_of_an_idle_port_is_a_warning_on_both_gateways(pair: Simulate
         assert {alarm["severity"] for alarm in status["alarms"]} == {"warning"}
         assert {proof["state"] for proof in list_proofs_for_guests(status)} <= {"proven", "untested"}
         assert evaluate_status(status)[0] is Level.WARNING
+
+
+def test_both_gateways_say_why_the_role_stays_until_the_spares_app_is_back(
+    firmware: Flask, pair: SimulatedPair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    why = "No failover: the web app of gateway-b does not answer."
+    with monkeypatch.context() as dead_app:
+        dead_app.setattr(load("core.node.web_app").WebAppMonitor, "_ask_spare", lambda _: False)
+        pair.a.cut("office")
+        pair.wait(12)
+        for gateway in pair.gateways:
+            assert gateway.status()["active"]["why_stays"] == why
+            with gateway.serve():
+                assert why in firmware.test_client().get(f"{PREFIX}/").text
+                assert why in firmware.test_cli_runner().invoke(args=["cluster", "status"]).output
+    pair.wait_until(lambda: pair.active is pair.b)
+    assert pair.b.status()["active"]["why_stays"] == ""
 
 
 def test_all_guests_are_offline_if_only_an_idle_port_is_left(pair: SimulatedPair) -> None:

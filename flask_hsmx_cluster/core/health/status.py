@@ -36,6 +36,7 @@ class RoleStatus(TypedDict):
     role: RoleName
     since_s: float
     why: str
+    why_stays: NotRequired[str]
     term: int
     phase: str
     phase_text: str
@@ -75,6 +76,7 @@ class ActiveStatus(TypedDict):
     name: str
     since_s: float | None
     why: str
+    why_stays: NotRequired[str]  #: why it keeps the role despite a fault; otherwise empty
 
 
 class PathStatus(TypedDict):

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from ..decision import tables
+from ..decision.choice import Stay
 from ..decision.core import Core
 from ..decision.evidence import PathEvidence, PortEvidence
 from ..decision.model import (
@@ -459,6 +460,7 @@ def snapshot(
             "role": ROLE_NAMES[core.role],
             "since_s": round(now - core.since, 1),
             "why": core.why,
+            "why_stays": _explain_stay(core),
             "term": core.term.counter,
             "phase": core.phase.name.lower(),
             "phase_text": _describe_phase(core),
@@ -495,6 +497,26 @@ def snapshot(
             "renewal_slowest_us": int(runtime.renewal_slowest_s * 1e6),
         },
     }
+
+
+def _explain_stay(core: Core) -> str:
+    """Return why this gateway stays active despite a fault. A silent peer has an alarm that says so."""
+    beat = core.peer
+    if not (core.is_active() and core.health.causes and beat and core.is_peer_shown_as_reachable()):
+        return ""
+    choice = core.faults.choose(beat)
+    if beat.role is Role.ACTIVE or not isinstance(choice, Stay):
+        return ""
+    peer = core.plan.peer_name
+    return {
+        Stay.NO_BETTER: Sentence("No failover: %(peer)s would serve guests no better.", peer=peer),
+        Stay.MAINTENANCE: Sentence("No failover: %(peer)s is in maintenance.", peer=peer),
+        Stay.LACKS_WRITES: Sentence("No failover: %(peer)s may lack the newest logins and purchases.", peer=peer),
+        Stay.APP_DOWN: Sentence("No failover: the web app of %(peer)s does not answer.", peer=peer),
+        Stay.TRIED: Sentence("No failover: guests got no answer through %(peer)s either.", peer=peer),
+        Stay.TOO_SOON: Sentence("No failover yet: the last one was too recent."),
+        Stay.UNCONFIRMED: Sentence("No failover yet: the fault may be brief or harmless."),
+    }[choice]
 
 
 def _build_health_status(causes: frozenset[Cause], core: Core) -> list[HealthStatus]:

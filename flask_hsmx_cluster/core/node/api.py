@@ -249,6 +249,7 @@ class ProofReport:
     guest_path: GuestPathStatus | None = None
     active_term: ActiveTerm | None = None
     session_keys: SessionKeys | None = None
+    why_stays: Annotated[str, max_length(MAX_REASON_LENGTH)] = ""
 
 
 class GetProofs(PeerRequest[ProofReport], name="proofs", timeout_s=3.0):

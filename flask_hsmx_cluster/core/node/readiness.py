@@ -261,6 +261,7 @@ class ReadinessManager(AgentPart, Manager):
             guest_path=self.describe_guest_path(snapshot),
             active_term=_describe_term(node),
             session_keys=self._session_keys.own,
+            why_stays=node.get("why_stays", ""),
         )
 
     @handles(api.GetActiveTerm)

@@ -216,11 +216,18 @@ class StatusReporter(AgentPart, Manager):
 
     def _describe_active_gateway(self, node: NodeStatus, peer: PeerStatus | None) -> ActiveStatus | None:
         if node["role"] == "active":
-            return {"id": node["id"], "name": node["name"], "since_s": node["since_s"], "why": node["why"]}
+            return {
+                "id": node["id"],
+                "name": node["name"],
+                "since_s": node["since_s"],
+                "why": node["why"],
+                "why_stays": node.get("why_stays", ""),
+            }
         if peer is None or peer["role"] != "active":
             return None
         since_s, why = self._readiness.get_peer_term(peer)
-        return {"id": peer["id"], "name": peer["name"], "since_s": since_s, "why": why}
+        why_stays = report.why_stays if (report := self._readiness.get_report(peer)) else ""
+        return {"id": peer["id"], "name": peer["name"], "since_s": since_s, "why": why, "why_stays": why_stays}
 
     def _collect_manager_alarms(self) -> list[AlarmStatus]:
         """Ask each manager what holds now. One that fails keeps its alarms, and cannot block a failover."""

@@ -10,6 +10,7 @@ from contextlib import closing
 from ..decision.model import WEB_APP_DOWN
 from ..health.alarms import WEB_APP, Alarm
 from ..health.idle_ports import list_proofs_for_guests
+from ..health.snapshot import Snapshot
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from ..settings.model import DIRECT_LINKS
@@ -65,6 +66,7 @@ class WebAppMonitor(AgentPart, Manager):
         self._refused_since = math.inf
         self._spare_answers: bool | None = None
         self._awaits_spare = False
+        self._lacks_fit_spare = False
 
     def periodic_jobs(self) -> Periodic:
         return {
@@ -86,7 +88,9 @@ class WebAppMonitor(AgentPart, Manager):
         is_failing = self._answers is False and (address == self._answered_on or self._spare_answers)
         self._refused_since = min(self._refused_since, boot_time_s()) if is_failing else math.inf
         self._report_answers()
-        self._heartbeat.report_health(WEB_APP_DOWN, self._fails_guests() and self._is_spare_fit())
+        is_dead = self._fails_guests()
+        self._lacks_fit_spare = is_dead and not self._is_spare_fit()
+        self._heartbeat.report_health(WEB_APP_DOWN, is_dead and not self._lacks_fit_spare)
         return _RESULTS[self._answers]
 
     def check_spare(self) -> str:
@@ -123,6 +127,11 @@ class WebAppMonitor(AgentPart, Manager):
     def _fails_guests(self) -> bool:
         dead_s = boot_time_s() - max(self._refused_since, self._readiness.asked_at)
         return dead_s >= DEAD_AFTER_S and self._heartbeat.role == "active"
+
+    def amend_snapshot(self, snapshot: Snapshot) -> None:
+        if self._lacks_fit_spare and (peer := snapshot["peer"]) and peer["role"] == "passive":
+            why = Sentence("No failover: %(peer)s is not ready to take over.", peer=peer["name"])
+            snapshot["node"] = {**snapshot["node"], "why_stays": why}
 
     def alarms(self) -> Iterator[Alarm]:
         if self._fails_guests():

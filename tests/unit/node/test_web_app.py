@@ -62,6 +62,9 @@ def test_own_app_is_dead_after_30_s_of_refusals(answers, situation, alarmed, mov
     assert [alarm.key for alarm in monitor.alarms()] == ["web_app"] * alarmed
     heartbeat.report_health.assert_called_with(WEB_APP_DOWN, moves)
     heartbeat.report_app.assert_called_with(bool(answers[-1]), is_peer_down=False)
+    snapshot = {"node": {}, "peer": {"name": "gateway-b", "role": "passive"}}
+    monitor.amend_snapshot(snapshot)
+    assert ("why_stays" in snapshot["node"]) == (alarmed and not moves)
 
 
 @pytest.mark.parametrize("answers", [[True], [True, None], DIES[:-1]], ids=["answers", "slow", "restarts"])
