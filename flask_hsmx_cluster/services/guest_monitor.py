@@ -12,8 +12,7 @@ from contextlib import suppress
 from ..core.decision.events import GuestsChecked
 from ..core.decision.model import Cause, CauseKind, CheckResult
 from ..core.health.alarms import Alarm
-from ..core.health.status import HealthStatus
-from ..core.health.verdict import list_idle_ports
+from ..core.health.status import HealthStatus, list_idle_ports
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s

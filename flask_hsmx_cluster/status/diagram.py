@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ..core.health.alarms import WEB_APP
-from ..core.health.status import NodeStatus, PathStatus, PeerStatus, Status
+from ..core.health.status import NodeStatus, PathStatus, PeerStatus, Status, list_idle_ports
 from ..core.health.text import describe_heartbeat_path_state, describe_link, describe_role
 from ..core.health.verdict import (
     get_guest_path,
@@ -13,7 +13,6 @@ from ..core.health.verdict import (
     is_cause_upstream,
     is_on_both_gateways,
     list_alarms_of,
-    list_idle_ports,
     list_unplugged,
 )
 from ..core.i18n.formats import strip_prefix_length

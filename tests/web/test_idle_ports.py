@@ -52,6 +52,7 @@ def switch_off(pair: SimulatedPair, link: str) -> list[dict]:
 def test_the_switch_of_an_idle_port_is_a_warning_on_both_gateways(pair: SimulatedPair) -> None:
     for status in switch_off(pair, "office"):
         assert (status["verdict"]["state"], status["verdict"]["alarm"]) == ("unprotected", "carrier_lan1")
+        assert status["verdict"]["cause"].startswith("A switch seems to be off")
         assert {alarm["severity"] for alarm in status["alarms"]} == {"warning"}
         assert {proof["state"] for proof in list_proofs_for_guests(status)} <= {"proven", "untested"}
         assert evaluate_status(status)[0] is Level.WARNING

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from ..i18n.sentence import Sentence
 from .alarm_kinds import identify
 from .alarms import attribute_to_gateway, is_relayed
-from .status import AlarmStatus, GuestPathStatus
+from .status import AlarmStatus, GuestPathStatus, list_idle_ports
 
 
 class PortWords(NamedTuple):
@@ -57,7 +57,7 @@ def _describe_carrier(port: str, name: str, has_both: bool, path: GuestPathStatu
 
 
 def name_port(port: str, path: GuestPathStatus | None) -> PortWords:
-    if path is None:
+    if path is None or port in list_idle_ports(path):
         return PortWords(Sentence("A cable"), Sentence("A switch"), Sentence("Power on the switch"))
     if port in path["ports"]:
         return PortWords(

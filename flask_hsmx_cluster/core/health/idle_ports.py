@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable
 
 from .alarm_kinds import identify
 from .alarms import Alarm
-from .status import ProofStatus, Status
-from .verdict import list_alarms_of, list_idle_ports
+from .status import ProofStatus, Status, list_idle_ports
+from .verdict import list_alarms_of
 
 
 def downgrade_for_idle_ports(alarms: Iterable[Alarm], idle: Collection[str]) -> list[Alarm]:

@@ -152,6 +152,11 @@ class GuestPathStatus(TypedDict):
     served_just_now: NotRequired[bool]
 
 
+def list_idle_ports(path: GuestPathStatus | None) -> set[str]:
+    """Return the guest ports that never had guests. While no port has had any, none is idle."""
+    return set(path["ports"]).difference(path.get("ever_served") or path["ports"]) if path else set()
+
+
 class VerdictStatus(TypedDict):
     """Whether guests are online. ``alarm`` is the key of the alarm behind ``cause``."""
 

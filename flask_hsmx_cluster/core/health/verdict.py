@@ -8,7 +8,7 @@ from ..i18n.sentence import Sentence
 from .alarm_kinds import PEER_PREFIX, identify
 from .alarms import WEB_APP, select_root_causes
 from .cause_wording import describe_cause
-from .status import AlarmStatus, GuestPathStatus, Status, VerdictState, VerdictStatus
+from .status import AlarmStatus, GuestPathStatus, Status, VerdictState, VerdictStatus, list_idle_ports
 
 #: The worst comes first.
 HEADLINES: Mapping[VerdictState, Sentence] = {
@@ -71,11 +71,6 @@ def get_guest_path(status: Status) -> GuestPathStatus:
     """Return the guests' ports and the uplinks. An agent before version 0.4.0 names only its virtual IPs."""
     ports = sorted({vip["port"] for vip in status["virtual_ips"]})
     return status.get("guest_path") or {"ports": ports, "uplinks": [], "served_s": None}
-
-
-def list_idle_ports(path: GuestPathStatus | None) -> set[str]:
-    """Return the guest ports that never had guests. While no port has had any, none is idle."""
-    return set(path["ports"]).difference(path.get("ever_served") or path["ports"]) if path else set()
 
 
 def list_alarms_of(status: Status, own: bool) -> dict[str, AlarmStatus]:
