@@ -91,8 +91,10 @@ def would_peer_sell(core: Core, peer: Heartbeat) -> bool:
     mine = frozenset(core.health.causes)
     if (peer.causes - mine) & {REFUSED, Cause(CauseKind.NO_REFERENCE)} or peer.causes & {DATABASE_DOWN, DISK_FULL}:
         return False
+    if core.is_peer_app_down and core.newest.is_strict():  # this gateway fetches the rows instead
+        return False
     lost = find_ports_lost_with(core, peer) | core.lan.ports_without_peer()
-    return not core.is_peer_app_down and weigh(core, peer.causes, lost) < weigh(core, mine | {DATABASE_DOWN})
+    return weigh(core, peer.causes, lost) < weigh(core, mine | {DATABASE_DOWN})
 
 
 def find_dead_ports(core: Core, causes: Collection[Cause]) -> set[str]:
