@@ -33,6 +33,7 @@ from ..core.values import read, write
 from ..errors import ClusterError, RequestRefused
 from ..services.manager import ServicesManager
 from ..services.planner import ParticipantPlan, compute_watchdog_timeout_s
+from ..uplink.model import find_dialled_port
 from . import api, pppd
 from .peer_api import GetSessions, PeerSetConnection, Session, SessionReport, Sessions, StoreSessions
 from .worker_api import PPPOE, PPPoESetup, WorkerSetConnection
@@ -140,8 +141,9 @@ class PPPoEManager(AgentPart, Manager):
 
     def _report_disconnect(self) -> None:
         """Bar trials while an operator has disconnected the uplink, because a failover would dial again."""
-        connections = self._list_enabled_connections()
-        uplinks = [one for one in connections if one.default_route] or connections
+        settings = self._cluster.settings()
+        port = settings and find_dialled_port(settings, dhcp_uplink="")
+        uplinks = [one for one in self._list_enabled_connections() if one.default_route and one.port == port]
         if {self._states.get(one.name) for one in uplinks} == {"held"}:
             self._held_until = boot_time_s() + REDIAL_S
             self._heartbeat.report_guests(GuestsChecked(PPPOE_JOB, CheckResult.FAILS_ON_BOTH))

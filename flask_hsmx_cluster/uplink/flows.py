@@ -8,6 +8,8 @@ from typing import NamedTuple, TypeVar
 
 #: Maximum number of guests of a network, and of destinations, that the agent remembers.
 MAX_REMEMBERED = 4096
+#: One service may have so many addresses.
+FEW_ADDRESSES = 4
 
 _Key = TypeVar("_Key")
 _Value = TypeVar("_Value")

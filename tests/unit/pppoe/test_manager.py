@@ -52,7 +52,7 @@ class FakeCluster:
         return write(self.manager._list_known_sessions())
 
     def settings(self) -> SimpleNamespace:
-        return SimpleNamespace(pppoe=self.connections)
+        return SimpleNamespace(pppoe=self.connections, routes=())
 
     require_settings = settings
 
@@ -267,12 +267,14 @@ def test_sessions_are_resent_periodically_for_an_older_peer(
     assert cluster.peer_requests == [("pppoe_sessions", {"sessions": [SESSION]})] * 2
 
 
+@pytest.mark.parametrize("is_uplink", [True, False])
 def test_operators_disconnect_bars_trials_until_there_was_time_to_dial_again(
-    pppoe: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace
+    pppoe: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace, is_uplink: bool
 ) -> None:
+    cluster.connections[0].default_route = is_uplink
     barred, free = CheckResult.FAILS_ON_BOTH, CheckResult.PASSES
     for state, results in (("error", []), ("held", [barred]), ("dialling", [barred]), ("error", [barred, free])):
         clock.now += manager.REDIAL_S / 2
         cluster.rows = [row(state)]
         pppoe.poll()
-        assert [check.result for check in cluster.checks] == results
+        assert [check.result for check in cluster.checks] == results * is_uplink

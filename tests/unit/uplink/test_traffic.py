@@ -121,6 +121,34 @@ def test_a_crowd_makes_a_site_dark_although_few_attempts_are_kept(pair, monkeypa
     assert len(pair.a.tests.get_site().watches[0].traffic.attempts) == 12
 
 
+@pytest.mark.parametrize("habits", [STOPPED, [MEETING_PORTAL]], ids=["stopped", "portal"])
+def test_logins_that_ended_in_a_busy_network_return_no_role(pair, habits):
+    pair.play(5, *SURFING)
+    pair.play(10, ("served", [9], 0, SITE), *habits)
+    pair.fail_over()
+    pair.play(8, *STOPPED)
+    assert pair.b.observed.networks[0].formerly_served == 0
+
+
+@pytest.mark.parametrize("outage", ["names first", "only open connections work"])
+def test_a_stray_datagram_hides_no_dark_site(pair, outage):
+    before, during = DARK[outage]
+    pair.play(5, *before)
+    pair.play(6, *during)
+    pair.play(1, ("served", [9], 0, QUIC))
+    pair.play(27, *during)
+    assert pair.was_dark()
+
+
+@pytest.mark.parametrize("sign", [CALL, ("served", [9], 0, QUIC)], ids=["keepalive", "time server"])
+def test_a_dead_server_makes_an_empty_hotel_dark_only_once(pair, sign):
+    pair.play(5, BROWSING)
+    for is_offline in (True, False):
+        pair.play(29, LEAVING[0])
+        assert bool(pair.alarms()) == is_offline
+        pair.play(1, sign)
+
+
 def test_guests_who_try_once_a_minute_make_a_site_dark(pair):
     pair.play(5, BROWSING)
     for is_dark in (False, True):
@@ -140,14 +168,15 @@ def test_a_test_that_fails_on_both_gateways_bars_a_trial_through_the_guests_paus
 
 
 @pytest.mark.parametrize(
-    ("served_s", "then", "is_dark"),
-    [(2, STOPPED, False), (2, LEAVING, True), (15, STOPPED, True)],
+    ("served", "then", "is_dark"),
+    [(BANK, STOPPED, False), (BANK, LEAVING, True), (SITE, STOPPED, True)],
     ids=["login page outside", "just logged in", "served since"],
 )
 @pytest.mark.parametrize("fails_over", [False, True])
-def test_guests_who_have_met_the_portal_count_once_they_have_logged_in(pair, served_s, then, is_dark, fails_over):
+def test_guests_who_have_met_the_portal_count_once_they_have_logged_in(pair, served, then, is_dark, fails_over):
+    pair.run(1, served=[9])
     pair.play(1, MEETING_PORTAL)
-    pair.play(served_s, *SURFING)
+    pair.run(10, to=[served], served=GUESTS)
     pair.play(6)
     if fails_over:
         pair.fail_over()
