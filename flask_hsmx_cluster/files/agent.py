@@ -19,6 +19,7 @@ def register(agent: Agent) -> None:
     files = agent.add(FilesManager(agent, worker, newest.may_follow))
     agent.get(NodeRequestHandlers).list_unreadable_files = files.list_unreadable_files
     newest.compare_files = files.has_newer_files
+    newest.offer_files = files.offer_own_changes
     newest.are_files_under_way = files.are_files_under_way
     newest.waiting_jobs.append(FULL_PASS_JOB)
     if services := agent.find(ServicesManager):

@@ -67,6 +67,9 @@ class Archive:
             if stamp.ctime_ns >= since_ns:
                 self._replicas[path] = stamp
 
+    def list_replicas(self) -> list[bytes]:
+        return list(self._replicas)
+
     def is_replica(self, root: str, path: bytes) -> bool:
         """Return whether a file is unchanged since it was copied from the peer."""
         try:

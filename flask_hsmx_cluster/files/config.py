@@ -18,6 +18,8 @@ TEMPORARY = ".hsmx-temp"
 STAGING = ".hsmx-staging"
 #: rsync moves replaced and deleted files here. The name ends in ``.bak``, so it is never replicated.
 HOLDING = ".hsmx-displaced.bak"
+#: The active gateway fetches files into this directory.
+FETCHED = ".hsmx-fetched.bak"
 #: Names that are never replicated: backups, certificates with their keys, and the licence belong to one gateway.
 ALWAYS_EXCLUDED = (
     "backup",

@@ -18,7 +18,7 @@ DELETION_WINDOW_S = 60.0
 ROUTINE_DELETIONS = 10
 #: Disk space to keep free, in bytes.
 RESERVED_BYTES = 64 * 1024 * 1024
-_EXAMPLES = 5
+EXAMPLES = 5
 _ITEM = re.compile(r"([>c.*])(.).{9}([-rwxsStT]{9}) (?:recv|del\.) +([0-9]{1,19}) (.+)", re.DOTALL)
 _ESCAPED = re.compile(rb"\\#([0-3][0-7]{2})")
 _PROGRESS = re.compile(r"^ *([0-9]{1,19}) +[0-9]+% .*\(xfr#([0-9]{1,19}), ")
@@ -95,7 +95,7 @@ def summarise_dry_run(changes: Iterable[RsyncItem], new: Container[bytes] = ()) 
         size=sum(item.size for item in received),
         deletions=len(deleted),
         deleted_files=len(counted),
-        examples=tuple(map(printable_path, counted[:_EXAMPLES])),
+        examples=tuple(map(printable_path, counted[:EXAMPLES])),
         coming=tuple(item.path for item in received[:ROUTINE_DELETIONS]),
     )
 

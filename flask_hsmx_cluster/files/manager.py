@@ -1,7 +1,8 @@
 """File synchronisation in the agent: which gateway pulls, and whether both have the same files.
 
 The active gateway reports changes at once, and the passive one pulls them. The passive one also makes a full pass
-periodically, and whenever the digests differ.
+periodically, and whenever the digests differ. A gateway that lost the role with undelivered changes offers them first,
+and the active one fetches them.
 """
 
 from __future__ import annotations
@@ -59,6 +60,7 @@ from .worker_api import (
     PeerKeys,
     Pull,
     PullResult,
+    RecordMergeBases,
     RevokeAccess,
     WorkerReport,
 )
@@ -92,6 +94,10 @@ DELIVERY_TIMEOUT_S = MAX_LAG_S + 2 * DOUBT_INTERVAL_S
 DELIVERY_POLL_INTERVAL_S = 0.02
 #: At most this many changes wait to be reported. A full synchronisation makes up for any that are dropped.
 MAX_PENDING_CHANGES = 50
+#: A fetch compares contents in a directory of up to this many bytes. In a larger one, sizes and times must do.
+MAX_CHECKSUM_SIZE = 256 * 1024 * 1024
+#: The heartbeat rounds the age of its role to this many seconds.
+ROLE_AGE_PRECISION_S = 0.1
 
 
 class FilesManager(AgentPart, WorkerManager[FilesProcess]):
@@ -118,7 +124,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         self._evidence = self._create_empty_sync_evidence_per_tree()
         # For each directory, when its readiness check last passed, or last failed for a known reason.
         self._settled_at = boot_time_s()
-        self._recorded: dict[str, str] = {}
+        self._recorded: set[str] = set()
 
     def periodic_jobs(self) -> Periodic:
         return {
@@ -154,13 +160,15 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
                 return "there is no other gateway"
             self._ensure_running()
             role = self._cluster.role()
+            is_alone = self._heartbeat.peer_revision() is None or self._heartbeat.read_standing().served_alone
+            if is_alone and role == "passive" and self._configuration and self._configuration.role == "active":
+                self._own_changes.record(self._state, is_active=True, is_alone=True)  # the term's last second
             if self._configure_worker_for_role(role, self._list_peer_routes()) and role == "passive":
                 self._wake(FULL_PASS_JOB)
                 self._wake(COMPARE_JOB)
             for evidence in self._evidence.values():
                 if evidence.retries.delay_s:
                     evidence.retries.reset_if_changed(describe_situation(self._heartbeat.snapshot()))
-            is_alone = self._heartbeat.peer_revision() is None
             self._own_changes.record(self._state, role == "active", is_alone)
             self._refresh_credentials()
             return f"{role}, over {self._choose_transport()}"
@@ -197,6 +205,10 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         if former is None or former.role != role:
             self._evidence = self._create_empty_sync_evidence_per_tree()
             self._settled_at = boot_time_s()
+            self._state.offered_at = {}
+            if role == "active":
+                self._state.delivered = {}
+                self._record_merge_bases()
         self._configuration = wanted
         self._configured_at = boot_time_s()
         ready = bool(self._peer_credentials)
@@ -293,7 +305,8 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         while self._changes:
             change = self._changes[0]
             try:
-                self._rpc.send(change)
+                if not any(map(self._state.awaits_fetch, change.trees)):  # the peer must not pull that tree yet
+                    self._rpc.send(change)
             except PeerUnavailable as error:
                 # The report may be lost: the peer notices the missing report number and then synchronises everything.
                 self._changes.clear()
@@ -335,12 +348,14 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         if self._configuration is None or not self._configuration.peer.secret:
             return  # The worker lacks the peer's keys, as after a boot. A full pass follows when it gets them.
         routes = [(route.local, route.remote) for route in self._list_peer_routes()]
-        changed = self._own_changes.list_changed(self._state.report.digests)
-        if changed and not self._may_follow():
-            trees = {name: paths for name, paths in trees.items() if name not in changed}
-        self._worker.send(
-            Pull(routes=routes, trees=trees, repair=repair, common_ns=self._own_changes.list_common_times())
-        )
+        own = self._state.report.digests
+        if fetches := self._configuration.role == "active":
+            trees = dict.fromkeys(filter(self._state.awaits_fetch, trees))
+        elif changed := self._own_changes.list_changed(own):
+            kept = self._own_changes.list_offered(own) if self._may_follow() else changed
+            trees = {name: paths for name, paths in trees.items() if name not in kept}
+        common_ns = self._own_changes.list_common_times()
+        self._worker.send(Pull(routes=routes, trees=trees, repair=repair, common_ns=common_ns, fetches=fetches))
 
     def _list_tree_names(self) -> list[str]:
         return [tree.name for tree in self._files.trees]
@@ -366,6 +381,44 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         changed = {name: common for name, common in self._own_changes.list_changed(own).items() if name in differing}
         is_newer = bool(changed) and all(common in (peer[name], NO_COPY) for name, common in changed.items())
         return None if (is_newer or has_newer_rows) and differing - changed.keys() else is_newer
+
+    def offer_own_changes(self) -> bool:
+        """On the passive gateway: keep its own changes for the active one to fetch. Return whether it has any."""
+        if self._configuration and self._configuration.role == "active":
+            self.set_up()  # it has yet to record the end of the term
+        self._own_changes.offer(self._state.report.digests)
+        return bool(self._own_changes.list_offered(self._state.report.digests))
+
+    def _release_offers(self, offers: tuple[str, ...], reply: DigestsReply) -> None:
+        for name in offers:
+            if self._may_follow() if reply.fetched is None else name in reply.fetched:
+                if self._own_changes.release(name):
+                    self._state.delivered[name] = reply.fetched is not None and name not in reply.in_use
+                self._evidence[name].retries.reset()
+                self._wake(FULL_PASS_JOB)
+
+    def _record_merge_bases(self) -> None:
+        times = self._own_changes.list_common_times()
+        common_ns = {name: times.get(name, 0) for name in self._own_changes.list_changed({})}
+        active_s = self._heartbeat.snapshot()["node"]["since_s"] + ROLE_AGE_PRECISION_S
+        self._worker.send(RecordMergeBases(active_s=active_s, common_ns=common_ns))
+
+    def _fetch_offers(self, offers: tuple[str, ...] | None) -> None:
+        """On the active gateway: fetch the peer's changes, unless the peer is about to get the role back."""
+        state = self._state
+        now = boot_time_s()
+        standing = self._heartbeat.read_standing()
+        if offers is None:  # A version up to 0.5.0 only says that its data is newer.
+            differing = (name for name, digest in state.peer_digests.items() if digest and not state.matches(name))
+            offers = tuple(name for name in differing if standing.takes_newer_data or state.awaits_fetch(name))
+        state.offered_at = {
+            name: state.offered_at.get(name, now)
+            for name in offers
+            if name in state.report.trees and (standing.keeps_role or name in state.offered_at)
+        }
+        for name in filter(state.awaits_fetch, state.offered_at):
+            if name not in state.report.in_full_pass and self._evidence[name].retries.begin_attempt_if_due(now):
+                self._request_pull_from_worker({name: None}, state.report.trees[name].size <= MAX_CHECKSUM_SIZE)
 
     # -- full passes --------------------------------------------------------------------------------------------
 
@@ -403,6 +456,8 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         began_at = boot_time_s()
         evidence = self._evidence
         report = self._fetch_worker_report()
+        if self._state.offered_at:
+            self._have_private_files_shared()
         if self._cluster.role() != "passive" or not self._peer_credentials:
             return "the other gateway compares"
         try:
@@ -465,18 +520,24 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         """
         report = self._state.report
         questions = {name: result.asks for name, result in report.results.items() if result.asks}
+        offers = tuple(filter(report.digests.get, self._own_changes.list_offered(report.digests)))
+        details = _extract_tree_details(report)
         reply = self._ask_peer(
-            ExchangeDigests(questions=questions, trees=report.digests, details=_extract_tree_details(report))
+            ExchangeDigests(questions=questions, trees=report.digests, details=details, offers=offers)
         )
         if reply.role != "active":
             raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
         self._state.details = reply.details
         self._state.peer_digests = reply.trees
-        if any(details.unreadable for details in reply.details.values()):
+        self._release_offers(offers, reply)
+        self._have_private_files_shared()
+        return reply.trees
+
+    def _have_private_files_shared(self) -> None:
+        if any(details.unreadable for details in self._state.details.values()):
             # The peer's web app shares its private files when it relays a request, even one that was given up.
             with suppress(ClusterError):
                 self._rpc.send(Ping(), SHARING_TIMEOUT_S)
-        return reply.trees
 
     @handles(ExchangeDigests)
     def exchange_digests(self, request: ExchangeDigests) -> DigestsReply:
@@ -487,7 +548,15 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             self._state.questions = request.questions
             equal = {name: self._state.matches(name) for name in request.trees}
             self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
-        return DigestsReply(self._cluster.role(), report.digests, _extract_tree_details(report))
+            self._fetch_offers(request.offers)
+        offered = self._state.offered_at
+        fetched = tuple(name for name in offered if not self._state.awaits_fetch(name))
+        in_use = tuple(name for name, result in self._state.report.results.items() if result.in_use)
+        # A version up to 0.5.0 keeps its own files only while the directory seems to be missing here.
+        hidden = dict.fromkeys(offered.keys() - fetched, "") if request.offers is None else {}
+        return DigestsReply(
+            self._cluster.role(), report.digests | hidden, _extract_tree_details(report), fetched, in_use
+        )
 
     def _fetch_worker_report(self, peer_digests: dict[str, str] | None = None) -> WorkerReport:
         report = read(WorkerReport, self._worker.send(GetReport(there=peer_digests)))
@@ -632,8 +701,8 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
     def _record_archive_events(self, report: WorkerReport) -> None:
         """Record one event for each set of archived files."""
         for name, result in report.results.items():
-            if result.aside and self._recorded.get(name) != result.aside:
-                self._recorded[name] = result.aside
+            if result.aside and result.aside not in self._recorded:
+                self._recorded.add(result.aside)
                 text = Sentence(
                     "Files in directory %(name)s that differed from the other gateway's, or existed only "
                     "on this gateway, were archived.",

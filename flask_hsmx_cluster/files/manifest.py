@@ -114,7 +114,7 @@ class Manifest:
             path for path, entry in former.items() if _get_version(entry) != _get_version(self._entries.get(path))
         }
         if len(changed) > _MAX_SINGLE_FLUSHES:
-            _flush_file_system(self._root)
+            flush_file_system(self._root)
             return
         for path in (*changed & self._entries.keys(), *set(map(os.path.dirname, changed))):
             with contextlib.suppress(OSError):  # it is gone or unreadable, which the index shows
@@ -278,7 +278,7 @@ def _get_version(entry: _ManifestEntry | None) -> object:
     return entry and (entry.content, entry.stamp)
 
 
-def _flush_file_system(directory: bytes) -> None:
+def flush_file_system(directory: bytes) -> None:
     with contextlib.suppress(OSError):  # it is gone or unreadable, which the index shows
         descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         ctypes.CDLL(None).syncfs(descriptor)

@@ -6,6 +6,7 @@ file does not excuse the deletion of a hundred.
 
 from __future__ import annotations
 
+import ctypes
 import os
 import stat
 from collections import defaultdict
@@ -14,6 +15,23 @@ from contextlib import suppress
 
 from .manifest import hash_file
 from .modes import open_subdirectory
+
+#: The flags of renameat2(2).
+NO_REPLACE = 1
+EXCHANGE = 2
+_AT_FDCWD = -100
+
+
+def rename(source: bytes, target: bytes, flag: int) -> None:
+    """Rename a file atomically, without dropping what is at the target."""
+    if ctypes.CDLL(None, use_errno=True).renameat2(_AT_FDCWD, source, _AT_FDCWD, target, flag):
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+def read_ctime_ns(root: str, path: bytes) -> int:
+    with suppress(OSError):
+        return os.lstat(os.path.join(os.fsencode(root), path)).st_ctime_ns
+    return 0
 
 
 def read_sizes(root: str, paths: Iterable[bytes]) -> dict[bytes, int]:
@@ -36,15 +54,18 @@ def list_files_changed_since(root: str, since_ns: int, is_excluded: Callable[[by
             for entry in (entry for entry in entries if not is_excluded(entry.name)):
                 if entry.is_dir(follow_symlinks=False):
                     waiting.append(os.path.join(above, entry.name))
-                elif entry.stat(follow_symlinks=False).st_ctime_ns > since_ns:
+                elif read_ctime_ns(root, os.path.join(above, entry.name)) > since_ns:
                     yield os.path.join(above, entry.name)
 
 
-def find_moves(root: str, leaving: dict[bytes, int], arrived: dict[bytes, int]) -> dict[bytes, bytes]:
-    """Return the new path of each file that has moved. Both kinds of files are given with their sizes."""
+def find_moves(root: str, leaving: dict[bytes, int], arrived: dict[bytes, int], inbox: str = "") -> dict[bytes, bytes]:
+    """Return the new path of each file that has moved. Both kinds of files are given with their sizes.
+
+    :param inbox: the directory of the files that have arrived, if it is not ``root``.
+    """
     sizes = set(leaving.values()) & set(arrived.values())
     unmatched = defaultdict(list)
-    for path, content in _hash_files(root, arrived, sizes):
+    for path, content in _hash_files(inbox or root, arrived, sizes):
         unmatched[content].append(path)
     return {path: unmatched[content].pop() for path, content in _hash_files(root, leaving, sizes) if unmatched[content]}
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import threading
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -28,11 +29,13 @@ class _Digests:
     """Two digests of a directory: the last that both gateways had, and the last that this one had while active.
 
     :param common_ns: the latest ``ctime`` of this gateway's files when it had the common digest.
+    :param is_offered: the changes are kept until the active gateway has fetched them.
     """
 
     common: str = ""
     written: str = ""
     common_ns: int = 0
+    is_offered: bool = False
 
 
 class OwnChanges:
@@ -44,27 +47,49 @@ class OwnChanges:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._trees: dict[str, _Digests] = {}
+        self._lagging: dict[str, str | None] = {}  # the peer's digests that differed at the last record
+        self._lock = threading.Lock()
         self._trouble = FailureLog(log, "The digests of the shared directories are stored again")
         with suppress(OSError, ValueError, RecursionError):
             self._trees = values.read(dict[str, _Digests], json.loads(path.read_bytes()))
 
     def record_no_peer(self, originals: Iterable[str]) -> None:
         """Forget a former peer, and record the directories of which a gateway that joins has yet to get its copy."""
-        self._store(dict.fromkeys(originals, _Digests(NO_COPY, _ANY)))
+        with self._lock:
+            self._store(dict.fromkeys(originals, _Digests(NO_COPY, _ANY)))
 
     def record(self, state: SyncState, is_active: bool, is_alone: bool) -> None:
         """Record both gateways' latest digests."""
-        trees = dict(self._trees)
-        for name, own in state.report.trees.items():
-            known = trees.get(name, _Digests())
-            peer_digest = state.peer_digests.get(name)
-            if own.digest == peer_digest:
-                known = _Digests(own.digest, own.digest, own.changed_ns)
-            elif known.common == NO_COPY and peer_digest and state.details.get(name, TreeDetails()).complete:
-                known = _Digests(peer_digest)  # a directory that is written without a pause is never equal
-            is_open_ended = is_alone or known.common == NO_COPY
-            trees[name] = replace(known, written=_ANY if is_open_ended else own.digest) if is_active else known
-        self._store(trees)
+        with self._lock:
+            trees = dict(self._trees)
+            for name, own in state.report.trees.items():
+                known = trees.get(name, _Digests())
+                peer_digest = state.peer_digests.get(name)
+                if own.digest == peer_digest:
+                    known = _Digests(own.digest, own.digest, own.changed_ns)
+                elif known.common == NO_COPY and peer_digest and state.details.get(name, TreeDetails()).complete:
+                    known = _Digests(peer_digest)  # a directory that is written without a pause is never equal
+                is_stuck = own.digest != peer_digest and self._lagging.get(name) == peer_digest is not None
+                self._lagging[name] = None if own.digest == peer_digest else peer_digest
+                written = _ANY if is_alone or is_stuck or known.common == NO_COPY else own.digest
+                trees[name] = replace(known, written=written, is_offered=False) if is_active else known
+            self._store(trees)
+
+    def offer(self, own: Mapping[str, str]) -> None:
+        """Keep the own changes until the active gateway has fetched them."""
+        with self._lock:
+            offered = {name: replace(self._trees[name], is_offered=True) for name in self.list_changed(own)}
+            self._store(self._trees | offered)
+
+    def list_offered(self, own: Mapping[str, str]) -> list[str]:
+        return [name for name in self.list_changed(own) if self._trees[name].is_offered]
+
+    def release(self, name: str) -> bool:
+        """Let the peer's files replace a directory's changes. Return whether they were made without the peer."""
+        with self._lock:
+            known = self._trees[name]
+            self._store(self._trees | {name: replace(known, written=known.common, is_offered=False)})
+        return known.written == _ANY
 
     def _store(self, trees: dict[str, _Digests]) -> None:
         if trees != self._trees:

@@ -34,6 +34,7 @@ _TreeName = Annotated[str, max_length(32)]
 #: A tree's digest. It is empty if the tree cannot be read.
 _Digest = Annotated[str, matches("([0-9a-f]{64})?")]
 _Digests = Annotated[dict[_TreeName, _Digest], max_length(MAX_TREES)]
+_TreeNames = Annotated[tuple[_TreeName, ...], max_length(MAX_TREES)]
 _DeletionCounts = Annotated[Mapping[_TreeName, Annotated[int, between(1, 2**31 - 1)]], max_length(MAX_TREES)]
 
 
@@ -81,6 +82,10 @@ class DigestsReply:
     role: str
     trees: _Digests
     details: _Details = field(default_factory=dict)
+    #: The offered directories that the active gateway has fetched. Versions up to 0.5.0 fetch none, and omit it.
+    fetched: _TreeNames | None = None
+    #: Those of them in which a file was left as it is, because a program has it open.
+    in_use: _TreeNames = ()
 
 
 class ExchangeDigests(PeerRequest[DigestsReply], name="files_state", timeout_s=3.0, direct=True):
@@ -90,6 +95,8 @@ class ExchangeDigests(PeerRequest[DigestsReply], name="files_state", timeout_s=3
     details: _Details = MappingProxyType({})
     #: The number of deletions that await the operator's approval, for each directory.
     questions: _DeletionCounts = MappingProxyType({})
+    #: The directories with changes that the active gateway is to fetch. Versions up to 0.5.0 omit it.
+    offers: _TreeNames | None = None
 
 
 class PullChanges(PeerRequest[None], name="files_changed", timeout_s=3.0):

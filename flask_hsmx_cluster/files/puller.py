@@ -23,7 +23,7 @@ from ..errors import ClusterError, cause_of
 from ..services.subprocesses import signal_process_group, start_process
 from . import dry_run, moves
 from .archive import Archive, create_private_directory
-from .config import HOLDING, STAGING, TEMPORARY, Tree, compile_exclusions
+from .config import FETCHED, HOLDING, STAGING, TEMPORARY, Tree, compile_exclusions
 from .manifest import FileVersionStamp
 from .modes import apply_file_permissions
 from .rsync import Source, pull
@@ -57,7 +57,7 @@ class SourceUnreachable(ClusterError):
 
 
 class SyncPassAborted(ClusterError):
-    """The pass was aborted because this gateway is no longer passive."""
+    """The pass was aborted because this gateway's role has changed."""
 
 
 class Puller:
@@ -66,6 +66,8 @@ class Puller:
     :param count_files: returns the number of local files in a tree; blocks until its first scan.
     :param on_done: called with a tree's name after each pass.
     """
+
+    RUNS_WHILE_PASSIVE = True
 
     def __init__(
         self,
@@ -95,7 +97,7 @@ class Puller:
         self._new: dict[str, dict[bytes, float]] = {}  # recently created files, with their times
         # For each tree, the received files that may turn out to be the new names of others.
         self._arrived: dict[str, set[bytes]] = defaultdict(set)
-        self._passive = False
+        self._may_run = False
         self._closed = False
         self._processes: set[subprocess.Popen[bytes]] = set()
         self._running: dict[str, PullProgress] = {}
@@ -103,9 +105,10 @@ class Puller:
         self.common_ns: Mapping[str, int] = {}  #: see :class:`.Pull`
 
     def configure(self, trees: Sequence[Tree], passive: bool) -> None:
-        """Set the trees and the role. Running passes are aborted unless this gateway is passive."""
+        """Set the trees and the role. The other role aborts running passes."""
+        may_run = passive == self.RUNS_WHILE_PASSIVE
         with self._lock:
-            if passive and not self._passive:
+            if may_run and not self._may_run:
                 self._fresh = {tree.name for tree in trees}
                 self._complete.clear()
                 self._pulled_at.clear()
@@ -119,16 +122,16 @@ class Puller:
                     result.error = ""
                     result.remedy = ""
             self._trees = {tree.name: tree for tree in trees}
-            self._passive = passive
+            self._may_run = may_run
             for tree in trees:
                 self._archives.setdefault(tree.name, Archive(tree.name, self._state))
-            if not passive:
+            if not may_run:
                 self.stop()
 
     def stop(self) -> None:
-        """Abort all transfers, and start no more until this gateway is configured as passive again."""
+        """Abort all transfers, and start no more until :meth:`configure` allows them again."""
         with self._lock:
-            self._passive = False
+            self._may_run = False
             self._queued.clear()
             self._allowed.clear()
             for process in self._processes:
@@ -144,7 +147,7 @@ class Puller:
         :param repair: whether to compare checksums. This is needed if the trees differ although sizes and times match.
         """
         with self._lock:
-            if not self._passive:
+            if not self._may_run:
                 return
             self._sources = tuple(sources)
             for name in trees.keys() & self._trees.keys():
@@ -163,9 +166,13 @@ class Puller:
     def confirm(self, name: str, stamps: Mapping[bytes, FileVersionStamp]) -> None:
         """Record that the active gateway has these files too, so that they need no archiving."""
         with self._lock:
-            if self._passive and name in self._archives:
+            if self._may_run and name in self._archives:
                 self._archives[name].confirm(stamps, during_pass=name in self._running)
                 self._arrived[name].difference_update(stamps)
+
+    def list_copies(self, name: str) -> list[bytes]:
+        """Return the files that are known to have come from the peer."""
+        return self._archives[name].list_replicas()
 
     @property
     def busy(self) -> bool:
@@ -286,11 +293,12 @@ class Puller:
             self._rsync, source, tree, *self._get_rule_files(tree), dry=True, max_deletions=10**9, checksum=repair
         )
         changes = self._dry_run(dry, tree, source, result)
+        self._state.forget_merge_base(tree.name)
         # Set the permissions first, so that no new content lands in a file that too many users may read.
         mode_problem = self._apply_file_permissions(tree, changes)
         routine = self._list_routine_deletions(tree, changes)
         plan = dry_run.summarise_dry_run(changes, routine)
-        _require_free_disk_space(tree, plan.size)
+        require_free_disk_space(tree, plan.size)
         progress = self._running[tree.name]
         progress.of_files = plan.files
         progress.of_size = plan.size
@@ -349,7 +357,7 @@ class Puller:
         self._prepare_archive(tree, list(found))
         with self._archive_replaced_and_deleted_files(tree, result) as (holding, _):
             for old, new in found.items():
-                if not self._passive:
+                if not self._may_run:
                     raise SyncPassAborted("ended")
                 with contextlib.suppress(OSError):  # rsync then deletes the file, or says why it cannot
                     moves.displace(tree.path, old, holding)
@@ -389,7 +397,7 @@ class Puller:
         archive = self._archives[tree.name]
         problem = ""
         for item in (item for item in changes if not item.is_deleted):
-            if not self._passive:
+            if not self._may_run:
                 raise SyncPassAborted("ended")
             is_replica = archive.is_replica(tree.path, item.path)
             try:
@@ -489,7 +497,11 @@ class Puller:
         Nobody has deleted them, and they are archived. Later, they are the few files that have only just arrived.
         """
         if tree.name in self._fresh and (common_ns := self.common_ns.get(tree.name)):
-            return {item.path for item in changes if item.is_deleted and _get_ctime_ns(tree, item.path) > common_ns}
+            return {
+                item.path
+                for item in changes
+                if item.is_deleted and moves.read_ctime_ns(tree.path, item.path) > common_ns
+            }
         since = boot_time_s() - dry_run.DELETION_WINDOW_S
         return {path for path, at in self._new.get(tree.name, {}).items() if at > since}
 
@@ -508,7 +520,7 @@ class Puller:
     def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
         names = sorted(map(os.fsencode, paths))
         if not names:
-            _require_free_disk_space(tree, 0)
+            require_free_disk_space(tree, 0)
         self._record_new_files(tree, names)
         self._archives[tree.name].forget_locally_changed_copies(tree.path, names)
         with self._archive_replaced_and_deleted_files(tree, result) as (holding, received):
@@ -541,7 +553,7 @@ class Puller:
         progress = self._running[tree.name]
         progress.files = files
         progress.size = size
-        _require_free_disk_space(tree, 0)
+        require_free_disk_space(tree, 0)
 
     def _run_rsync(self, argv: list[str], input_data: bytes, result: PullResult) -> Generator[str, None, None]:
         """Run rsync and yield its output.
@@ -553,7 +565,7 @@ class Puller:
             stdin.write(input_data)
             stdin.seek(0)
             with self._lock:
-                if not self._passive:
+                if not self._may_run:
                     raise SyncPassAborted("ended")
                 process = start_process(
                     argv, stdin=stdin, stdout=subprocess.PIPE, stderr=errors, env=_build_rsync_environment()
@@ -572,7 +584,7 @@ class Puller:
             errors.seek(0)
             complaints = errors.read(4000)
         message = _extract_error_text(complaints)
-        if not self._passive:
+        if not self._may_run:
             raise SyncPassAborted("ended")
         if code == _PARTIAL and not all(map(_HARMLESS.search, complaints.splitlines())):
             result.partly = message
@@ -605,7 +617,7 @@ def _remove_staging_directories(tree: Tree) -> None:
         directory = waiting.pop()
         with contextlib.suppress(OSError), os.scandir(directory) as entries:
             for entry in entries:
-                if entry.name == STAGING:
+                if entry.name in (STAGING, FETCHED):
                     shutil.rmtree(entry.path, ignore_errors=True)
                 elif entry.is_dir(follow_symlinks=False):
                     waiting.append(entry.path)
@@ -637,7 +649,7 @@ def _report_write_errors(tree: Tree) -> Iterator[None]:
         ) from None
 
 
-def _require_free_disk_space(tree: Tree, size: int) -> None:
+def require_free_disk_space(tree: Tree, size: int) -> None:
     if dry_run.has_space(size, _get_free_bytes(tree.path)):
         return
     if size:
@@ -647,12 +659,6 @@ def _require_free_disk_space(tree: Tree, size: int) -> None:
     else:
         text = Sentence("Copying %(name)s was stopped: the disk is nearly full.", name=tree.name)
     raise ClusterError(text, Sentence("Free some disk space."))
-
-
-def _get_ctime_ns(tree: Tree, path: bytes) -> int:
-    with contextlib.suppress(OSError):
-        return os.lstat(os.path.join(os.fsencode(tree.path), path)).st_ctime_ns
-    return 0
 
 
 def _is_same_file_system(path: str, other: Path) -> bool:

@@ -110,6 +110,7 @@ def pull(
     max_deletions: int = 0,
     backup_dir: str = "",
     checksum: bool = False,
+    exact: bool = False,
 ) -> list[str]:
     """Return the command that updates the local copy of a tree.
 
@@ -123,6 +124,7 @@ def pull(
     :param max_deletions: the maximum number of deletions.
     :param backup_dir: the backup directory for replaced and deleted files; empty for no backup.
     :param checksum: compare contents instead of sizes and times.
+    :param exact: compare times to the nanosecond.
     """
     argv = [
         rsync,
@@ -153,6 +155,8 @@ def pull(
         argv += [f"--filter=merge {protected}", "--delete-delay", f"--max-delete={max_deletions}"]
     if backup_dir and not dry:
         argv += ["--backup", f"--backup-dir={backup_dir}"]
+    if exact:
+        argv.append("--modify-window=-1")
     if checksum:
         argv.append("--checksum")
     return [*argv, *source.argv(tree.name), f"{tree.resolved().path}/"]

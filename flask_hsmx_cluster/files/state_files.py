@@ -95,6 +95,13 @@ class StateFiles:
         """Return the filter file that protects uncopied paths from deletion."""
         return self.directory / f"{tree.name}.protected"
 
+    def get_merge_base_path(self, tree: str) -> Path:
+        return self.directory / f"{tree}.base"
+
+    def forget_merge_base(self, tree: str) -> None:
+        with contextlib.suppress(OSError):  # an older base only makes more files count as this gateway's own
+            file_io.remove(self.get_merge_base_path(tree))
+
     def write_rules_for_uncopied_paths(self, tree: Tree, paths: Iterable[bytes]) -> None:
         """Write the rsync rules that keep a tree's links and other uncopied paths from being sent or deleted.
 

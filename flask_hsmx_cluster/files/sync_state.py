@@ -30,6 +30,8 @@ class SyncState:
     :param questions: the number of deletions that await approval on the peer, by tree.
     :param synchronised: the trees that were equal at the last comparison, and have not changed since.
     :param synchronised_at: the wall time at which each tree was last equal.
+    :param offered_at: on the active gateway, since when each tree is to be fetched, on the boot clock.
+    :param delivered: the trees that this passive gateway changed alone, and whether the peer could fetch them all.
     """
 
     report: WorkerReport = field(default_factory=WorkerReport)
@@ -39,6 +41,8 @@ class SyncState:
     questions: Mapping[str, int] = field(default_factory=dict)
     synchronised: set[str] = field(default_factory=set)
     synchronised_at: dict[str, str] = field(default_factory=dict)
+    offered_at: dict[str, float] = field(default_factory=dict)
+    delivered: dict[str, bool] = field(default_factory=dict)
     _changed_at: dict[str, float] = field(default_factory=dict)
     _unreadable_since: dict[str, float] = field(default_factory=dict)
 
@@ -63,6 +67,14 @@ class SyncState:
         if not summary or not summary.digest or summary.digest != self.peer_digests.get(name):
             return False
         return name not in self.details or self.details[name].modes == summary.modes
+
+    def awaits_fetch(self, name: str) -> bool:
+        """Return whether the peer has offered a tree, and no pass since has brought all of it."""
+        if (offered_at := self.offered_at.get(name)) is None:
+            return False
+        result = self.report.results.get(name, PullResult())
+        is_incomplete = not result.whole or result.error or result.partly or result.asks
+        return bool(is_incomplete) or result.at - result.seconds < offered_at
 
     def record_change(self, names: Collection[str], now: float) -> None:
         """Record a change on one gateway. The trees count as different until the next comparison."""
@@ -92,7 +104,7 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
     summary = trees.get(name, Summary())
     result = sync_state.report.results.get(name, PullResult())
     progress = sync_state.report.progress
-    passive = role == "passive"
+    pulls = role == "passive" or sync_state.awaits_fetch(name)
     error = result.error
     remedy = result.remedy
     # After a failure, only a pass that really copies files counts as recovery. A mere retry must not end the alarm.
@@ -111,11 +123,11 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
         state = "waiting"
     elif name not in sync_state.peer_digests:
         state = "undeclared"
-    elif passive and progress and progress.tree == name and (recovers or not error):
+    elif pulls and progress and progress.tree == name and (recovers or not error):
         state = "copying"
-    elif passive and result.asks:
+    elif pulls and result.asks:
         state = "asks"
-    elif passive and error:
+    elif pulls and error:
         state = "failed"
     elif role == "active" and sync_state.questions.get(name):
         state = "asks_there"
@@ -131,13 +143,13 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
         "unreadable": list(summary.unreadable),
         "unreadable_count": summary.unreadable_count,
         "alike_at": sync_state.synchronised_at.get(name, ""),
-        "asks": result.asks if passive else sync_state.questions.get(name, 0) if role == "active" else 0,
+        "asks": result.asks if pulls else sync_state.questions.get(name, 0) if role == "active" else 0,
         "of": result.of,
-        "examples": list(result.examples) if passive else [],
-        "error": error if passive else "",
-        "remedy": remedy if passive else "",
-        "aside": result.aside if passive else "",
-        "last": _summarise_last_pass(result, now) if passive and result.at else None,
+        "examples": list(result.examples) if pulls else [],
+        "error": error if pulls else "",
+        "remedy": remedy if pulls else "",
+        "aside": result.aside if pulls else "",
+        "last": _summarise_last_pass(result, now) if pulls and result.at else None,
     }
 
 

@@ -98,7 +98,23 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             ACCESS_REMEDY,
             subject=tree.name,
         )
-    if role == "active" and (skipped := _list_unreplicated_paths(summary, sync_state.details.get(tree.name))):
+    if sync_state.delivered.get(tree.name) is False and state["aside"] and Path(state["aside"]).is_dir():
+        yield Alarm(
+            "files_unfetched_*",
+            "warning",
+            Sentence(
+                "Changes in directory %(name)s were archived. The active gateway has these files open, or its "
+                "version cannot fetch them.",
+                name=tree.name,
+            ),
+            Sentence(
+                "Copy the files that you need from %(path)s to the active gateway. Then remove that archive.",
+                path=state["aside"],
+            ),
+            subject=tree.name,
+        )
+    has_originals = role == "active" or tree.name in sync_state.delivered
+    if has_originals and (skipped := _list_unreplicated_paths(summary, sync_state.details.get(tree.name))):
         yield Alarm(
             "files_skipped_*",
             "warning",

@@ -16,6 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from ..core.i18n.sentence import Sentence
@@ -28,6 +29,7 @@ from ..core.values import write
 from ..errors import ClusterError
 from ..services.subprocesses import start_process
 from .config import STEPS_SOCKET, Files, select_changed_paths_for_peer
+from .fetcher import Fetcher
 from .puller import MAX_CONCURRENT_PASSES, Puller
 from .rsync import Source, build_daemon_command
 from .ssh import build_ssh_command_for_rsync, find_ssh_program
@@ -40,6 +42,7 @@ from .worker_api import (
     GetReport,
     OwnKeys,
     Pull,
+    RecordMergeBases,
     RevokeAccess,
     Summary,
     TreeEvent,
@@ -106,6 +109,7 @@ class FilesWorker:
         self._trackers: dict[str, Tracker] = {}
         self._state: StateFiles | None = None
         self._puller: Puller | None = None
+        self._fetcher: Fetcher | None = None
         self._transport = self._role = ""
         self._daemons: dict[str, subprocess.Popen[bytes]] = {}
 
@@ -121,7 +125,9 @@ class FilesWorker:
         self._state = self._state or StateFiles(request.state_dir)
         key, secret = self._state.make_keys()
         self._state.write(declared.trees, request.peer, declared.ssh_port, request.way == "ssh", rsync)
-        if self._puller is None:
+        if self._puller is None or self._fetcher is None:
+            self._fetcher = Fetcher(rsync, self._state, self._count_files, self._report_finished_sync_pass)
+            threading.Thread(target=self._fetcher.run, name="fetch", daemon=True).start()
             self._puller = Puller(rsync, self._state, self._count_files, self._report_finished_sync_pass)
             for _ in range(MAX_CONCURRENT_PASSES):
                 threading.Thread(target=self._puller.run, name="pull", daemon=True).start()
@@ -135,17 +141,30 @@ class FilesWorker:
             self._restart_tree_trackers(declared, self._state)
         for tracker in self._trackers.values():
             tracker.polls = role == "active"
+        self._fetcher.configure(declared.trees, role != "active")
         self._puller.configure(declared.trees, role == "passive")
         self._start_or_stop_rsync_daemons(
             rsync, request.own if request.way == "rsync" and request.peer.addresses else [], declared.rsync_port
         )
         return {"key": key, "secret": secret}
 
+    def _get_puller_of_role(self) -> Puller | None:
+        return self._fetcher if self._role == "active" else self._puller
+
+    @handles(RecordMergeBases)
+    def record_merge_bases(self, request: RecordMergeBases) -> None:
+        since_ns = time.time_ns() - int(request.active_s * 1e9)
+        if self._files and self._puller and self._fetcher:
+            for tree in self._files.trees:
+                common_ns = request.common_ns.get(tree.name, float("inf"))
+                arguments = tree, since_ns, common_ns, self._puller.list_copies(tree.name)
+                threading.Thread(target=self._fetcher.record_base, args=arguments, name="base", daemon=True).start()
+
     @handles(RevokeAccess)
     def revoke_access(self, request: RevokeAccess) -> None:
         self._start_or_stop_rsync_daemons("", [], 0)
-        if self._puller is not None:
-            self._puller.configure((), passive=False)
+        if puller := self._get_puller_of_role():
+            puller.stop()
         StateFiles(request.state_dir).revoke_access()
 
     def _start_or_stop_rsync_daemons(self, rsync: str, addresses: list[str], port: int) -> None:
@@ -165,6 +184,8 @@ class FilesWorker:
                 self._compared.notify_all()
             self._record_files_identical_to_peer(peer_digests)
         report = self._puller.report() if self._puller else WorkerReport()
+        if self._fetcher and self._role == "active":
+            report = replace(self._fetcher.report(), complete=report.complete)
         # Report no tree until all are scanned, because a missing tree would seem not to be replicated at all.
         if all(tracker.known.is_set() for tracker in self._trackers.values()):
             report.trees = {name: tracker.summary for name, tracker in self._trackers.items()}
@@ -175,6 +196,8 @@ class FilesWorker:
         for name, tracker in self._trackers.items():
             tracker.peer_digest = digests.get(name, "")
             summary = tracker.summary
+            if self._state and summary.digest and summary.digest == tracker.peer_digest:
+                self._state.forget_merge_base(name)
             is_new = self._role == "passive" and summary is not self._confirmed.get(name)
             if is_new and self._puller and (stamps := tracker.get_file_stamps_if_digest_matches(tracker.peer_digest)):
                 self._puller.confirm(name, stamps)
@@ -182,7 +205,8 @@ class FilesWorker:
 
     @handles(Pull)
     def pull(self, request: Pull) -> None:
-        if self._puller is None or self._state is None or self._files is None:
+        puller = self._fetcher if request.fetches else self._puller
+        if puller is None or self._state is None or self._files is None:
             raise ClusterError(Sentence("File replication is not set up on this gateway yet."))
         if self._transport == "ssh":
             ssh = find_ssh_program("ssh")
@@ -195,13 +219,13 @@ class FilesWorker:
                 Source(host, port=self._files.rsync_port, local=local, password_file=str(self._state.password))
                 for local, host in request.routes
             ]
-        self._puller.common_ns = request.common_ns
-        self._puller.queue_sync_passes(sources, request.trees, request.repair)
+        puller.common_ns = request.common_ns
+        puller.queue_sync_passes(sources, request.trees, request.repair)
 
     @handles(AllowDeletions)
     def allow_deletions(self, request: AllowDeletions) -> None:
-        if self._puller is not None:
-            self._puller.allow(request.tree, request.deletions)
+        if puller := self._get_puller_of_role():
+            puller.allow(request.tree, request.deletions)
 
     # -- local changes ----------------------------------------------------------------------------------------
 

@@ -58,6 +58,14 @@ class Pull(WorkerRequest[None], name="pull"):
     repair: bool = False  #: compare contents instead of sizes and times
     #: For each tree, the latest ``ctime`` of the files that both gateways are known to have had.
     common_ns: Mapping[str, int] = MappingProxyType({})
+    fetches: bool = False  #: the passes are meant for the active role: see :mod:`.fetcher`
+
+
+class RecordMergeBases(WorkerRequest[None], name="base"):
+    """Record the files with which this gateway became active, except those that it has written itself."""
+
+    active_s: float  #: for how long it has been active
+    common_ns: Mapping[str, int]  #: as in :class:`Pull`, for the trees with changes of an earlier term
 
 
 class AllowDeletions(WorkerRequest[None], name="allow"):
@@ -119,6 +127,7 @@ class PullResult:
     :param of: the number of local files when approval was requested.
     :param examples: a few of the paths that would be deleted.
     :param aside: the directory in which replaced and deleted files were archived; empty if there were none.
+    :param in_use: whether a fetch has left a file as it is, because a program has it open.
     """
 
     at: float = 0.0
@@ -135,6 +144,7 @@ class PullResult:
     examples: tuple[str, ...] = ()
     aside: str = ""
     host: str = ""
+    in_use: bool = False
 
     def copy_unchecked_fields_from(self, former: PullResult | None) -> None:
         """Copy from the previous pass's result the fields that this pass did not check."""

@@ -104,7 +104,7 @@ def test_gateway_that_failed_last_gets_the_role_although_it_boots_last(
             older.cli("take-over", "--yes")
             wait_until(lambda: writable(connection))
     lab.faults.power_on(newer)
-    assert_in_service(lab, newer, sold, prices)
+    assert_in_service(lab, newer if sales else older, sold, prices)  # files alone are fetched
 
 
 def test_returning_gateway_catches_up_and_gets_the_role_while_no_web_worker_is_free(lab: Lab) -> None:
@@ -129,7 +129,7 @@ def test_returning_gateway_catches_up_and_gets_the_role_while_no_web_worker_is_f
         *(pytest.param(name, marks=pytest.mark.thorough) for name in ("was active", "lost its slot", "peer rebooted")),
     ],
 )
-def test_gateway_that_is_behind_fetches_the_rows_from_one_that_cannot_serve(lab: Lab, history: str) -> None:
+def test_gateway_that_is_behind_fetches_rows_and_files_from_one_that_cannot_serve(lab: Lab, history: str) -> None:
     newer = wait_until_ready(lab)
     older = lab.other(newer)
     if history == "was active":
@@ -143,6 +143,7 @@ def test_gateway_that_is_behind_fetches_the_rows_from_one_that_cannot_serve(lab:
     wait_until(lambda: not synchronous(newer))
     with connect(newer) as connection:
         sold = {sell(connection) for _ in range(5)}
+    put(newer.files / "portal" / f"{history}.pdf", b"before")
     if history == "lost its slot":
         with newer.postgres.connect() as connection:
             connection.execute("SELECT pg_terminate_backend(active_pid, 10000) FROM pg_replication_slots")
@@ -160,8 +161,12 @@ def test_gateway_that_is_behind_fetches_the_rows_from_one_that_cannot_serve(lab:
         wait_until(lambda: writable(connection), lambda: older.log("agent")[-3000:] + newer.log("agent")[-3000:])
         assert sold <= vouchers(older)
         sell(connection)
+    put(older.files / "portal" / f"{history}.png", b"after")
     lab.faults.plug(newer, "lan")
     assert wait_until_ready(lab) is older
+    for portal in (gateway.files / "portal" for gateway in lab.gateways):
+        wait_until((portal / f"{history}.png").exists)
+        assert (portal / f"{history}.pdf").read_bytes() == b"before"
     same(older, newer)
     assert [gateway.call("quarantine")["rows"] for gateway in lab.gateways] == [[], []]
 

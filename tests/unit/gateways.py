@@ -18,6 +18,7 @@ import pytest
 from flask_hsmx_cluster.agent.wiring import register_features
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.core.decision.model import Cause
+from flask_hsmx_cluster.core.heartbeat.interface import Standing
 from flask_hsmx_cluster.core.heartbeat.topology import Membership
 from flask_hsmx_cluster.core.node.agent import Agent
 from flask_hsmx_cluster.core.node.readiness import ReadinessManager
@@ -215,6 +216,9 @@ class FakeHeartbeat:
 
     def awaits_peer_data(self) -> bool:
         return False
+
+    def read_standing(self) -> Standing:
+        return Standing()
 
     def may_fetch_peer_data(self) -> bool:
         return False

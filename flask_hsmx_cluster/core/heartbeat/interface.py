@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from ..decision.events import GuestsChecked, PortsServed, TrafficObserved
 from ..decision.model import Cause
@@ -11,6 +11,17 @@ from ..health.ports import PortJson
 from ..health.snapshot import Snapshot
 from ..health.status import AlarmStatus, FailoverResult
 from .topology import Membership
+
+
+class Standing(NamedTuple):
+    """How this gateway's data stands to the peer's. All is False in a pair whose writes never wait."""
+
+    is_strict: bool = False  #: writes wait whenever a gateway is behind
+    served_in_step: bool = False  #: the peer has every write that this gateway confirmed in its last term
+    served_alone: bool = False  #: the peer may lack some of them
+    sells: bool = False  #: on the active gateway: its writes do not wait
+    keeps_role: bool = False  #: on the active gateway: it would not hand over now for newer files
+    takes_newer_data: bool = False  #: it keeps the role beside a newer peer, whose rows it has or awaits
 
 
 class HeartbeatService(Protocol):
@@ -90,6 +101,9 @@ class HeartbeatService(Protocol):
 
     def awaits_peer_data(self) -> bool:
         """Return whether this active gateway's writes wait for a peer that has served later."""
+
+    def read_standing(self) -> Standing:
+        """Return how this gateway's data stands to the peer's, without waking the loop."""
 
     def may_fetch_peer_data(self) -> bool:
         """Return whether this active gateway replicates from the passive one, because it lacks rows."""

@@ -21,7 +21,7 @@ from typing import TypeVar
 from ...errors import ClusterError, NetworkError, RequestRefused, cause_of
 from ..decision import events
 from ..decision.core import Core
-from ..decision.model import NEVER, Cause, HandoverReason, MessageType, Role, Start
+from ..decision.model import NEVER, Cause, HandoverReason, MessageType, Position, Role, Start
 from ..decision.newest_data import DELIVERY_TIMEOUT_S
 from ..health.alarm_journal import AlarmJournal
 from ..health.alarms import AlarmRegistry
@@ -52,6 +52,7 @@ from .devices import (
     ports_now,
     remove_virtual_devices,
 )
+from .interface import Standing
 from .reachability import Reachability, report_port_faults
 from .router_advertiser import create_advertiser
 from .runtime import NodeRuntime, WatchedPort, create_udp_paths, run_loop_iteration
@@ -264,6 +265,24 @@ class HeartbeatLoop:
 
     def awaits_peer_data(self) -> bool:
         return self.call(lambda: self._runtime is not None and self._runtime.core.newest.awaits_peer())
+
+    def read_standing(self) -> Standing:
+        runtime = self._runtime
+        if runtime is None or not runtime.core.newest.is_strict():
+            return Standing()
+        newest = runtime.core.newest
+        peer = runtime.core.peer
+        sells = not newest.writes_wait()
+        has_rows = peer is not None and peer.synchronous
+        keeps_role = sells or not (peer is None or peer.listening or newest.can_peer_serve())
+        return Standing(
+            is_strict=True,
+            served_in_step=newest.served is Position.SERVED,
+            served_alone=newest.served in (Position.ALONE, Position.OVERRULING),
+            sells=sells,
+            keeps_role=keeps_role,
+            takes_newer_data=keeps_role and newest.is_peer_newer() and (has_rows or not sells),
+        )
 
     def may_fetch_peer_data(self) -> bool:
         runtime = self._runtime  # read on the caller's thread: waking the loop costs more

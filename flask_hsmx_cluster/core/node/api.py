@@ -219,6 +219,17 @@ class GetActiveTerm(PeerRequest[ActiveTerm], name="active", timeout_s=2.0):
     """Ask since when and why the other gateway is active. From version 0.4 on, its report says that."""
 
 
+class Intent(TypedDict):
+    """See :class:`.Standing`."""
+
+    sells: bool
+    keeps_role: bool
+
+
+class GetIntent(PeerRequest[Intent], name="intent", timeout_s=2.0, direct=True):
+    """Ask the active gateway whether it would hand over for newer files or bulk rows."""
+
+
 @dataclass(frozen=True)
 class SessionKeys:
     """What a gateway's web app has reported in :class:`ReportSessionKeys`."""

@@ -1,6 +1,7 @@
 """Compares a returning gateway's data with the active gateway's, before it is replaced by a copy.
 
-If only the returning gateway has accepted writes, it keeps them, and the decision core gives it the active role.
+If only the returning gateway has accepted writes, it keeps them, and the decision core gives it the active role. But an
+active gateway that has all its rows may keep the role. The returning one then follows, and offers its files.
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ from enum import Enum, auto
 
 from ...errors import ClusterError
 from ..linux.clock import boot_time_s
+from ..rpc.dispatch import UnknownRequest, handles
+from .api import GetIntent, Intent
 from .manager import DORMANT_INTERVAL_S, Manager
 from .part import AgentCore, AgentPart
 from .scheduler import Periodic
@@ -40,6 +43,8 @@ class NewestDataManager(AgentPart, Manager):
         self.compare_rows: Callable[[], Rows] = lambda: Rows.SAME
         #: Is told whether the rows are newer, and returns whether the files are; None if that is not known yet.
         self.compare_files: Callable[[bool], bool | None] = lambda _has_newer_rows: False
+        #: Keeps the changed files for the active gateway to fetch, and returns whether there are any.
+        self.offer_files: Callable[[], bool] = lambda: False
         #: Returns at once whether the peer still copies files that were saved up to a time on the boot clock.
         self.are_files_under_way: Callable[[float], bool] = lambda _since: False
         #: the jobs that wait for :meth:`may_follow`
@@ -47,6 +52,7 @@ class NewestDataManager(AgentPart, Manager):
         self._follows_after: int | None = None  # this gateway's last term, once its writes need no protection
         self._files_known_at = boot_time_s()
         self._is_due = True
+        self._was_active = False  # since the agent's start, so the disk has not been restored since
 
     def periodic_jobs(self) -> Periodic:
         return {COMPARE_JOB: (lambda: COMPARE_INTERVAL_S if self._is_due else DORMANT_INTERVAL_S, self.compare)}
@@ -64,6 +70,7 @@ class NewestDataManager(AgentPart, Manager):
     def compare(self) -> str:
         snapshot = self._heartbeat.snapshot()
         node = snapshot["node"]
+        self._was_active |= node["role"] == "active"
         self._is_due = node["role"] == "passive" and node["term"] != self._follows_after
         if not self._is_due or snapshot["peer"] is None or snapshot["peer"]["role"] != "active":
             self._files_known_at = boot_time_s()
@@ -82,12 +89,36 @@ class NewestDataManager(AgentPart, Manager):
                 self._wake(job)
         return {None: "waiting for the files", True: "this gateway's data is newer", False: "following"}[newer]
 
-    def _is_newer(self, rows: Rows) -> bool | None:
+    @handles(GetIntent)
+    def get_intent(self) -> Intent:
+        standing = self._heartbeat.read_standing()
+        return {"sells": standing.sells, "keeps_role": standing.keeps_role}
+
+    def _ask_intent(self) -> Intent:
+        try:
+            return self._rpc.send(GetIntent())
+        except UnknownRequest:  # a version up to 0.5.0 hands over until its first write
+            return {"sells": False, "keeps_role": False}
+
+    def _has_delivered(self, rows: Rows) -> bool:
+        """Return whether this gateway's confirmed rows are in service. Files share the fate of the rows."""
+        standing = self._heartbeat.read_standing()
         if rows is Rows.OUTDATED:
+            return standing.served_in_step and self._was_active
+        return standing.is_strict and rows is not Rows.NEWER
+
+    def _is_newer(self, rows: Rows) -> bool | None:
+        has_files = self._has_delivered(rows) and self.offer_files()
+        if rows is Rows.OUTDATED:
+            return False
+        if rows is Rows.SAME and has_files and self._ask_intent()["keeps_role"]:
+            return False
+        if rows is Rows.NEWER_IN_BULK and self._ask_intent()["sells"]:
             return False
         files = self.compare_files(rows is not Rows.SAME)
         if files is not None:
             self._files_known_at = boot_time_s()
         elif boot_time_s() - self._files_known_at < FILES_TIMEOUT_S:
-            return None
+            is_awaited = rows is Rows.NEWER and self._ask_intent()["keeps_role"]  # writes do not wait for files
+            return True if is_awaited else None
         return rows is not Rows.SAME or bool(files)

@@ -22,7 +22,7 @@ NAME = "portal"
 class Gateway:
     """A passive gateway's puller, with the directories of both gateways."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, kind: type[Puller] = Puller) -> None:
         self.passive_root, self.active_root, self.state = (directory / name for name in ("here", "there", "state"))
         for path in (self.passive_root, self.active_root, self.state / "files"):
             path.mkdir(parents=True)
@@ -32,7 +32,7 @@ class Gateway:
         self.state_files.write_rules_for_uncopied_paths(self.tree, ())
         self.source = Source("192.0.2.2", shell=str(self._shell(directory)))
         self._passed = threading.Semaphore(0)
-        self.puller = Puller(RSYNC, self.state_files, self.count, lambda _name: self._passed.release())
+        self.puller = kind(RSYNC, self.state_files, self.count, lambda _name: self._passed.release())
         threading.Thread(target=self.puller.run, daemon=True).start()
         self.puller.configure([self.tree], passive=True)
 

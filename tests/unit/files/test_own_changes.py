@@ -72,3 +72,22 @@ def test_directory_without_a_readable_record_has_no_own_changes(tmp_path: Path, 
     changes = OwnChanges(tmp_path / "digests.json")
     changes.record(make_state("new", ""), is_active=True, is_alone=True)
     assert changes.list_changed({"portal": "new"}) == {}
+
+
+def test_every_later_write_counts_once_the_peer_has_stopped_copying(tmp_path: Path) -> None:
+    changes = OwnChanges(tmp_path / "digests.json")
+    for own in ("common", "first", "second"):
+        changes.record(make_state(own, "common"), is_active=True, is_alone=False)
+    assert changes.list_changed({"portal": "third"}) == {"portal": "common"}
+
+
+def test_offer_outlasts_a_restart_until_it_is_released(tmp_path: Path) -> None:
+    own = {"portal": "new"}
+    changes = OwnChanges(tmp_path / "digests.json")
+    changes.record(make_state("common", "common"), is_active=True, is_alone=True)
+    assert changes.list_offered(own) == []
+    changes.offer(own)
+    restarted = OwnChanges(tmp_path / "digests.json")
+    assert restarted.list_offered(own) == ["portal"]
+    restarted.release("portal")
+    assert OwnChanges(tmp_path / "digests.json").list_changed(own) == {}

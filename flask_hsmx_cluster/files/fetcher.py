@@ -1,0 +1,187 @@
+"""Brings the active gateway the changes that the passive one made while it served: a three-way merge, file by file.
+
+Programs write meanwhile. So rsync copies into a private directory, and a file takes its place from there only if this
+gateway has left that place alone. A fetch can be repeated at any point.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import signal
+import stat
+import threading
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+
+from ..core.i18n.sentence import Sentence
+from ..errors import ClusterError, cause_of
+from . import dry_run, moves
+from .archive import create_private_directory
+from .config import FETCHED, TEMPORARY, Tree
+from .manifest import flush_file_system
+from .merge_base import MergeBase, read_version
+from .modes import apply_file_permissions, compute_permissions_of_copy, open_subdirectory
+from .puller import Puller, SyncPassAborted, require_free_disk_space
+from .rsync import Source, pull
+from .worker_api import PullResult
+
+_recording = threading.Lock()
+
+
+class Fetcher(Puller):
+    """Makes its passes while this gateway is active."""
+
+    RUNS_WHILE_PASSIVE = False
+
+    def record_base(self, tree: Tree, since_ns: int, common_ns: float, copies: Iterable[bytes] = ()) -> None:
+        """Record the files with which a term began: see :class:`.RecordMergeBases`."""
+        with _recording, suppress(OSError, ClusterError):  # a fetch tries again, and reports the error
+            MergeBase(self._state.get_merge_base_path(tree.name), self._state.locate(tree), since_ns, common_ns, copies)
+
+    def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
+        result.of = self._file_count(tree.name)
+        common_ns = self.common_ns.get(tree.name, 0)
+        with _recording:  # Without a record, every file since the last common one is this gateway's own.
+            base = MergeBase(self._state.get_merge_base_path(tree.name), tree, common_ns + 1, common_ns)
+        rules = self._get_rule_files(tree)
+        dry = pull(self._rsync, source, tree, *rules, dry=True, max_deletions=10**9, checksum=repair, exact=True)
+        changes = list(dry_run.items(self._run_rsync(dry, b"", result)))
+        coming = [item for item in changes if _is_wanted(tree, base, item)]
+        gone = (item.path for item in changes if item.is_deleted or item.is_directory)
+        leaving = moves.read_sizes(tree.path, filter(base.is_unchanged, gone))
+        inbox = str(create_private_directory(Path(tree.path, FETCHED)))
+        arrived = self._download(replace(tree, path=inbox), source, coming, result)
+        deleted = sorted(leaving.keys() - moves.find_moves(tree.path, leaving, arrived, inbox).keys())
+        if dry_run.deletions_need_approval(len(deleted), result.of, self._allowed.get(tree.name, 0)):
+            result.asks = len(deleted)
+            result.examples = tuple(map(dry_run.printable_path, deleted[: dry_run.EXAMPLES]))
+            leaving = dict.fromkeys(leaving.keys() - deleted, 0)
+        there = {item.path: item for item in changes}
+        with self._archive_replaced_and_deleted_files(tree, result) as (directory, _):
+            holding = os.fsencode(os.path.relpath(directory, tree.path))
+            try:
+                for path in leaving:
+                    with self._change(tree, path, result):
+                        _delete(tree.path, path, holding, base, there)
+                for path in arrived:
+                    with self._change(tree, path, result):
+                        is_current = _install(tree.path, path, holding, base, there)
+                        result.in_use |= not is_current
+            finally:
+                flush_file_system(os.fsencode(tree.path))  # the peer gives its originals up next
+                base.store()
+        shutil.rmtree(inbox)
+        self._allowed.pop(tree.name, None)
+
+    def _download(
+        self, inbox: Tree, source: Source, coming: list[dry_run.RsyncItem], result: PullResult
+    ) -> dict[bytes, int]:
+        """Copy files into the private directory, and return the size of each that has arrived."""
+        progress = self._running[inbox.name]
+        progress.of_files = len(coming)
+        progress.of_size = sum(item.size for item in coming)
+        if not coming:
+            return {}
+        for item in coming:  # A pass that was cut short may have left another version here.
+            with suppress(OSError):
+                os.unlink(os.path.join(os.fsencode(inbox.path), item.path))
+        require_free_disk_space(inbox, progress.of_size)
+        Path(inbox.path, TEMPORARY).mkdir(exist_ok=True)
+        argv = pull(self._rsync, source, inbox, *self._get_rule_files(inbox), paths=True)
+        self._transfer_files(argv, inbox, result, [], b"".join(item.path + b"\0" for item in coming))
+        result.partly = self._apply_file_permissions(inbox, coming) or result.partly
+        return moves.read_sizes(inbox.path, (item.path for item in coming))
+
+    @contextmanager
+    def _change(self, tree: Tree, path: bytes, result: PullResult) -> Iterator[None]:
+        if not self._may_run:
+            raise SyncPassAborted("ended")
+        try:
+            yield
+        except (FileExistsError, FileNotFoundError, NotADirectoryError):
+            pass  # a change of this gateway is in the way, and wins
+        except OSError as error:
+            name = Path(tree.path, dry_run.printable_path(path))
+            result.partly = Sentence("%(path)s cannot be written: %(why)s.", path=name, why=cause_of(error))
+
+
+def _is_wanted(tree: Tree, base: MergeBase, item: dry_run.RsyncItem) -> bool:
+    """Return whether the peer has another content or mode for a file that this gateway has left alone."""
+    if not stat.S_ISREG(item.mode):
+        return False
+    with suppress(OSError):
+        mode = os.lstat(os.path.join(os.fsencode(tree.path), item.path)).st_mode
+        if stat.S_ISDIR(mode):
+            return True  # the deletions may clear its place
+        if not item.is_received and compute_permissions_of_copy(mode) == compute_permissions_of_copy(item.mode):
+            return False
+    return base.is_unchanged(item.path) or base.is_from_earlier_term(item.path)
+
+
+def _is_idle(path: bytes, version: str) -> bool:
+    """Return whether a file has this version, and no program has it open for writing, as a DHCP server has."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    try:
+        fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)  # the default for a broken lease ends the process
+        fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_RDLCK)
+    except BlockingIOError:
+        return False
+    except OSError:
+        pass  # Only the owner may ask. The agent owns each file that it has ever copied.
+    finally:
+        os.close(descriptor)
+    return read_version(path) == version
+
+
+@contextmanager
+def _pin(root: str, path: bytes, create: bool = False) -> Iterator[bytes]:
+    """Yield a name for a path that follows no link, even if the web app replaces a directory with one."""
+    *parents, name = path.split(b"/")
+    with open_subdirectory(root, parents, create=create) as parent:
+        yield b"/proc/self/fd/%d/%b" % (parent, name)
+
+
+def _list_parents(path: bytes) -> Iterator[bytes]:
+    while path := os.path.dirname(path):
+        yield path
+
+
+def _delete(root: str, path: bytes, holding: bytes, base: MergeBase, there: Mapping[bytes, dry_run.RsyncItem]) -> None:
+    with _pin(root, path) as place, _pin(root, os.path.join(holding, path), create=True) as held:
+        if not _is_idle(place, base.versions[path]):
+            return
+        os.rename(place, held)
+        if not _is_idle(held, base.versions[path]):  # a program came in between
+            moves.rename(held, place, moves.NO_REPLACE)
+            return
+    del base.versions[path]
+    for parent in _list_parents(path):
+        if parent in there and not stat.S_ISDIR(there[parent].mode):
+            with suppress(OSError), _pin(root, parent) as place:  # it stays unless it is empty
+                os.rmdir(place)
+
+
+def _install(root: str, path: bytes, holding: bytes, base: MergeBase, there: Mapping[bytes, dry_run.RsyncItem]) -> bool:
+    """Move a fetched file into its place. Return False if the outdated file stays there."""
+    with _pin(root, path, create=True) as place, _pin(root, os.path.join(FETCHED.encode(), path)) as fetched:
+        for parent in _list_parents(path):
+            if parent in there and there[parent].update == "c":
+                apply_file_permissions(root, parent, there[parent].mode)
+        version = read_version(fetched) or ""
+        base.yield_to(path, os.lstat(fetched).st_mtime_ns)
+        if path not in base.versions:
+            moves.rename(fetched, place, moves.NO_REPLACE)
+        elif _is_idle(place, base.versions[path]):
+            with _pin(root, os.path.join(holding, path), create=True) as held:
+                os.rename(fetched, held)
+                moves.rename(held, place, moves.EXCHANGE)
+                if not _is_idle(held, base.versions[path]):  # a program came in between
+                    moves.rename(held, place, moves.EXCHANGE)
+        if base.is_unchanged(path):
+            return False
+        base.versions[path] = version
+        return True

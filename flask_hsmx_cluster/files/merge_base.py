@@ -1,0 +1,72 @@
+"""Remembers on disk with which files this gateway became active. Whatever differs from them is its own change."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+from ..core import values
+from ..core.linux import file_io
+from .config import Tree, compile_exclusions
+from .moves import list_files_changed_since, read_ctime_ns
+
+#: No file has this version, so its path counts as changed, also once it is deleted.
+_OWN = "own"
+#: Precedes the version of a file that this gateway saved in an earlier term, and may not have delivered.
+_EARLIER = "earlier "
+
+
+def read_version(path: bytes) -> str | None:
+    """Return what changes with each write, and not with a rename or the clock; None if nothing is there."""
+    try:
+        status = os.lstat(path)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    return f"{status.st_ino} {status.st_size} {status.st_mtime_ns}"
+
+
+class MergeBase:
+    """The version of each file of a tree. The first record stays until its file is removed, also across reboots.
+
+    The further arguments matter only for a first record.
+
+    :param since_ns: when this gateway became active, on the wall clock.
+    :param common_ns: a file with a later ``ctime`` may never have reached the peer.
+    :param copies: the files that were copied from the peer. Some may be deleted by now.
+    """
+
+    def __init__(self, file: Path, tree: Tree, since_ns: float, common_ns: float, copies: Iterable[bytes] = ()) -> None:
+        self._file = file
+        self._root = os.fsencode(tree.path)
+        try:
+            stored = values.read(dict[str, str], json.loads(file.read_bytes()))
+            self.versions = {bytes.fromhex(path): version for path, version in stored.items()}
+        except (OSError, ValueError):
+            self.versions = dict.fromkeys(copies, _OWN)
+            for path in list_files_changed_since(tree.path, 0, compile_exclusions(tree.exclude).fullmatch):
+                version = read_version(os.path.join(self._root, path))
+                ctime_ns = read_ctime_ns(tree.path, path)
+                # After a boot with a flat clock battery, older files are from the future.
+                if version is None or since_ns <= ctime_ns <= time.time_ns():
+                    self.versions[path] = _OWN
+                else:
+                    self.versions[path] = _EARLIER + version if ctime_ns > common_ns else version
+            self.store()
+
+    def is_unchanged(self, path: bytes) -> bool:
+        """Return whether this gateway has neither saved nor deleted a file at this path."""
+        return self.versions.get(path) == read_version(os.path.join(self._root, path))
+
+    def is_from_earlier_term(self, path: bytes) -> bool:
+        return self.versions.get(path) == f"{_EARLIER}{read_version(os.path.join(self._root, path))}"
+
+    def yield_to(self, path: bytes, saved_ns: int) -> None:
+        """Count a file of an earlier term as unchanged, if the peer has saved it again since."""
+        if self.is_from_earlier_term(path) and saved_ns > os.lstat(os.path.join(self._root, path)).st_ctime_ns:
+            self.versions[path] = self.versions[path].removeprefix(_EARLIER)
+
+    def store(self) -> None:
+        file_io.write(self._file, json.dumps({path.hex(): version for path, version in self.versions.items()}))

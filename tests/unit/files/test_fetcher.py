@@ -1,0 +1,168 @@
+"""The active gateway merges the passive one's changes into its own, with a real rsync."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.files import moves
+from flask_hsmx_cluster.files.fetcher import Fetcher
+
+from .gateway import NAME, RSYNC, Gateway
+
+pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")
+COMMON = {"page": "old", "folder/page": "older", **{f"many/{number}": str(number) for number in range(10)}}
+Changes = dict[str, str | None]
+
+
+def change(root: Path, changes: Changes) -> None:
+    for name, text in changes.items():
+        path = root / name
+        if text is not None:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(text)
+        elif path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+
+
+def read(root: Path) -> dict[str, str]:
+    return {str(path.relative_to(root)): path.read_text() for path in root.rglob("*") if path.is_file()}
+
+
+class Active(Gateway):
+    """A gateway that has just become active."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory, Fetcher)
+        self.here, self.there = self.passive_root, self.active_root
+        change(self.there, {**COMMON})
+        for name in COMMON:
+            os.utime(self.there / name, (1000, 1000))
+        shutil.copytree(self.there, self.here, dirs_exist_ok=True)
+        self.become_active()
+        self.record_base()
+
+    def record_base(self, since_ns: int = 2**63, common_ns: int = 2**63, copies: tuple[bytes, ...] = ()) -> None:
+        assert isinstance(self.puller, Fetcher)
+        self.puller.record_base(self.tree, since_ns, common_ns, copies)
+
+    def fetch(self) -> dict[str, str]:
+        result = self.pull()
+        assert (result.error, result.partly, result.asks, result.in_use) == ("", "", 0, False)
+        return read(self.here)
+
+
+@pytest.fixture
+def active(tmp_path: Path) -> Active:
+    return Active(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "theirs",
+    [
+        pytest.param({"a/b/new\n\udcff": "new", "page": "new", "folder": None}, id="new, changed and deleted"),
+        pytest.param({"page": None, "page/index": "new"}, id="a file became a folder"),
+        pytest.param({"folder/": None, "folder": "new"}, id="a folder became a file"),
+        pytest.param({"many": None, **{f"moved/{number}": str(number) for number in range(10)}}, id="moved"),
+    ],
+)
+def test_changes_of_the_peer_arrive(active: Active, theirs: Changes) -> None:
+    change(active.there, theirs)
+    assert active.fetch() == read(active.there)
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs"),
+    [
+        ({"new": "ours", "page": "ours", "folder": None}, {}),
+        ({"new": "ours", "page": "ours", "folder": None}, {"new": "theirs", "page": "theirs", "folder/page": "theirs"}),
+        ({"page": "old", "folder/page": "ours"}, {"page": None, "folder": None}),
+        ({"one": "ours", "two/page": "ours"}, {"one/page": "theirs", "two": "theirs"}),
+    ],
+)
+def test_own_changes_stay_also_after_a_restart(active: Active, ours: Changes, theirs: Changes) -> None:
+    change(active.here, ours)
+    change(active.there, theirs | {"menu": "theirs"})
+    expected = read(active.here) | {"menu": "theirs"}
+    active.record_base()
+    assert active.fetch() == expected
+
+
+@pytest.mark.parametrize("limit", ["since_ns", "common_ns"])
+def test_own_changes_from_before_the_record_stay(active: Active, limit: str) -> None:
+    active.state_files.forget_merge_base(NAME)
+    change(active.here, {"new": "ours", "page": None})
+    expected = read(active.here)
+    active.record_base(**{limit: (active.here / "new").stat().st_ctime_ns - 1}, copies=(b"page",))
+    assert active.fetch() == expected
+
+
+def test_undelivered_file_of_an_earlier_term_yields_only_to_a_later_version(active: Active) -> None:
+    active.state_files.forget_merge_base(NAME)
+    change(active.here, {"page": "ours", "folder/page": "ours"})
+    active.record_base(common_ns=0)
+    change(active.there, {"page": "theirs"})
+    later_ns = (active.here / "page").stat().st_ctime_ns + 1
+    os.utime(active.there / "page", ns=(later_ns, later_ns))
+    assert active.fetch() == COMMON | {"page": "theirs", "folder/page": "ours"}
+
+
+def test_repeated_fetch_undoes_no_change_to_a_fetched_file(active: Active) -> None:
+    change(active.there, {"one": "theirs", "two": "theirs"})
+    active.fetch()
+    change(active.here, {"one": "ours", "two": None})
+    assert active.fetch() == COMMON | {"one": "ours"}
+
+
+@pytest.mark.parametrize("name", ["page", "new"])
+def test_file_that_is_saved_at_the_last_moment_stays(
+    active: Active, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    def save_first(*arguments: Any) -> None:
+        monkeypatch.undo()
+        change(active.here, {name: "ours"})
+        moves.rename(*arguments)
+
+    change(active.there, {name: "theirs"})
+    monkeypatch.setattr(moves, "rename", save_first)
+    assert active.fetch()[name] == "ours"
+
+
+def test_open_file_keeps_its_later_writes_and_is_reported(active: Active) -> None:
+    change(active.there, {"page": "theirs"})
+    with (active.here / "page").open("a") as file:
+        assert active.pull().in_use
+        file.write(", ours")
+    assert read(active.here)["page"] == "old, ours"
+
+
+def test_mass_deletion_awaits_approval_while_new_files_arrive(active: Active) -> None:
+    change(active.there, {"many": None, "new": "theirs"})
+    assert active.pull().asks == 10
+    assert read(active.here) == COMMON | {"new": "theirs"}
+    active.puller.allow(NAME, 10)
+    assert active.fetch() == read(active.there)
+
+
+def test_private_file_and_folder_stay_private(active: Active) -> None:
+    change(active.there, {"private/new": "theirs"})
+    for name, mode in (("page", 0o600), ("private", 0o700)):
+        (active.there / name).chmod(mode)
+        if os.geteuid() == 0:  # a daemon that root starts reads as nobody
+            shutil.chown(active.there / name, "nobody")
+    active.fetch()
+    assert [(active.here / name).stat().st_mode & 0o777 for name in ("page", "private")] == [0o660, 0o770]
+
+
+def test_no_file_is_written_through_a_link(active: Active, tmp_path: Path) -> None:
+    (tmp_path / "outside").mkdir()
+    (active.here / "link").symlink_to(tmp_path / "outside")
+    change(active.there, {"link/new": "theirs"})
+    active.fetch()
+    assert read(tmp_path / "outside") == {}

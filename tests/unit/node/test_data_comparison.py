@@ -1,0 +1,48 @@
+"""When a former active gateway with changed files follows, and when it offers them."""
+
+from __future__ import annotations
+
+from unittest import mock
+
+import pytest
+
+from flask_hsmx_cluster.core.heartbeat.interface import Standing
+from flask_hsmx_cluster.core.node.newest_data import NewestDataManager, Rows
+from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
+
+ALONE = Standing(is_strict=True, served_alone=True)
+IN_STEP = Standing(is_strict=True, served_in_step=True)
+SELLS = {"sells": True, "keeps_role": True}
+WAITS = {"sells": False, "keeps_role": True}
+HANDS_OVER = {"sells": False, "keeps_role": False}
+
+
+@pytest.mark.parametrize(
+    ("standing", "rows", "intent", "follows", "offers"),
+    [
+        (ALONE, Rows.SAME, SELLS, True, True),
+        pytest.param(ALONE, Rows.SAME, WAITS, True, True, id="writes do not wait for files"),
+        (ALONE, Rows.SAME, HANDS_OVER, False, True),
+        pytest.param(ALONE, Rows.SAME, UnknownRequest("intent"), False, True, id="an older peer hands over"),
+        (ALONE, Rows.NEWER_IN_BULK, SELLS, True, True),
+        (ALONE, Rows.NEWER_IN_BULK, WAITS, False, True),
+        (ALONE, Rows.NEWER, WAITS, False, False),
+        pytest.param(ALONE, Rows.OUTDATED, SELLS, True, False, id="its rows go to quarantine"),
+        pytest.param(IN_STEP, Rows.OUTDATED, SELLS, True, True, id="only its files lagged"),
+        pytest.param(Standing(), Rows.SAME, HANDS_OVER, False, False, id="writes never wait"),
+    ],
+)
+def test_files_share_the_fate_of_the_rows(
+    standing: Standing, rows: Rows, intent: object, follows: bool, offers: bool
+) -> None:
+    agent = mock.Mock()
+    agent.heartbeat.read_standing.return_value = standing
+    agent.rpc.send.side_effect = [intent]
+    manager = NewestDataManager(agent)
+    manager.compare_rows = lambda: rows
+    manager.compare_files = lambda _has_newer_rows: True
+    manager.offer_files = offer = mock.Mock(return_value=True)
+    for own, peer in (("active", "passive"), ("passive", "active")):
+        agent.heartbeat.snapshot.return_value = {"node": {"role": own, "term": 1}, "peer": {"role": peer}}
+        manager.compare()
+    assert (manager.may_follow(), offer.called) == (follows, offers)
