@@ -8,7 +8,7 @@ import pytest
 
 from tests.tools.judge.lab import stage
 from tests.tools.judge.run import play_episode
-from tests.tools.judge.schedule import Episode, Fault, Site, Step
+from tests.tools.judge.schedule import SCENARIOS, Episode, Fault, Site, Step
 
 from .hotel import needs_postgres
 
@@ -36,3 +36,10 @@ def test_pair_becomes_whole_after_each_step_and_loses_no_write(site: Site, tmp_p
     assert len(result["faults"]) == 3, result
     assert result["moves"], result
     assert {each["name"] for each in result["findings"] if not each["apart"]} <= BY_LOAD, result
+
+
+@pytest.mark.thorough
+def test_no_end_of_a_wait_harms_the_books(tmp_path: Path) -> None:
+    result = play_episode(stage.open_pair, Episode(1, 1, stage.SITES[1], SCENARIOS["ends_of_waits"]), tmp_path)
+    assert "error" not in result, result
+    assert {name for name, count in result["books"].items() if count} == {"sales"}, result

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from fnmatch import fnmatch
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
@@ -16,15 +18,25 @@ from tests.tools.judge.table import list_cells
 
 SHORT = Pace(steps=6, repeats=4, longest_s=40.0)
 CELLS = list_cells(1, simulated.TABLE_SITE, simulated.PACE)
-#: The cells in which the cores still miss a limit for guests. Their books and their control must hold all the same.
+
+
+class Miss(NamedTuple):
+    """The one violation of a cell, and the most that it may cost."""
+
+    finding: str
+    outage_s: float
+    failovers: int
+
+
+#: The cells in which the cores still miss a limit. A cell that is cured fails until its entry is deleted.
 MISSES = {
     # A gateway that is behind gets a trial only after a failed test. Here the test passes.
     **{
-        f"{state}/dead_wan_port/active": "offline"
+        f"{state}/dead_wan_port/active": Miss("offline", outage_s=40.5, failovers=0)
         for state in ("sync_cable_out", "held_by_lock", "joined_without_copy", "one_migrated", "slow_portal")
     },
     # The gateway that is behind wins the split-brain, and gives the role back at once.
-    "sync_cable_out/dead_lan_port/passive": "moved for nothing",
+    "sync_cable_out/dead_lan_port/passive": Miss("moved for nothing", outage_s=0.5, failovers=2),
 }
 #: These cells are more of the kind of ``after_provider_outage`` and ``in_step``.
 THOROUGH = ("after_modem_restart/*/passive", "after_hung_switch/*/passive", "empty_night/*/passive")
@@ -45,8 +57,24 @@ def test_guests_are_served_whenever_either_gateway_could_serve(number: int, tmp_
 def test_pair_is_never_worse_than_one_gateway(episode: Episode, tmp_path: Path) -> None:
     result = play_episode(simulated.open_pair, episode, tmp_path)
     assert result["figures"]["sales"]
-    known = {name for pattern, name in MISSES.items() if fnmatch(episode.cell, pattern)}
-    assert {each["name"] for each in result["findings"] if not each["apart"]} <= known, list_violations(result)
+    if miss := MISSES.get(episode.cell):
+        assert [each["name"] for each in result["findings"] if not each["apart"]] == [miss.finding]
+        assert result["figures"]["outage_s"] <= miss.outage_s
+        assert len(result["moves"]) <= miss.failovers
+    else:
+        assert not list_violations(result)
+
+
+def test_each_miss_is_a_cell_that_continuous_integration_plays() -> None:
+    assert MISSES.keys() <= {episode.cell for episode in CELLS if not list_marks(episode)}
+
+
+@pytest.mark.parametrize("number", make_seed_params(3, range(1, 41)))
+def test_no_order_of_repairs_loses_a_sale(number: int, tmp_path: Path) -> None:
+    episode = draw_episode(1, number, [simulated.TABLE_SITE], replace(SHORT, steps=4, waits=1.0))
+    result = play_episode(simulated.open_pair, episode, tmp_path)
+    assert result["books"]["sales"]
+    assert not list_violations(result)
 
 
 def test_table_catches_the_reboot_while_behind_of_version_0_4(tmp_path: Path) -> None:
@@ -56,11 +84,11 @@ def test_table_catches_the_reboot_while_behind_of_version_0_4(tmp_path: Path) ->
     assert {each["name"] for each in result["findings"]} == {"sale out of service", "number given twice"}
 
 
-@pytest.mark.parametrize(("scenario", "failovers"), [("cable_pulls", [10]), ("forged_guest", [0, 1, 2])])
-def test_scenario_causes_no_violation(scenario: str, failovers: list[int], tmp_path: Path) -> None:
+@pytest.mark.parametrize(("scenario", "failovers"), [("cable_pulls", 10), ("forged_guest", 0)])
+def test_scenario_causes_no_violation(scenario: str, failovers: int, tmp_path: Path) -> None:
     result = play_episode(simulated.open_pair, Episode(1, 1, simulated.SITES[1], SCENARIOS[scenario]), tmp_path)
     assert not result["findings"]
-    assert len(result["moves"]) in failovers
+    assert len(result["moves"]) == failovers
 
 
 @pytest.mark.thorough

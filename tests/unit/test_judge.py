@@ -115,7 +115,7 @@ def test_move_without_a_fault_of_the_active_gateway_is_a_violation(fault: Blow) 
 
 def test_gateway_that_returns_with_the_newest_data_may_get_the_role() -> None:
     blows = [blow(harms.DEATH, "b", 10, 48)]
-    assert find(blows, moves=(50,), writes=[Write("1", "b", 9)]) == []
+    assert find(blows, moves=(50,), writes=[Write("1", "b", 9), Write("menu", "a", 30, "file")]) == []
     assert find(blows, moves=(50,), writes=[Write("1", "b", 9), Write("2", "a", 30)]) == ["moved for nothing"]
 
 

@@ -136,10 +136,10 @@ def _list_causes(record: Record, move: Move) -> list[Blow]:
 
 
 def _brings_newest_data(record: Record, move: Move, blow: Blow) -> bool:
-    """Return whether the role goes to a gateway that is back from this fault, and was the last to accept a write."""
+    """Return whether the role goes to a gateway that is back from this fault, and was the last to accept a row."""
     if not (blow.strikes(move.target) and blow.harm.moves != "never" and blow.end <= move.at):
         return False
-    earlier = (write for write in reversed(record.writes) if write.at < move.at)
+    earlier = (write for write in reversed(record.writes) if write.at < move.at and write.kind != "file")
     last = next((write for write in earlier if write.gateway == move.source or write.at < blow.end), None)
     return last is not None and last.gateway == move.target
 

@@ -68,7 +68,7 @@ _EVERYWHERE = {
     "https_dropped": Kind(harms.INVISIBLE),
     **_kinds(Kind(harms.IMPAIRMENT), "check_fails disk_full kernel_refuses_one own_address_lost"),
     **_kinds(Kind(harms.IMPAIRMENT, whole=True, alone=True, traits=Trait.SPLITS), "isolation cut_heartbeats"),
-    "forged_guest": Kind(harms.IMPAIRMENT, whole=True, alone=True),
+    "forged_guest": Kind(harms.HARMLESS, whole=True, alone=True),
     "reference_dead": Kind(harms.IMPAIRMENT, whole=True),
     **_kinds(Kind(harms.NUISANCE, whole=True), "cut_sync jitter late duplicates reordering"),
     **_kinds(Kind(harms.NUISANCE, whole=True, alone=True), "cut_links loss corruption guest_has_address"),
