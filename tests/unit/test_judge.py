@@ -75,6 +75,17 @@ def test_invisible_fault_is_named_and_counted_apart() -> None:
     assert find([blow(harms.INVISIBLE, "a", 0, 50)], (0, 90)) == ["offline"]
 
 
+def test_fault_of_one_network_is_excused_only_behind_a_portal() -> None:
+    excused = {site.name for site in lab.SITES if not site.kinds["rule_by_mark"].harm.visible}
+    assert excused == {"sample", "default_drop"}
+
+
+def test_standstill_of_the_judge_excuses_only_its_own_time() -> None:
+    blows = [blow(harms.SILENT, "a", 0, 50)]
+    assert find(blows, (0, 31), stalls=[Span(20, 22)]) == ["(the judge's machine stood still)"]
+    assert find(blows, (0, 33), stalls=[Span(20, 22)]) == ["offline"]
+
+
 def test_neither_a_trial_nor_a_return_excuses_a_later_outage() -> None:
     first = blow(harms.SILENT, None, 0, 20)
     assert find([first, blow(harms.SILENT, "b", 50, 90)], (50, 90), moves=(8,)) == ["offline"]

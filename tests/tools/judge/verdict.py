@@ -89,8 +89,10 @@ def _judge_outage(record: Record, outage: Outage) -> Finding | None:
         f"{outage.able} could serve; the limit is {limit_s:.0f} s; {', '.join(map(str, outage.blows)) or 'no fault'}"
     )
     reasons = list(_list_reasons(record, outage))
-    if any(part.seconds > limit_s for part in outage.span.without(span for _, span in reasons)):
-        return Finding("offline", text)
+    for part in outage.span.without(span for _, span in reasons):
+        if sum(running.seconds for running in part.without(record.stalls)) > limit_s:
+            return Finding("offline", text)
+    reasons += [("the judge's machine stood still", stall) for stall in record.stalls]
     name, _ = max(reasons, key=lambda reason: -sum(part.seconds for part in outage.span.without([reason[1]])))
     return Finding(name, text, apart=True)
 
@@ -101,8 +103,6 @@ def _list_reasons(record: Record, outage: Outage) -> Iterator[tuple[str, Span]]:
     for blow in stopping:
         if not blow.harm.visible:
             yield f"no rule sees {blow.kind}", blow.span
-    for stall in record.stalls:
-        yield "the judge's machine stood still", stall
     if outage.service == "buy":
         yield from list_waits(record)
     if stopping:

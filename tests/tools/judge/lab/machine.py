@@ -19,7 +19,7 @@ from sample_app.lab import Gateway, LabError
 from sample_app.lab.faults import Direction
 from sample_app.lab.namespace import run
 
-from ..harms import Harm
+from ..harms import INVISIBLE, SILENT, Harm, Trait
 from ..record import Record
 from ..schedule import ROLES, Kind, Target
 from .guests import Guests
@@ -223,6 +223,11 @@ class LabFault:
 
     def fits(self, layout: Layout) -> bool:
         return not self.needs or layout.has(self.needs)
+
+    def kind_at(self, layout: Layout) -> Kind:
+        """Only the uplink test shows a silent fault of one network, and a portal stops that test on both gateways."""
+        needs_test = self.kind.harm is SILENT and Trait.ONE_NETWORK in self.kind.traits
+        return replace(self.kind, harm=INVISIBLE) if needs_test and layout.portal != "none" else self.kind
 
 
 FAULTS: dict[str, LabFault] = {}

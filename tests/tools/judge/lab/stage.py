@@ -37,7 +37,7 @@ from .machine import Machine, Refused
 PACE = Pace(steps=3, repeats=3, longest_s=10.0, waits=0.25)
 _LAYOUTS = {**LAYOUTS, SEASON_LAYOUT.name: SEASON_LAYOUT, TABLE_LAYOUT.name: TABLE_LAYOUT}
 *SITES, SEASON_SITE, TABLE_SITE = [
-    Site(name, {kind: each.kind for kind, each in FAULTS.items() if each.fits(layout)}, layout.own_s)
+    Site(name, {kind: each.kind_at(layout) for kind, each in FAULTS.items() if each.fits(layout)}, layout.own_s)
     for name, layout in _LAYOUTS.items()
 ]
 #: Episodes are drawn for these only on request.

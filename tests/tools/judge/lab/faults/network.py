@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sample_app.lab import Lab
 
-from ...harms import FACT, HARMLESS, IMPAIRMENT, INVISIBLE, MISLEADING, SILENT
+from ...harms import FACT, HARMLESS, IMPAIRMENT, INVISIBLE, MISLEADING, SILENT, Trait
 from ..layouts import ROOMS
 from ..machine import Machine, fault
 
@@ -68,14 +68,14 @@ def rule_by_source(machine: Machine) -> None:
     machine.add("rule", f"from {ROOMS} lookup 100")
 
 
-@fault(SILENT, needs="static")
+@fault(SILENT, needs="static", traits=Trait.ONE_NETWORK)
 def rule_by_port(machine: Machine) -> None:
     """One port's guests are sent to a second uplink, which is dead."""
     machine.add("route", f"default via {_DEAD_ROUTER} dev wan0 onlink table 101")
     machine.add("rule", "iif lan0 lookup 101")
 
 
-@fault(SILENT)
+@fault(SILENT, traits=Trait.ONE_NETWORK)
 def rule_by_mark(machine: Machine) -> None:
     """A VPN's kill switch outlives its tunnel."""
     machine.add("route", "unreachable default table 102")
@@ -215,7 +215,7 @@ def snat_to_former_address(machine: Machine) -> None:
     machine.add_chain("postrouting", 'oifname "wan0" snat to 203.0.113.77', chain_type="nat", priority=90)
 
 
-@fault(SILENT)
+@fault(SILENT, traits=Trait.ONE_NETWORK)
 def guests_not_tracked(machine: Machine) -> None:
     """A tuning guide saves the connection table, and masquerading needs it."""
     machine.add_chain("prerouting", f"ip saddr {ROOMS} notrack", priority=-300)
