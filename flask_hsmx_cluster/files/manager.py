@@ -162,7 +162,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             role = self._cluster.role()
             is_alone = self._heartbeat.peer_revision() is None or self._heartbeat.read_standing().served_alone
             if is_alone and role == "passive" and self._configuration and self._configuration.role == "active":
-                self._own_changes.record(self._state, is_active=True, is_alone=True)  # the term's last second
+                self._record_end_of_lone_term()
             if self._configure_worker_for_role(role, self._list_peer_routes()) and role == "passive":
                 self._wake(FULL_PASS_JOB)
                 self._wake(COMPARE_JOB)
@@ -388,6 +388,13 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             self.set_up()  # it has yet to record the end of the term
         self._own_changes.offer(self._state.report.digests)
         return bool(self._own_changes.list_offered(self._state.report.digests))
+
+    def _record_end_of_lone_term(self) -> None:
+        """Count the files as own changes until a new comparison. The last digests may predate the last write."""
+        self._own_changes.record(self._state, is_active=True, is_alone=True)
+        self._state.peer_digests = {}
+        with suppress(ClusterError):  # configuring the worker finds that out too, and restarts it
+            self._fetch_worker_report()
 
     def _release_offers(self, offers: tuple[str, ...], reply: DigestsReply) -> None:
         for name in offers:

@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
+from flask_hsmx_cluster.core.heartbeat.interface import Standing
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.manager import FilesManager
@@ -70,6 +72,21 @@ def test_identical_directories_show_as_synchronised_and_a_later_change_is_copied
     expected = ([("10.9.0.2", "10.9.0.1"), ("10.8.0.2", "10.8.0.1")], {"portal": ["new"]}, False)
     pulls = workers[1].pulls
     assert within(20, lambda: active.report_changes() and expected in [(p.routes, p.trees, p.repair) for p in pulls])
+
+
+def test_file_saved_at_the_very_end_of_a_lone_term_is_offered(
+    world: World, workers: list[OfflineWorker], tmp_path: Path
+) -> None:
+    former = start_manager(world.a, workers[0], tmp_path / "former")
+    other = start_manager(world.b, workers[1], tmp_path / "other")
+    assert within(20, lambda: other.compare() and get_tree_state(former) == "synchronised")
+    (tmp_path / "former" / "new").write_text("x")
+    with (
+        mock.patch.object(world.a.agent.cluster, "role", return_value="passive"),
+        mock.patch.object(world.a.agent.heartbeat, "read_standing", return_value=Standing(served_alone=True)),
+    ):
+        former.set_up()
+        assert within(20, lambda: former.compare() and former.offer_own_changes())
 
 
 def test_directory_shows_as_undeclared_if_the_peer_replicates_no_files(
