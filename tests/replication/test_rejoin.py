@@ -208,11 +208,24 @@ def test_promotion_during_a_rejoin_forces_a_full_data_comparison_at_the_next_rej
     rejoined = gateways.rejoin(gateways.b, gateways.a, fork)
     assert set(rejoined["ways"].values()) == {"compare"}
     assert "took over before its own resync" in rejoined["reasons"][0]
+    assert {row.state for row in gateways.a.quarantine()} == {"reapplied"}, "they never went out of service"
     assert ("voucher", "delete", ("9",)) in summarise_changes(gateways.b.quarantine())
     assert not any(row.note == FOUND_BY_COMPARISON for row in gateways.b.quarantine())
     gateways.settle(gateways.a, gateways.b)
     assert gateways.verify(gateways.a, gateways.b).equal
     assert gateways.rejoin(gateways.b, gateways.a, fork)["reasons"] == [], "once is enough"
+
+
+def test_changes_that_were_replaced_before_a_promotion_stay_in_quarantine(
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fork = diverge(gateways, "INSERT INTO voucher VALUES (101, 'sold'); INSERT INTO log VALUES (500, 'sold')")
+    with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
+        patch.setattr(subscriptions, "record_synced_tables", power_fails)  # between the two streams
+        gateways.rejoin(gateways.a, gateways.b, fork)
+    gateways.rejoin(gateways.b, gateways.a, gateways.promote(gateways.a, gateways.b))
+    assert {row.table_name: row.state for row in gateways.a.quarantine()} == {"voucher": "kept", "log": "reapplied"}
+    assert gateways.b.execute("SELECT id FROM log WHERE id = 500") == [(500,)]
 
 
 def test_rejoin_copies_changed_rows_in_bulk_if_the_replication_backlog_is_large(gateways: TwoGateways) -> None:

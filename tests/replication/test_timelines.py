@@ -11,6 +11,7 @@ import pytest
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import subscriptions, timelines
 from flask_hsmx_cluster.replication.failover.commit_mode import ApplyFlushController
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.failover.timelines import detect_reverted_publisher
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION
@@ -193,6 +194,8 @@ def test_reverted_disk_forces_a_data_comparison_however_much_wal_was_written_sin
     gateways.settle(gateways.b, gateways.a)
     assert fetch_first_value(gateways.a.connection, "SELECT count(*) FROM public.voucher WHERE id <= 500") == 500
     assert gateways.verify(gateways.b, gateways.a).equal
+    [stored] = gateways.b.execute("SELECT term, fork_lsn, fork_bulk_lsn, own_lsn FROM hsmx_cluster.node")
+    assert gateways.rejoin(gateways.a, gateways.b, DivergencePoint(*stored))["reasons"] == [], "once is enough"
 
 
 def test_server_crash_is_not_mistaken_for_a_database_reverted_to_older_data(gateways: TwoGateways) -> None:
@@ -243,6 +246,22 @@ def test_passive_gateway_restored_from_a_backup_has_its_data_compared_with_the_p
     gateways.settle(gateways.a, gateways.b)
     assert gateways.verify(gateways.a, gateways.b).equal
     assert may_follow(gateways), "once is enough"
+
+
+def test_agent_that_misses_the_start_of_a_passive_server_quarantines_nothing(gateways: TwoGateways) -> None:
+    a, b = gateways.a, gateways.b
+    timelines.assign_server_run_number(a.connection, a.id)
+    a.execute("INSERT INTO voucher VALUES (1, 'used later')")
+    gateways.settle(a, b)
+    timelines.record_wal_position_on_peer(b.connection, a.connection)
+    b.restart()
+    b.execute("CHECKPOINT")
+    assert not may_follow(gateways)
+    wait_until(lambda: not a.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
+    a.execute("DELETE FROM voucher")
+    assert set(gateways.rejoin(b, a, gateways.promote(a, b))["ways"].values()) == {"compare"}
+    assert b.execute("SELECT id FROM voucher") == []
+    assert b.quarantine() == ()
 
 
 def test_restored_gateway_that_became_active_forces_a_comparison(gateways: TwoGateways) -> None:

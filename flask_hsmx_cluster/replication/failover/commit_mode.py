@@ -203,10 +203,11 @@ class ApplyFlushController:
         own_went_back = timelines.detect_reverted_passive_gateway(own, peer)
         if peer_went_back:
             self._diverged.failed(f"The active gateway went back in time: {peer_went_back}")
+            subscriptions.disable(own)
         if own_went_back:
             self._diverged.failed(f"This gateway went back in time: {own_went_back}")
+            subscriptions.pause(own)
         if peer_went_back or own_went_back:
-            subscriptions.disable(own)
             return False
         if not begun:  # the peer's server has just started, and has not recorded its WAL position yet
             return False

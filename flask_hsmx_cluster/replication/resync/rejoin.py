@@ -68,6 +68,7 @@ from ..storage.quarantine_store import (
     clear_old_values_of_conflicting_rows,
     quarantine_writes,
 )
+from ..storage.resync_report import report_resync
 from ..storage.schema import is_writable
 from .row_resync import KeyUse, RowReplacement
 
@@ -209,8 +210,8 @@ class _Rejoin:
         unknown = self._branches if back else lost_here
         # A gateway that stayed passive has written nothing. Its rows differ only because they are older.
         unwritten = subscriptions.was_only_passive(self._own)
-        restored = self._own_went_back or self._peer_went_back or _EVERYTHING in left_here
-        with_differences = [] if self._only_migrated or (unwritten and not restored) else unknown
+        peer_may_be_older = self._peer_went_back or _EVERYTHING in left_here
+        with_differences = [] if self._only_migrated or (unwritten and not peer_may_be_older) else unknown
         # If this database was reverted, its missing rows were not deleted: they are just newer than its data.
         if not self._own_went_back:
             self._with_deletions = [branch for branch in with_differences if branch in lost_here]
@@ -242,6 +243,8 @@ class _Rejoin:
         for branch in self._branches:
             compare = bool(left_there) or branch in unknown + remade
             ways[branch.subscription] = self._resync_stream(branch, branch in with_differences, compare)
+        if left_there or self._own_went_back:
+            report_resync(self._own, self._peer, bool(self._own_went_back))
         for connection in (self._peer, self._own):  # all tables that are still shared are equal now
             connection.execute("DELETE FROM hsmx_cluster.dirty_key")
         self._reset_own_slots(lost_here)

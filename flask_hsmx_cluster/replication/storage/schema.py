@@ -9,7 +9,15 @@ from ..postgres import identity, replica_identity, search_path
 from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
 from ..postgres.row_sql import join_identifiers
-from . import event_triggers, long_values, migration_triggers, publication_checks, quarantine_store, seeding
+from . import (
+    event_triggers,
+    long_values,
+    migration_triggers,
+    publication_checks,
+    quarantine_store,
+    resync_report,
+    seeding,
+)
 
 # The SQL of a released schema migration must never change, not even its comments.
 # In that SQL, "brake" means throttling, and "life" means one run of the PostgreSQL server.
@@ -461,6 +469,7 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
         connection.execute(_FUNCTIONS)
         seeding.install(connection)
         connection.execute(long_values.FUNCTION)
+        connection.execute(resync_report.FUNCTION)
         connection.execute(migration_triggers.FUNCTIONS.encode())
         event_triggers.install(connection)
         identity.install_identity_record(connection)
