@@ -58,6 +58,13 @@ def test_the_switch_of_an_idle_port_is_a_warning_on_both_gateways(pair: Simulate
         assert evaluate_status(status)[0] is Level.WARNING
 
 
+def test_an_idle_port_is_not_critical_before_its_alarm_either(pair: SimulatedPair) -> None:
+    pair.b.cut("office")
+    for _ in range(15):
+        pair.wait(0.2)
+        assert [evaluate_status(gateway.status())[0] for gateway in pair.gateways] == [Level.WARNING] * 2
+
+
 def test_both_gateways_say_why_the_role_stays_until_the_spares_app_is_back(
     firmware: Flask, pair: SimulatedPair, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -30,8 +30,8 @@ def list_proofs_for_guests(status: Status) -> list[ProofStatus]:
         if identify(key).kind.name == "standby_*" and identify(alarm.get("cause") or "").subject in idle
     }
     broken = {port for kind, port, _ in map(identify, alarms) if kind.stops == "port"}
-    if spare and broken and broken <= idle:
+    if broken and broken <= idle:
         excused.add("uplink")
-        if all(fault["key"].startswith(("no_carrier_", "enslaved_")) for fault in spare["health"]):
-            excused.add("health")
+    if spare and spare["health"] and all(fault.get("port") in idle for fault in spare["health"]):
+        excused.add("health")
     return [proof for proof in status["readiness"].get("proofs", ()) if proof["key"] not in excused]

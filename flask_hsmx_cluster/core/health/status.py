@@ -28,6 +28,7 @@ class HealthStatus(TypedDict):
     key: str
     text: str
     moves: bool
+    port: NotRequired[str]  #: the port that lacks a carrier or is in a bridge; empty for other faults
 
 
 class RoleStatus(TypedDict):

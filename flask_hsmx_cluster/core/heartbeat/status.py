@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from ..decision import tables
 from ..decision.choice import Stay
+from ..decision.comparison import DEAD_PORT
 from ..decision.core import Core
 from ..decision.evidence import PathEvidence, PortEvidence
 from ..decision.model import (
@@ -525,6 +526,7 @@ def _build_health_status(causes: frozenset[Cause], core: Core) -> list[HealthSta
             "key": f"{cause.kind.name.lower()}_{cause.port}",
             "text": tables.describe_health_faults([cause], core.plan),
             "moves": True,
+            "port": core.plan.port_name(cause.port) if cause.kind in DEAD_PORT else "",
         }
         for cause in sorted(causes)
     ]
