@@ -280,7 +280,7 @@ class NotifyManager(AgentPart, Manager):
             state = self._state_file.targets[name]
             nodes = {ident.rpartition("@")[2] for ident in state.histories if "@" in ident}
             if verdict:
-                state.verdict.observe(verdict, now, 60 * target.repeat_min, critical)
+                state.verdict.observe(verdict, now, 60 * target.repeat_min, critical, status["node"]["since_s"])
             state.add_events(self._events, now, target)
             others = {ident: alarm for ident, alarm in alarms.items() if alarm.key != f"notify_{name}"}
             state.hear(others, now, timestamp, target, unseen=unseen, gone=nodes - known, grace=grace)

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from ..core.health.alarm_journal import QUIET_S
 from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from ..core.health.status import VerdictState, VerdictStatus
-from ..core.health.verdict import HEADLINES
+from ..core.health.verdict import HEADLINES, is_cause_upstream
 from ..core.i18n.sentence import Sentence, join_sentences
 from .message import Notice, clean
 
@@ -48,11 +48,14 @@ class VerdictTracker:
         self._losses: Counter[VerdictState] = Counter()  # how often each good state was lost since the last calm
         self._relapses = 0  # how often the trouble has returned while its all-clear was waiting
 
-    def observe(self, verdict: VerdictStatus, now: float, repeat_s: float, critical: Collection[str]) -> None:
+    def observe(
+        self, verdict: VerdictStatus, now: float, repeat_s: float, critical: Collection[str], role_s: float
+    ) -> None:
         """Note the present verdict.
 
         :param repeat_s: the target's repeat interval.
         :param critical: the keys of both gateways' critical alarms.
+        :param role_s: for how many seconds this gateway has had its role.
         """
         state = verdict["state"]
         self._repeat_s = repeat_s
@@ -60,7 +63,9 @@ class VerdictTracker:
         self._is_mild_doubt = state == "unknown" and bool(key) and key not in critical
         self._lacks_proofs = state == "unprotected" and not verdict["alarm"]
         if state not in _ONLINE and identify(verdict["alarm"] or "").kind.name in _CAUSES_OF_TRIALS:
-            if now - self._doubted_at >= QUIET_S:
+            # A dead line shows long before its trial. Other outages upstream get theirs before a message is due.
+            is_known = state == "offline" and is_cause_upstream(verdict) and role_s > SETTLE_S
+            if now - self._doubted_at >= QUIET_S and not is_known:
                 self._trial_ends_at = now + SETTLE_S
             self._doubted_at = now
         if state == self.state:

@@ -48,6 +48,13 @@ def test_a_trial_and_its_return_are_one_message(pair: Pair, earlier_outages: int
     assert pair.post.subjects == ["[A] ALARM (Guests are offline): uplink_lan0 is wrong. (+2)"]
 
 
+@pytest.mark.parametrize(("role_s", "waits"), [(3600, False), (2, True)], ids=["dead line", "on trial"])
+def test_an_outage_waits_only_for_a_trial_that_has_begun(role_s: float, waits: bool) -> None:
+    tracker = VerdictTracker()
+    tracker.observe({"state": "offline", "alarm": "uplink_lan0"}, 0, 60, {"uplink_lan0"}, role_s)
+    assert tracker.is_settling(5) == waits
+
+
 def test_a_planned_failover_is_one_message(pair: Pair) -> None:
     pair.world.a.service.failover()
     pair.world.b.store.record("active", "info", "Became active")
@@ -69,7 +76,7 @@ def test_a_verdict_that_changes_without_an_alarm_reaches_a_target_for_critical_a
 @pytest.mark.parametrize(("critical", "severity"), [("disk", "warning"), ("uplink_lan0", "critical")])
 def test_a_doubt_is_as_severe_as_its_alarm(critical: str, severity: str) -> None:
     tracker = VerdictTracker()
-    tracker.observe({"state": "unknown", "alarm": "uplink_lan0"}, 0, 60, {critical})
+    tracker.observe({"state": "unknown", "alarm": "uplink_lan0"}, 0, 60, {critical}, 0)
     assert tracker.severity == severity
 
 
