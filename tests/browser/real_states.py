@@ -18,7 +18,7 @@ from sample_app.lab.guest import Guest, sell_voucher
 from sample_app.machines import APP, Machines
 
 #: A state is looked at this long after its fault, and the guests are then watched for so long. In seconds.
-SETTLE_S = 30.0
+SETTLE_S = 45.0
 WATCH_S = 3.0
 #: With the demo's own interval, the browser's load would cause failovers.
 HEARTBEAT_MS = 500
