@@ -117,7 +117,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "A database goes back in time (restored snapshot, cloned disk)",
         "Positions and random IDs of each run and each server start are compared before streaming, and again before "
         "commits become synchronous. A database that is ahead of its source, or behind its own earlier position, has "
-        "diverged. It is compared and resynced, with quarantine.",
+        "diverged. It is compared and resynced.",
         (
             "replication/test_timelines.py::test_database_reverted_to_an_older_state_forces_a_full_data_comparison",
             "replication/test_timelines.py::test_reverted_database_is_detected_even_after_its_wal_grew_past_the_peers_position",
