@@ -170,7 +170,7 @@ declare_alarms(
     #: This gateway accepts writes, although its data may be outdated. Fix: Bring the other gateway back, or replace it.
     AlarmKind("stale", Sentence("data may be outdated")),
     #: Guests are served, but writes wait for a gateway that may have newer data. Fix: Bring it back. If it is dead,
-    #: press *Take over anyway*.
+    #: press *Take over anyway*, or run ``flask cluster take-over``.
     AlarmKind("stale_wait", Sentence("waiting, data may be outdated"), stops="some"),
 )
 #: Guests got no answer after a failover, so the role went back. Fix: Check that gateway's switch ports, routes and

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -198,7 +199,7 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
         )
     yield from (alarm for cause, alarm in HEALTH_ALARMS.items() if cause in core.health.causes)
     yield from _list_data_alarms(runtime, now)
-    yield from _list_stale_data_alarms(core, freshness)
+    yield from _list_stale_data_alarms(core, freshness, now)
     if core.phase in (Phase.HOLDING, Phase.WAITING) and not peer_restarting:
         yield Alarm(
             "hold",
@@ -351,17 +352,21 @@ def _list_data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
         )
 
 
-def _list_stale_data_alarms(core: Core, freshness: DataFreshness) -> Iterator[Alarm]:
+def _list_stale_data_alarms(core: Core, freshness: DataFreshness, now: float) -> Iterator[Alarm]:
     peer = core.plan.peer_name
     since = freshness.in_step_at[:16].replace("T", " ")
     age = Sentence("The gateways were last in sync at %(since)s UTC.", since=since) if since else ""
     if core.newest.writes_wait():
-        text = Sentence(
-            "This gateway serves guests, but accepts no writes yet: %(peer)s may have newer data.", peer=peer
+        why = Sentence("This gateway's first copy of the data is unfinished.") if core.newest.lacks_copy else ""
+        text = join_sentences([_describe_phase(core), Sentence("Logins and purchases wait."), why])
+        # An app that notes each login lets no operator reach the button.
+        override = Sentence(
+            "To end it now, choose Take over anyway, or run `flask cluster take-over`. Sales and other data that only "
+            "%(peer)s has are then missing, and go to quarantine later.",
+            peer=peer,
         )
-        why, remedy = _explain_wait(core)
-        logins = Sentence("Logins and purchases wait.")
-        yield Alarm("stale_wait", "critical", join_sentences([text, logins, why, age]), remedy)
+        remedy = join_sentences([_describe_obstacle(core), _describe_end_of_wait(core, now), override, age])
+        yield Alarm("stale_wait", "critical", text, remedy)
     elif _may_serve_older_data(core):
         if core.newest.is_peer_newer() and not (core.peer and core.peer.synchronous):
             remedy = Sentence(
@@ -379,19 +384,26 @@ def _list_stale_data_alarms(core: Core, freshness: DataFreshness) -> Iterator[Al
         yield Alarm("stale", "critical", join_sentences([text, age]), remedy)
 
 
-def _explain_wait(core: Core) -> tuple[str, str]:
-    """Return why writes still wait, and how an operator ends that."""
+def _describe_obstacle(core: Core) -> str:
+    """Return why the awaited data has not arrived, and what brings it."""
     peer = core.plan.peer_name
-    why = Sentence("This gateway's first copy of the data is unfinished.") if core.newest.lacks_copy else ""
-    if core.peer is None or DATABASE_DOWN in core.peer.causes or not core.is_peer_shown_as_reachable():
-        return why, Sentence(
-            "Bring %(peer)s and its database back. If it is broken, choose Take over anyway.", peer=peer
-        )
-    return why, Sentence(
-        "Check the sync cable and the alarms of %(peer)s. The wait ends when its data has arrived, or when it can "
-        "serve again. To go on without that data, choose Take over anyway.",
-        peer=peer,
-    )
+    if core.peer is None or not core.is_peer_shown_as_reachable():
+        if core.newest.awaits_reboot():
+            return Sentence("%(peer)s was stopped before it could send its data. Start it again.", peer=peer)
+        return Sentence("%(peer)s is unreachable. Check its power and its cables.", peer=peer)
+    if DATABASE_DOWN in core.peer.causes:
+        return Sentence("The database of %(peer)s does not answer. Start PostgreSQL there.", peer=peer)
+    if not core.newest.has_data_link():
+        return Sentence("No link can carry the data of %(peer)s. Check the sync cable.", peer=peer)
+    return Sentence("%(peer)s has not sent its data yet. If this lasts, check its alarms.", peer=peer)
+
+
+def _describe_end_of_wait(core: Core, now: float) -> str:
+    ends_at = core.newest.wait_ends_at()
+    if ends_at == NEVER:
+        return Sentence("The wait for that data has no time limit.")
+    minutes = max(1, math.ceil((ends_at - now) / 60))
+    return Sentence("The wait ends within %(minutes)s min, even without that data.", minutes=minutes)
 
 
 def _may_serve_older_data(core: Core) -> bool:

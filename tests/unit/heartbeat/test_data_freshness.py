@@ -130,7 +130,8 @@ def create_waiting_core() -> Core:
 
 def test_stale_data_wait_is_reported_with_its_remaining_time(monkeypatch: pytest.MonkeyPatch) -> None:
     alarms, data = read_alarms_after_start(create_waiting_core(), monkeypatch, DataFreshness(True, True, TEXT))
-    assert alarms["stale_wait"].text.endswith("last in sync at 2030-05-06 07:08 UTC.")
+    assert alarms["stale_wait"].remedy.endswith("last in sync at 2030-05-06 07:08 UTC.")
+    assert "The wait ends within 1 min" in alarms["stale_wait"].remedy
     assert data["stale"] == {"in_step_at": TEXT, "waits": True, "left_s": 58.0}
 
 
@@ -139,7 +140,8 @@ def test_unlimited_stale_data_wait_has_no_deadline_and_names_a_remedy(monkeypatc
     core.replan(replace(PLAN, timing=Timing(stale_wait_s=float("inf"))), NOW)
     alarms, data = read_alarms_after_start(core, monkeypatch, DataFreshness(True, True))
     assert data["stale"]["left_s"] is None
-    assert "Take over anyway" in alarms["stale_wait"].remedy
+    for words in ("gw-b is unreachable", "no time limit", "Take over anyway", "flask cluster take-over", "quarantine"):
+        assert words in alarms["stale_wait"].remedy
     assert "gw-b may have newer data" in alarms["stale_wait"].text
 
 
