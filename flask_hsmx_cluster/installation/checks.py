@@ -41,6 +41,8 @@ from .processes import find_entry, list_processes
 from .web_app import WebApp
 
 INSTALL = "Run as root: flask cluster agent install"
+#: Stands in for a link's address until that is set. A server for 127.0.0.1 would take the site's own local requests.
+STAND_IN_ADDRESS = "127.0.0.254"
 _WEB_TIMEOUT_S = 5.0
 _MAX_PAGE_BYTES = 4096
 PROOFS_TIMEOUT_S = 30.0
@@ -300,7 +302,7 @@ def _check_web_users(config: AgentConfig, web: WebApp) -> Iterator[Finding]:
 def check_peer_endpoint(host: Machine, address: str, via: str = "") -> Iterator[Finding]:
     """Check that this gateway's peer endpoint answers, by sending it an invalid message.
 
-    :param via: the address to connect to, while this gateway does not have ``address`` yet.
+    :param via: the address to connect to before the setup, when this gateway may lack ``address``.
     """
     port = host.config.http_port
     where = f"{via or address}, TCP port {port}"
@@ -348,6 +350,8 @@ def _describe_web_server_lines(host: Machine, address: str) -> str:
             f"On port {host.config.http_port} of {' and '.join(names)}, the web server must pass "
             f"{host.config.pair_path} and {host.config.peer_path} to the app, in the same way as its other pages."
         )
+    if host.planned_links:
+        names.append(STAND_IN_ADDRESS)
     listen = " ".join(f"listen {name}:{host.config.http_port};" for name in names)
     return (
         "For nginx, save this as /etc/nginx/conf.d/cluster.conf, and run `systemctl reload nginx`: "

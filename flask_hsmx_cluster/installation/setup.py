@@ -156,8 +156,10 @@ class Setup:
                 if finding.key not in _MENDED and not finding.remedy.startswith(checks.INSTALL):
                     # PostgreSQL is judged again once it is prepared.
                     yield replace(finding, blocking=False) if step.key == "database" else finding
-        # A server that listens only on the link cannot be judged yet, so this is a warning.
-        for finding in checks.check_peer_endpoint(self._host, self._sync_address, via="127.0.0.1"):
+        present = {str(each.ip) for device in links.read_devices(run) for each in device.addresses}
+        via = self._sync_address if self._sync_address in present else checks.STAND_IN_ADDRESS
+        # A server that listens only on the link may not be reachable yet, so this is a warning.
+        for finding in checks.check_peer_endpoint(self._host, self._sync_address, via=via):
             if finding.key != "web_agent":
                 yield replace(finding, blocking=False)
 

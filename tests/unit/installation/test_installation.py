@@ -407,7 +407,8 @@ def test_a_web_server_that_keeps_the_peer_out_gets_its_lines(
         remedies = [finding.remedy for finding in checks.check_peer_endpoint(host, "192.0.2.1", via="127.0.0.1")]
     assert len(remedies) == is_named
     for remedy in remedies:
-        assert (f"server {{ listen 192.0.2.1:{port}; listen [2001:db8::1]:{port}; location" in remedy) == speaks_http
+        listen = f"listen 192.0.2.1:{port}; listen [2001:db8::1]:{port}; listen {checks.STAND_IN_ADDRESS}:{port};"
+        assert (f"server {{ {listen} location" in remedy) == speaks_http
         assert (f"proxy_pass http://unix:{tmp_path}/web.sock;" if speaks_http else "/cluster/peer to the app") in remedy
 
 

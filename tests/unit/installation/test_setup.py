@@ -85,6 +85,14 @@ def test_an_address_may_be_typed_with_spaces(gateway: FakeMachine, sync: str) ->
     assert "Give sync0 the address 192.168.254.1/30" in plan
 
 
+def test_the_web_server_is_asked_where_the_line_for_nginx_listens(gateway: FakeMachine) -> None:
+    with mock.patch.object(checks, "check_peer_endpoint", return_value=[]) as check:
+        require_success(gateway.setup(f"{CREATE} --dry-run"))
+        gateway.add_address("sync0", "192.168.254.1/30")
+        require_success(gateway.setup(f"{CREATE} --dry-run"))
+    assert [call.kwargs["via"] for call in check.call_args_list] == [checks.STAND_IN_ADDRESS, "192.168.254.1"]
+
+
 def test_a_second_virtual_ip_is_asked_for(gateway: FakeMachine) -> None:
     typed = "n\n10.0.0.100/24@lan0\ny\n10.0.0.101/24@lan0\n"
     plan = require_success(gateway.setup("--sync 192.168.254.1/30@sync0 --dry-run", typed)).output
