@@ -15,9 +15,10 @@ import socket
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from io import FileIO
+from functools import partial
 from typing import Any, NoReturn
 
+from ..core.linux.clock import wait_until
 from ..core.rpc.client import error_from_dict
 from ..errors import ClusterError, ConfigError
 from ..startup.app_service import end_with
@@ -25,6 +26,7 @@ from ..startup.app_service import end_with
 log = logging.getLogger(__name__)
 #: How long the app's threads and exit handlers get after the command, in seconds.
 EXIT_TIMEOUT_S = 2.0
+_POLL_INTERVAL_S = 0.01
 _MAX_LINE_BYTES = 64 * 1024 * 1024
 
 
@@ -40,8 +42,8 @@ class AppProcess:
     """
 
     def __init__(self, answers: object, *, prints: bool, is_program: bool) -> None:
-        #: With None, :meth:`close` waits for as long as the app works.
-        self.exit_timeout_s: float | None = EXIT_TIMEOUT_S
+        #: How long :meth:`close` waits for the app to finish its work.
+        self.exit_timeout_s = EXIT_TIMEOUT_S
         self._connection, connection = socket.socketpair()
         self._lifeline, lifeline = socket.socketpair()
         _flush()
@@ -79,8 +81,9 @@ class AppProcess:
             return
         self._replies.close()
         self._connection.close()
-        with self._lifeline, suppress(OSError), FileIO(os.pidfd_open(self._pid)) as process:
-            if not select.select([process], [], [], self.exit_timeout_s)[0]:
+        has_exited = partial(os.waitid, os.P_PID, self._pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        with self._lifeline:
+            if not wait_until(has_exited, self.exit_timeout_s, _POLL_INTERVAL_S):
                 log.warning(
                     "This command's copy of the app is killed, because its threads or exit handlers still ran after "
                     "%g s. The web server is not affected.",

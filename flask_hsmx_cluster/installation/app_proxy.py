@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -140,4 +141,4 @@ def _forward_signal(child: AppProcess, name: str, _app: Flask, /, **keywords: ob
     except ClusterError as error:  # `watch` must not go on without its receivers
         raise SystemExit(error.message) from None
     if has_receivers:
-        child.exit_timeout_s = None  # a receiver may have left its work to a thread
+        child.exit_timeout_s = math.inf  # a receiver may have left its work to a thread

@@ -168,7 +168,8 @@ class Program:
     def _sleep_until_exit(self, limit_s: float) -> None:
         """Wake as soon as the program exits. ``Popen.wait`` polls, and so can take twice as long as the program."""
         if self._process.poll() is None:
-            with contextlib.suppress(OSError), FileIO(os.pidfd_open(self._process.pid)) as process:
+            # conda-forge's Python lacks pidfd_open, and is left to poll.
+            with contextlib.suppress(OSError, AttributeError), FileIO(os.pidfd_open(self._process.pid)) as process:
                 poller = select.poll()
                 poller.register(process, select.POLLIN)
                 poller.poll(max(0.0, limit_s) * 1000)

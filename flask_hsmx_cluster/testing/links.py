@@ -15,7 +15,7 @@ _ORIGIN = r"(?:https?:)?//(?P<host>[0-9.]+|\[[0-9a-f:.]+\])(?::\d+)?(?![\w.@:-])
 _IN_HEADER = re.compile(rf"(?P<before>^|url=){_ORIGIN}", re.IGNORECASE)
 # An attribute, a string in a script, or a meta refresh. HTML inside JSON has a backslash before each quote.
 _IN_CODE = re.compile(rf"""(?P<before>[=(]\s*\\?["']|;\s*url=){_ORIGIN}""", re.IGNORECASE)
-_TAG = r"""<[a-z](?:"[^"]*"|'[^']*'|[^"'<>])*+>"""
+_TAG = r"""<[a-z](?>(?:"[^"]*"|'[^']*'|[^"'<>])*)>"""
 _MARKUP = re.compile(
     rf"(?P<kept><!--.*?-->|<textarea\b.*?</textarea)|(?P<code><script\b.*?</script|<style\b.*?</style)|{_TAG}",
     re.IGNORECASE | re.DOTALL,

@@ -174,6 +174,7 @@ def test_a_command_says_that_it_kills_the_app(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(f"{AppProcess.__module__}._serve", lambda *_: time.sleep(120))
+    monkeypatch.delattr("os.pidfd_open", raising=False)  # as in conda-forge's Python
     with closing(AppProcess(None, prints=False, is_program=False)) as child:
         child.exit_timeout_s = 0
     child.close()

@@ -114,6 +114,11 @@ def test_program_that_times_out_is_killed_with_its_children(tmp_path: Path) -> N
     assert within(10, lambda: not find_marked_processes(str(tmp_path)))
 
 
+def test_program_is_awaited_by_a_python_without_pidfd(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr("os.pidfd_open", raising=False)
+    assert Program(["/bin/sh", "-c", "sleep 0.05; exit 3"], "").wait(10) == 3
+
+
 def test_failed_program_reports_its_cause() -> None:
     with pytest.raises(CommandFailed, match="failed with status 3: no lease file"):
         Program(["/bin/sh", "-c", "echo first; echo no lease file. >&2; exit 3"], "").wait_for_success(10)
