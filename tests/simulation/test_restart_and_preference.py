@@ -471,7 +471,7 @@ def test_failback_delay_doubles_after_each_short_lived_failback() -> None:
     first, second, third = (wait or 0.0 for wait in waits)
     assert second - first == pytest.approx(DELAY_S, abs=0.5)
     assert third - second == pytest.approx(2 * DELAY_S, abs=0.5)
-    world.core("b").preference.on_setting_changed()
+    world.core("b").preference.reset()
     assert world.core("b").preference.delay_s() == DELAY_S, "whoever changes the setting has looked"
 
 

@@ -151,7 +151,7 @@ class Active:
         The peer waits for that moment if heartbeats stop. An unreported renewal raises the outage from 60 to 280 ms.
         """
         core = self.core
-        timing = self.core.plan.timing
+        timing = core.plan.timing
         due_soon = core.now >= self.next_renew - min(timing.interval_s, timing.renew_s) / 2
         if due_soon and not core.is_lease_expired(core.now):
             self._renew_address_lease()
@@ -169,10 +169,6 @@ class Active:
     def renew_soon(self, within_s: float = 0.0) -> None:
         """Bring the next renewal of the lease forward."""
         self.next_renew = min(self.next_renew, self.core.now + within_s)
-
-    def on_claim(self, out_of_hold: bool) -> None:
-        self.out_of_hold = out_of_hold
-        self.stop_renewing()  # renewals start only when the addresses are claimed
 
     def stop_renewing(self) -> None:
         self.next_renew = NEVER
@@ -249,13 +245,12 @@ class Active:
 
     def end_handover(self, ok: bool, text: str) -> None:
         core = self.core
-        if self.handover:
-            core.emit(HandoverEnded(ok, text, core.now - self.handover.started))
-            requested = self.handover.motive is not HandoverReason.HEALTH  # health failovers are retried continually
+        if before := self.handover:
+            core.emit(HandoverEnded(ok, text, core.now - before.started))
+            requested = before.motive is not HandoverReason.HEALTH  # health failovers are retried continually
             if not ok and (requested or core.now - self._failure_logged_at > FAILURE_LOG_INTERVAL_S):
                 self._failure_logged_at = core.now
                 core.log_event("handover_failed", "warning", text)
-            before = self.handover
             self.handover = None
             core.restart.end()
             if before.motive is HandoverReason.PREFERRED and not ok and not before.granted:
@@ -362,16 +357,17 @@ class Active:
                     0.0,
                 )
             )
-        elif self.handover is not None:
-            core.emit(HandoverEnded(False, Sentence("A failover is already in progress"), 0.0))
-        elif core.renewed_at is None:
-            core.emit(
-                HandoverEnded(
-                    False, Sentence("This gateway has just become active and is still adding the virtual IPs"), 0.0
-                )
-            )
+        elif busy := self.describe_change_of_role():
+            core.emit(HandoverEnded(False, busy, 0.0))
         else:
             self.begin_handover(event.motive, event.forced)
+
+    def describe_change_of_role(self) -> str:
+        """Return why no handover can begin now; "" if one can."""
+        if self.handover is not None:
+            return Sentence("A failover is already in progress")
+        is_new = self.core.renewed_at is None
+        return Sentence("This gateway has just become active and is still adding the virtual IPs") if is_new else ""
 
     def on_lease_renewed(self, event: AddressLeaseRenewed) -> None:
         core = self.core

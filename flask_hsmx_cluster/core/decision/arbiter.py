@@ -118,7 +118,13 @@ class Arbiter:
         """Return the last reply as evidence for the event log."""
         if self.use is ArbiterUse.NONE or self.reply is None:
             return ()
-        return (tables.describe_arbiter_reply(self.reply, self.core.plan.peer_name),)
+        return {
+            ArbiterReply.GRANTED: (Sentence("the arbiter allowed this gateway to serve"),),
+            ArbiterReply.DENIED: (
+                Sentence("the arbiter had already allowed %(peer)s to serve", peer=self.core.plan.peer_name),
+            ),
+            ArbiterReply.SILENT: (Sentence("the arbiter did not answer"),),
+        }[self.reply]
 
     # Events -------------------------------------------------------------------------------------------------
 

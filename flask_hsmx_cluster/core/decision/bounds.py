@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from enum import Enum
+from itertools import compress
 
 from .active import HANDOVER_REPEAT_INTERVAL_S
 from .arbiter import REPLY_TIMEOUT_S
@@ -111,22 +112,21 @@ class Bound:
 
 # Steps ------------------------------------------------------------------------------------------------------
 
+_PROMOTION = Step("database", "at most 100 ms until it is writable", PROMOTE_TIMEOUT_S)
+_LAST_WRITES = Step("last writes", "at most 200 ms until they are confirmed", YIELD_TIMEOUT_S)
+_REPEATED_GRANT = Step(
+    "repeated message",
+    "20 ms for an offer, 10 ms for a grant that was overtaken by a later message",
+    HANDOVER_REPEAT_INTERVAL_S / 2,
+)
+_REPEATED_OFFER_AND_GRANT = replace(_REPEATED_GRANT, seconds=HANDOVER_REPEAT_INTERVAL_S + _REPEATED_GRANT.seconds)
+
 
 def message_transit_delay(site: Site, times: int = 1) -> Step:
     one_s = site.message_s + site.late_s
     return Step(
         "message" if times == 1 else f"{times} messages", "each: transit time plus processing time", times * one_s
     )
-
-
-def repeated_message_delay(offered: bool) -> Step:
-    """Return the time lost by repeating a handover message that a later message overtook on another path.
-
-    :param offered: whether the outage began before the offer. If not, only a repeated grant prolongs the outage.
-    """
-    grant_s = HANDOVER_REPEAT_INTERVAL_S / 2
-    formula = "20 ms for an offer, 10 ms for a grant that was overtaken by a later message"
-    return Step("repeated message", formula, HANDOVER_REPEAT_INTERVAL_S + grant_s if offered else grant_s)
 
 
 def silence_detection_delay(site: Site) -> Step:
@@ -142,12 +142,8 @@ def early_detection_delays(site: Site) -> tuple[Step, Step]:
     formula = "(failed probes − 1) × a tenth of the heartbeat + twice the usual round trip (5 to 100 ms)"
     return (
         Step("silence", "1.25 × heartbeat + at most 5 ms", timing.suspect_s),
-        Step("probes", formula, probe_round_duration_s(site) - saved_s),
+        Step("probes", formula, probe_round_delay(site).seconds - saved_s),
     )
-
-
-def carrier_loss_detection_delay(site: Site) -> Step:
-    return Step("carrier", "until the kernel reports the lost carrier", site.carrier_s)
 
 
 def last_probe_timeout_s(site: Site) -> float:
@@ -155,30 +151,13 @@ def last_probe_timeout_s(site: Site) -> float:
     return min(max(4 * site.message_s, MIN_LAST_PROBE_TIMEOUT_S), MAX_LAST_PROBE_TIMEOUT_S)
 
 
-def probe_round_duration_s(site: Site) -> float:
-    """Return the duration of a probe round, including the wait for its last answer, in seconds."""
-    timing = site.timing
-    return (timing.round_probes - 1) * (timing.probe_spacing_s + site.late_s) + last_probe_timeout_s(site) + site.late_s
-
-
 def probe_round_delay(site: Site) -> Step:
+    spacing_s = site.timing.probe_spacing_s + site.late_s
     return Step(
-        "probes", "(failed probes − 1) × 6 ms + twice the usual round trip (5 to 100 ms)", probe_round_duration_s(site)
+        "probes",
+        "(failed probes − 1) × 6 ms + twice the usual round trip (5 to 100 ms)",
+        (site.timing.round_probes - 1) * spacing_s + last_probe_timeout_s(site) + site.late_s,
     )
-
-
-def delays_before_address_claim(site: Site) -> tuple[Step, ...]:
-    """Return the timeouts that can pass before the addresses are claimed."""
-    data = Step("database", "at most 100 ms until it is writable", PROMOTE_TIMEOUT_S)
-    services = Step("starting services", "at most 1 s, or half a lease", site.services_s)
-    return (*((data,) if site.data else ()), *((services,) if site.services else ()))
-
-
-def delays_before_address_release(site: Site) -> tuple[Step, ...]:
-    """Return the timeouts that can pass in a handover before the addresses are released."""
-    services = Step("stopping services", "at most 1 s, or half a lease", site.services_s)
-    data = Step("last writes", "at most 200 ms until they are confirmed", YIELD_TIMEOUT_S)
-    return (*((services,) if site.services else ()), *((data,) if site.data else ()))
 
 
 def probing_delay_after_lease_expiry(site: Site) -> Step:
@@ -193,77 +172,83 @@ def probing_delay_after_lease_expiry(site: Site) -> Step:
     return Step("probes after the lease", formula, seconds)
 
 
-def silent_address_detection_delay(site: Site) -> Step:
-    seconds = max(QUIET_S + OBSERVATION_S, site.timing.path_down_s)
-    return Step("no guest is served", "5 s and one observation, or 10 heartbeats if that is longer", seconds)
-
-
-def silent_address_delay_despite_heartbeats() -> Step:
-    seconds = (UNSEEN_PROBES_ALIVE + 1) * PROBE_INTERVAL_S
-    return Step("unanswered probes while heartbeats arrive", "21 × 0.5 s", seconds)
-
-
 def delay_of_heartbeat_intervals(site: Site, times: int, why: str) -> Step:
     return Step(why, f"{times} × heartbeat" if times > 1 else "heartbeat", times * site.timing.pace_s)
-
-
-def unlimited_delay(why: str) -> Step:
-    return Step(why, "while it lasts", NEVER)
 
 
 # Bounds -----------------------------------------------------------------------------------------------------
 
 
-def _delays_while_neither_serves(fault: Fault, site: Site) -> tuple[Step, ...]:
-    """Return the steps of a fault's longest outage, without those of an arbiter."""
+def _list_outages(site: Site) -> dict[Fault, tuple[Step, ...]]:
+    """Return the steps of each fault's longest outage, without those of an arbiter. The other faults cause none."""
     timing = site.timing
     message = message_transit_delay(site)
     round_trip = message_transit_delay(site, 2)
+    carrier = Step("carrier", "until the kernel reports the lost carrier", site.carrier_s)
     silence = silence_detection_delay(site)
     probes = probe_round_delay(site)
     discovery = delay_of_heartbeat_intervals(site, 4, "peer discovery")
     reported = delay_of_heartbeat_intervals(site, 2, "report and reaction")
-    release = delays_before_address_release(site)
-    claim = delays_before_address_claim(site)
+    services = Step("starting services", "at most 1 s, or half a lease", site.services_s)
+    claim = tuple(compress((_PROMOTION, services), (site.data, site.services)))
+    release = tuple(compress((replace(services, name="stopping services"), _LAST_WRITES), (site.services, site.data)))
     # A handover whose outage begins with the fault has three messages: offer, answer, grant.
-    handover = (message_transit_delay(site, 3), repeated_message_delay(True), *release, *claim)
-    match fault:
-        case Fault.POWER_OFF:
-            return (message, *early_detection_delays(site), *claim)
-        case Fault.POWER_OFF_DIRECT:
-            return (carrier_loss_detection_delay(site), early_detection_delays(site)[1], *claim)
-        case Fault.POWER_BLINK:  # the rebooted gateway listens while its peer probes and claims
-            return (message, silence, probes, discovery, probes, *claim)
-        case Fault.POWER_OFF_AFTER_STALL:
-            patience_s = max(timing.lease_s, silence.seconds + probes.seconds)
-            patience = Step("stall allowance", "1.25 × the observed stall, at most the lease", patience_s)
-            return (message, patience, *claim)
-        case Fault.AGENT_DEAD:
-            return (message, probing_delay_after_lease_expiry(site), *claim)
-        case Fault.AGENT_THAWED:
-            listen_s = max(timing.lease_s / 2, 3 * timing.pace_s)
-            listening = Step("listening again", "the longer of half a lease and 3 heartbeats", listen_s)
-            return (probing_delay_after_lease_expiry(site), listening, discovery, round_trip, *claim)
-        case Fault.PAUSE:
-            return (message, silence, probes, *claim)
-        case Fault.LAN_CABLE:
-            return (carrier_loss_detection_delay(site), *handover)
-        case Fault.DEAD_LAN:
-            return (round_trip, silent_address_detection_delay(site), reported, *handover)
-        case Fault.DEAF_LAN:
-            return (round_trip, silent_address_delay_despite_heartbeats(), reported, *handover)
-        case Fault.REQUEST | Fault.RETURN | Fault.DATABASE:
-            # The active gateway serves until it releases.
-            # A drain, which is one of the services, silences the addresses before the last writes are confirmed.
-            return (*release[1:], message, repeated_message_delay(False), *claim)
-        case Fault.BOOT_TOGETHER:
-            return (Step("listening", "start-up delay", timing.boot_hold_s), discovery, round_trip, *claim)
-        case Fault.BOOT_ALONE:
-            return (*_delays_before_probing_alone(timing), probes, *claim)
-        case Fault.RESTART | Fault.CABLES | Fault.PASSIVE:
-            return ()
-        case Fault.SILENCED | Fault.TAKE_OVER | Fault.ISOLATION | Fault.HEALED:  # both gateways serve
-            return ()
+    handover = (message_transit_delay(site, 3), _REPEATED_OFFER_AND_GRANT, *release, *claim)
+    # Otherwise the active gateway serves until it releases.
+    # A drain, which is one of the services, silences the addresses before the last writes are confirmed.
+    planned = (*release[1:], message, _REPEATED_GRANT, *claim)
+    return {
+        Fault.POWER_OFF: (message, *early_detection_delays(site), *claim),
+        Fault.POWER_OFF_DIRECT: (carrier, early_detection_delays(site)[1], *claim),
+        # The rebooted gateway listens while its peer probes and claims.
+        Fault.POWER_BLINK: (message, silence, probes, discovery, probes, *claim),
+        Fault.POWER_OFF_AFTER_STALL: (
+            message,
+            Step(
+                "stall allowance",
+                "1.25 × the observed stall, at most the lease",
+                max(timing.lease_s, silence.seconds + probes.seconds),
+            ),
+            *claim,
+        ),
+        Fault.AGENT_DEAD: (message, probing_delay_after_lease_expiry(site), *claim),
+        Fault.AGENT_THAWED: (
+            probing_delay_after_lease_expiry(site),
+            Step(
+                "listening again",
+                "the longer of half a lease and 3 heartbeats",
+                max(timing.lease_s / 2, 3 * timing.pace_s),
+            ),
+            discovery,
+            round_trip,
+            *claim,
+        ),
+        Fault.PAUSE: (message, silence, probes, *claim),
+        Fault.LAN_CABLE: (carrier, *handover),
+        Fault.DEAD_LAN: (
+            round_trip,
+            Step(
+                "no guest is served",
+                "5 s and one observation, or 10 heartbeats if that is longer",
+                max(QUIET_S + OBSERVATION_S, timing.path_down_s),
+            ),
+            reported,
+            *handover,
+        ),
+        Fault.DEAF_LAN: (
+            round_trip,
+            Step(
+                "unanswered probes while heartbeats arrive", "21 × 0.5 s", (UNSEEN_PROBES_ALIVE + 1) * PROBE_INTERVAL_S
+            ),
+            reported,
+            *handover,
+        ),
+        Fault.REQUEST: planned,
+        Fault.RETURN: planned,
+        Fault.DATABASE: planned,
+        Fault.BOOT_TOGETHER: (Step("listening", "start-up delay", timing.boot_hold_s), discovery, round_trip, *claim),
+        Fault.BOOT_ALONE: (*_delays_before_probing_alone(timing), probes, *claim),
+    }
 
 
 def _delays_before_probing_alone(timing: Timing) -> tuple[Step, Step]:
@@ -277,21 +262,17 @@ def _delays_before_probing_alone(timing: Timing) -> tuple[Step, Step]:
     )
 
 
-def _delays_while_both_serve(fault: Fault, site: Site) -> tuple[Step, ...]:
-    """Return the steps of a fault's longest split-brain, without an arbiter."""
-    match fault:
-        case Fault.PAUSE | Fault.HEALED:  # one gateway steps down at the peer's next message
-            return (delay_of_heartbeat_intervals(site, 1, "next heartbeat"), message_transit_delay(site, 2))
-        case Fault.BOOT_TOGETHER:
-            return (message_transit_delay(site, 2),)
-        case Fault.SILENCED:
-            return (unlimited_delay("both serve from two leases after the last heartbeat"),)
-        case Fault.TAKE_OVER:
-            return (unlimited_delay("both serve until contact is restored"),)
-        case Fault.ISOLATION:
-            return (unlimited_delay("both serve, because each appears dead to the other"),)
-        case _:
-            return ()
+def _list_split_brains(site: Site) -> dict[Fault, tuple[Step, ...]]:
+    """Return the steps of each fault's longest split-brain, without an arbiter. The other faults cause none."""
+    until_next_message = (delay_of_heartbeat_intervals(site, 1, "next heartbeat"), message_transit_delay(site, 2))
+    return {
+        Fault.PAUSE: until_next_message,
+        Fault.HEALED: until_next_message,
+        Fault.BOOT_TOGETHER: (message_transit_delay(site, 2),),
+        Fault.SILENCED: (Step("both serve from two leases after the last heartbeat", "while it lasts", NEVER),),
+        Fault.TAKE_OVER: (Step("both serve until contact is restored", "while it lasts", NEVER),),
+        Fault.ISOLATION: (Step("both serve, because each appears dead to the other", "while it lasts", NEVER),),
+    }
 
 
 #: The faults in which a gateway claims because the peer is silent, and asks the arbiter first.
@@ -311,7 +292,7 @@ _CLAIMED_UNHEARD = frozenset(
 
 def bound(fault: Fault, site: Site) -> Bound:
     """Return the longest outage and the longest split-brain that a fault can cause."""
-    base = Bound(fault, two=_delays_while_both_serve(fault, site), none=_delays_while_neither_serves(fault, site))
+    base = Bound(fault, two=_list_split_brains(site).get(fault, ()), none=_list_outages(site).get(fault, ()))
     if site.arbiter is ArbiterUse.NONE:
         return base
     answer = Step("the arbiter's answer", "at most 1 s", REPLY_TIMEOUT_S)

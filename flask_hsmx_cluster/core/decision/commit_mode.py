@@ -31,10 +31,14 @@ class DatabaseState:
 
     def __init__(self, core: Core) -> None:
         self.core = core
+        self.reset(core.start.degraded_since)
+
+    def reset(self, degraded_since: float | None = None) -> None:
+        """Forget the state of the term that has ended."""
         self.writable = False
         self.synchronous = False  #: a commit was seen waiting for the peer
         self._may_wait = False  #: the database was told to make commits wait
-        self.degraded_since = core.start.degraded_since  #: when commits stopped waiting for the peer, or None
+        self.degraded_since = degraded_since  #: when commits stopped waiting for the peer, or None
         self.caught_up = False  #: the peer had all writes a moment ago
         self._lost_since: float | None = None
         self._requested_mode: bool | None = None
@@ -227,10 +231,3 @@ class DatabaseState:
         self._consent_until = NEVER
         if self._may_wait:
             self._request_commit_mode(False)
-
-    def reset(self) -> None:
-        """Forget the state of the term that has ended."""
-        self.writable = self.synchronous = self._may_wait = self.caught_up = self.has_always_waited = False
-        self.degraded_since = self._lost_since = self._requested_mode = None
-        self._consent_until = self._follow_by = NEVER
-        self._refused = self._released = False

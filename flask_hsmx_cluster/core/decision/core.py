@@ -7,7 +7,6 @@ The roles are in :mod:`.active` and :mod:`.passive`, their decision tables in :m
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 
 from ..i18n.sentence import Sentence
 from . import events, reasons, tables
@@ -54,63 +53,33 @@ CLONE_TIMEOUT_S = 5.0
 CLAIM_RETRY_INTERVAL_S = 60.0
 
 
-@dataclass(slots=True)  # slots are faster, and each heartbeat reads the fields hundreds of times
 class Core:
     """The decision state of one cluster member. ``began`` is its start time, in seconds on the boot clock."""
 
-    plan: Plan
-    start: Start
-    began: float
+    def __init__(self, plan: Plan, start: Start, began: float) -> None:
+        self.plan = plan
+        self.start = start
+        self.began = self.now = self.since = self.served_since = self._next_beat = began
+        self.role = Role.PASSIVE
+        self.phase = Phase.LISTENING
+        self.term = NO_TERM
+        self.why: str = JUST_STARTED
+        self.maintenance = start.maintenance
+        self.app_works = False  #: the web app answers, and its database needs no migration
+        self.is_peer_app_down = False  #: of the two web apps, only this active gateway's answers
+        self.health = Health()
+        self.ports: dict[str, PortEvidence] = {}
+        self.renewed_at: float | None = None
+        self.leased_s = 0.0  #: length of the last lease; the settings may have changed since
+        self.contact_since = -NEVER  #: since when the peer has been heard without a long silence
+        self.heartbeat_due = False  #: whether the current call of :meth:`wake` sends a heartbeat
+        #: the settings revisions that have the same ports and addresses as the current settings
+        self.compatible_revisions: set[int] = set()
+        self._beats = 0
+        self._peer_asked_at = self._clone_at = -NEVER
+        self._out: list[Effect] = []
+        self._reset_peer()
 
-    role: Role = Role.PASSIVE
-    phase: Phase = Phase.LISTENING
-    term: Term = NO_TERM
-    since: float = 0.0
-    why: str = JUST_STARTED
-    maintenance: bool = False
-    app_works: bool = False  #: the web app answers, and its database needs no migration
-    is_peer_app_down: bool = False  #: of the two web apps, only this active gateway's answers
-    health: Health = field(default_factory=Health)
-    paths: dict[str, PathEvidence] = field(default_factory=dict)
-    ports: dict[str, PortEvidence] = field(default_factory=dict)
-    peer: Heartbeat | None = None
-    peer_at: float | None = None
-    peer_lost: bool = False
-    renewed_at: float | None = None
-    leased_s: float = 0.0  #: length of the last lease; the settings may have changed since
-    now: float = 0.0
-    served_since: float = 0.0
-    peer_was_active: bool = False
-    peer_synchronous: bool | None = None  #: the commit mode that an active peer last reported; None if it never did
-    contact_since: float = -NEVER  #: since when the peer has been heard without a long silence
-    heartbeat_due: bool = False  #: whether the current call of :meth:`wake` sends a heartbeat
-    #: the settings revisions that have the same ports and addresses as the current settings
-    compatible_revisions: set[int] = field(default_factory=set)
-
-    data: DatabaseState = field(init=False)
-    newest: NewestData = field(init=False)
-    takeover: Takeover = field(init=False)
-    lan: PortMonitor = field(init=False)
-    guest_ports: GuestPorts = field(init=False)
-    doubts: Doubts = field(init=False)
-    faults: FaultRules = field(init=False)
-    stalls: StallTracker = field(init=False)
-    restart: Restart = field(init=False)
-    preference: Failback = field(init=False)
-    arbiter: Arbiter = field(init=False)
-    active: Active = field(init=False)
-    passive: Passive = field(init=False)
-    terms: Terms = field(init=False)
-
-    _next_beat: float = 0.0
-    _beats: int = 0
-    _peer_asked_at: float = -NEVER
-    _clone_at: float = -NEVER
-    _out: list[Effect] = field(default_factory=list)
-
-    def __post_init__(self) -> None:
-        self.now = self.since = self.served_since = self._next_beat = self.began
-        self.maintenance = self.start.maintenance
         self.data = DatabaseState(self)
         self.newest = NewestData(self)
         self.takeover = Takeover(self)
@@ -131,6 +100,13 @@ class Core:
         elif self.start.adopt is not None:
             self.passive.begin_probing(Sentence("its agent was restarted while the virtual IPs were still leased"))
 
+    def _reset_peer(self) -> None:
+        self.peer: Heartbeat | None = None
+        self.peer_at: float | None = None
+        self.peer_lost = self.peer_was_active = False
+        self.peer_synchronous: bool | None = None  #: the commit mode that an active peer last reported, if it did
+        self.paths: dict[str, PathEvidence] = {}
+
     # Called by the agent ---------------------------------------------------------------------------------
 
     def replan(self, plan: Plan, now: float) -> None:
@@ -141,7 +117,7 @@ class Core:
         self.arbiter.on_settings_applied()
         self.stalls.on_settings_applied()
         if (former.preferred, former.preferred_delay_s) != (plan.preferred, plan.preferred_delay_s):
-            self.preference.on_setting_changed()
+            self.preference.reset()
         if former.peer != plan.peer:
             self._forget_peer()
         self.paths = {path.name: self.paths.get(path.name) or PathEvidence(path, now) for path in plan.paths}
@@ -251,8 +227,7 @@ class Core:
             if self.role is Role.PASSIVE and REFUSED in self.health.causes and now >= self.passive.yield_until:
                 self.health.forget((REFUSED.kind,))  # the rejected addresses may be tried again
             self.active.fail_over_for_fault()
-            if self.plan.preferred:
-                self.preference.step()
+            self.preference.step()
             if self.role is Role.ACTIVE:
                 self.newest.step()
                 self.active.renew_before_heartbeat()
@@ -444,9 +419,7 @@ class Core:
                 path.excused_s += self.now - self.peer_at - timing.interval_s
 
     def _on_clone_heard(self, event: events.CloneHeard) -> None:
-        first = not self.is_clone_alive()
-        self._clone_at = self.now
-        if first:
+        if not self.is_clone_alive():
             self.log_event(
                 "clone_alive",
                 "critical",
@@ -459,6 +432,7 @@ class Core:
                     ),
                 ),
             )
+        self._clone_at = self.now
 
     def is_clone_alive(self) -> bool:
         """Return whether a clone was recently proven alive. It could claim at the same time."""
@@ -474,16 +448,20 @@ class Core:
 
     # Used by the roles ----------------------------------------------------------------------------------
 
-    def step_down(self, why: str, phase: Phase, evidence: tuple[str, ...] = (), keep_handover: bool = False) -> None:
-        self.takeover.release()
-        self.arbiter.leave()
-        self.role = Role.PASSIVE
+    def _enter_role(self, role: Role, phase: Phase, why: str) -> None:
+        self.role = role
         self.phase = phase
         self.why = why
         self.since = self.now
         self.renewed_at = None
-        self.active.stop_renewing()
-        self.passive.on_stepped_down()
+        self.passive.end_claim_attempt()
+        self.active.stop_renewing()  # renewals start only when the addresses are claimed
+
+    def step_down(self, why: str, phase: Phase, evidence: tuple[str, ...] = (), keep_handover: bool = False) -> None:
+        self.takeover.release()
+        self.arbiter.leave()
+        self._enter_role(Role.PASSIVE, phase, why)
+        self.passive.observe_peer_anew()
         if not keep_handover:
             self.active.end_handover(False, Sentence("This gateway became passive: %(why)s", why=why))
         self.reset_probe_counts()
@@ -516,20 +494,13 @@ class Core:
         :param grant: the message with which the peer has handed the role over, if it has.
         :param released: the peer stopped its active-only services before it handed over.
         """
-        if term is None:
-            if self.terms.is_exhausted():
-                self._refuse_claim()
-                return
-            term = self.terms.allocate()
-        self.role = Role.ACTIVE
-        self.phase = Phase.LEADING
-        self.term = term
-        self.why = why
-        self.since = self.now
-        self.passive.end_claim_attempt()
+        if term is None and self.terms.is_exhausted():
+            self._refuse_claim()
+            return
+        self._enter_role(Role.ACTIVE, Phase.LEADING, why)
+        self.term = term = term or self.terms.allocate()
         self.active.end_handover(False, Sentence("This gateway became active again: %(why)s", why=why))
         self.served_since = self.now
-        self.renewed_at = None
         if term != self.start.adopt:
             self.preference.on_term_started(grant.motive if grant else None)
         self.health.forget((CauseKind.UNSEEN, CauseKind.UNREACHABLE))
@@ -537,7 +508,7 @@ class Core:
         self.faults.on_term_started(grant, resumed=term == self.start.adopt)
         self.newest.on_claim(grant)
         self.data.on_claim(grant)
-        self.active.on_claim(out_of_hold)
+        self.active.out_of_hold = out_of_hold
         # After a wait for the peer's lease, the peer's services have stopped: none outlives its agent that long.
         released = released or out_of_hold or not self.plan.peer
         self.takeover.take_over(released, after_fault=self.faults.began_by is Move.FACT)
@@ -572,15 +543,10 @@ class Core:
 
     def _forget_peer(self) -> None:
         """Forget a former peer, except its term: later terms must stay above it."""
-        self.peer = None
-        self.peer_at = None
-        self.peer_lost = False
-        self.peer_was_active = False
-        self.peer_synchronous = None
+        self._reset_peer()
         self.data.forget_peer()
         self.newest.forget_peer()
         self.restart.forget_peer()
-        self.paths.clear()
         for port in self.ports.values():
             port.forget_peer()
         self.arbiter.forget_peer()
@@ -634,9 +600,7 @@ class Core:
         if index < len(reports := self.peer_ports()):
             return reports[index].mac
         # Prefer the MAC from heartbeats, because the stored MAC may be outdated.
-        if signed := self.ports[name].signed_mac:
-            return signed
-        return self.plan.peer_macs[index] if index < len(self.plan.peer_macs) else b""
+        return self.ports[name].signed_mac or (self.plan.peer_macs[index] if index < len(self.plan.peer_macs) else b"")
 
     def peer_ports(self) -> tuple[PortReport, ...]:
         """Return the peer's last port reports; empty if it has other ports or addresses."""
@@ -645,7 +609,7 @@ class Core:
     def probe_addresses(self) -> None:
         for port in self.ports.values():
             if port.carrier:
-                port.record_probe(self.now)
+                port.unanswered += 1
         self.stalls.on_probe_sent()
         self.emit(ProbeAddresses())
 

@@ -110,7 +110,6 @@ class PortEvidence:
     conflict_at: float | None = None
     conflict_mac: bytes = b""
     conflict_announced_at: float = float("-inf")
-    probed_at: float | None = None
     #: probes sent since the peer last answered
     unanswered: int = 0
     #: The regular probes have found the virtual IP silent. Only an answer ends that, not a reset of the count.
@@ -126,10 +125,6 @@ class PortEvidence:
             self.carrier = up
             self.carrier_since = now
             self.heard_since = None
-
-    def record_probe(self, now: float) -> None:
-        self.probed_at = now
-        self.unanswered += 1
 
     def record_unsent_probe(self, now: float) -> None:
         """Do not count the last probe: it was not sent."""
@@ -207,9 +202,7 @@ class PortEvidence:
         """
         if not self.carrier:
             return False
-        proofs = [self.answered_at, self.both_ways_at]
-        if cold:
-            proofs.append(self.stranger_at)
+        proofs = (self.answered_at, self.both_ways_at, self.stranger_at if cold else None)
         return any(at is not None and at >= self.carrier_since for at in proofs)
 
     def may_be_deaf(self, peer_at: float) -> bool:

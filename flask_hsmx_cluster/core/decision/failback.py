@@ -30,10 +30,14 @@ class Failback:
 
     def __init__(self, core: Core) -> None:
         self.core = core
-        #: whether an operator made this gateway active
-        self.asked = core.start.asked
         #: why failovers are blocked; "" if they are not
         self.blocked = ""
+        self.reset(core.start.asked)
+
+    def reset(self, asked: bool = False) -> None:
+        """Begin afresh, as after a change of the preferred gateway or of its delay."""
+        #: whether an operator made this gateway active
+        self.asked = asked
         #: consecutive failbacks that did not last
         self.failed = 0
         self._healthy_since: float | None = None
@@ -114,10 +118,3 @@ class Failback:
             self.failed = 0
         elif not self.asked:
             self.failed += 1
-
-    def on_setting_changed(self) -> None:
-        """Reset the failback state after the preferred gateway or its delay has changed."""
-        self.asked = False
-        self.failed = 0
-        self._healthy_since = None
-        self._returned_at = -NEVER

@@ -185,11 +185,11 @@ class StallTracker:
         It is a whole lease if the peer may have other addresses, because probes prove nothing then.
         """
         core = self.core
-        if core.now < self._expects_settings_until:
-            return core.plan.timing.lease_s
         if core.now - self.at > MAX_STALL_AGE_S:
             self.longest_s = 0.0
-        if core.peer is not None and core.peer.revision not in core.compatible_revisions:
+        if core.now < self._expects_settings_until or (
+            core.peer and core.peer.revision not in core.compatible_revisions
+        ):
             return core.plan.timing.lease_s
         return min(self.longest_s * STALL_MARGIN, core.plan.timing.lease_s)
 

@@ -59,24 +59,16 @@ class Restart:
             self.within_s = event.within_s
             self._send_shutdown_notice()
             core.emit(HandoverEnded(True, "", 0.0))
-        elif core.active.handover is not None:
-            core.emit(HandoverEnded(False, Sentence("A failover is already in progress"), 0.0))
-        elif core.renewed_at is None:
-            core.emit(
-                HandoverEnded(
-                    False, Sentence("This gateway has just become active and is still adding the virtual IPs"), 0.0
-                )
-            )
-        elif not core.plan.peer or core.is_peer_fresh():
+        elif busy := core.active.describe_change_of_role():
+            core.emit(HandoverEnded(False, busy, 0.0))
+        elif core.plan.peer and core.is_peer_fresh():
             self.within_s = event.within_s
             core.active.begin_handover(HandoverReason.RESTART)
-            if not core.plan.peer:
-                self.on_restart_confirmed_by_peer()
         elif not core.arbiter.has_recent_proof():
             core.emit(HandoverEnded(False, UNPROVEN, 0.0))
         else:
             # A peer that has not agreed may take over, so the lease must not exceed an ordinary one.
-            self.within_s = min(event.within_s, core.plan.timing.lease_s)
+            self.within_s = min(event.within_s, core.plan.timing.lease_s) if core.plan.peer else event.within_s
             core.active.begin_handover(HandoverReason.RESTART)
             self.on_restart_confirmed_by_peer()
 
@@ -171,7 +163,7 @@ class Restart:
         if not (restarts and beat.kind is MessageType.BYE and (beat.role, core.role) == (Role.ACTIVE, Role.PASSIVE)):
             return False
         # Shorten the wait, because the restart offer announced a longer absence.
-        core.passive.expect_peer_lease_until(self.peer_until)
+        core.passive.peer_lease_until = self.peer_until
         if core.phase in (Phase.FOLLOWING, Phase.SUSPECTING):
             core.log_event(
                 "peer_restarts",
@@ -183,7 +175,6 @@ class Restart:
                     ),
                 ),
             )
-            core.passive.stop_probing()
             core.passive.begin_waiting_for_peer_lease()
         return True
 

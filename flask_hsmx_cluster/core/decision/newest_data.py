@@ -120,7 +120,7 @@ class NewestData:
         if self.lacks_copy or (wait_s and self._can_peer_deliver()):
             return NEVER
         ends_at = max(self.core.passive.boot_until, self._awaited_at) + wait_s
-        return max(ends_at, self._peer_stopped_at + REBOOT_FACTOR * wait_s) if wait_s < NEVER else NEVER
+        return max(ends_at, self._peer_stopped_at + REBOOT_FACTOR * wait_s)
 
     def awaits_reboot(self) -> bool:
         """Return whether the peer was stopped cleanly with writes that this gateway may lack."""
@@ -152,7 +152,7 @@ class NewestData:
     def delays_stop(self, has_peer_files: bool) -> bool:
         """Return whether the peer lacks writes of this active gateway, and could get them before its clean stop."""
         core = self.core
-        if core.peer is None or not core.is_active() or self.writes_wait() or not self.has_data_link():
+        if not core.is_active() or self.writes_wait() or not self.has_data_link():
             return False
         lacks_rows = self.is_strict() and not core.data.is_peer_in_step()
         return not has_peer_files or (lacks_rows and DATABASE_DOWN not in core.health.present())

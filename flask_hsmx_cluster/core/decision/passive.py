@@ -153,8 +153,6 @@ class Passive:
             if self.adopting is not None:
                 self.adopting = None
                 core.takeover.release()
-            if core.phase not in (Phase.LISTENING, Phase.FOLLOWING):
-                core.phase = Phase.FOLLOWING
             if core.why == JUST_STARTED:
                 core.why = Sentence("%(peer)s was already active", peer=core.plan.peer_name)
         if beat.kind is MessageType.OFFER:
@@ -167,7 +165,6 @@ class Passive:
 
     def _accept_grant(self, grant: Heartbeat) -> None:
         core = self.core
-        self.granted = None
         core.claim(
             tables.describe_handover_reason(grant, core.plan),
             (
@@ -259,12 +256,10 @@ class Passive:
     def on_direct_cable_down(self, port: str) -> None:
         """Probe at once, because the peer may have lost its power. It may have been busy, and silent, before that."""
         core = self.core
-        if core.phase is Phase.HOLDING and self._may_lease_holder_have_lost_power():
-            self.hold = None
-        elif core.phase not in (Phase.FOLLOWING, Phase.SUSPECTING) or (self.probing and self.probing.sure):
-            return
-        early = self._early_round_at() < NEVER
-        self.begin_probing(Sentence("%(port)s lost its carrier", port=port), sure=True, early=early)
+        is_news = core.phase in (Phase.FOLLOWING, Phase.SUSPECTING) and not (self.probing and self.probing.sure)
+        if is_news or (core.phase is Phase.HOLDING and self._may_lease_holder_have_lost_power()):
+            early = self._early_round_at() < NEVER
+            self.begin_probing(Sentence("%(port)s lost its carrier", port=port), sure=True, early=early)
 
     def _may_lease_holder_have_lost_power(self) -> bool:
         """Return whether all direct cables are down, and the peer's kernel answered until then.
@@ -309,7 +304,7 @@ class Passive:
         winner = tables.both_passive_winner(mine, theirs)
         assert self.peer_passive_since is not None
         waited_s = core.now - self.peer_passive_since
-        if winner == core.plan.node or waited_s > self.tie_timeout_s():
+        if winner == core.plan.node or waited_s > TIE_TIMEOUT_S + 4 * core.plan.timing.pace_s:
             core.claim(
                 Sentence("both gateways were passive, and it had priority")
                 if winner == core.plan.node
@@ -332,14 +327,11 @@ class Passive:
                 ),
             )
 
-    def tie_timeout_s(self) -> float:
-        """Return how long the gateway that lost a tie-break waits for the winner to become active."""
-        return TIE_TIMEOUT_S + 4 * self.core.plan.timing.pace_s
-
     def begin_probing(
         self, reason: str, sure: bool = False, heard: bool = False, repeated: bool = False, early: bool = False
     ) -> None:
         core = self.core
+        self.hold = None
         self.probing = ProbeRound(reason, core.now, sure, heard, early, repeated, next_at=core.now)
         if core.role is Role.PASSIVE and core.phase not in (Phase.LISTENING, Phase.WAITING):
             core.phase = Phase.SUSPECTING
@@ -351,26 +343,24 @@ class Passive:
             return
         questions = core.required_probes()
         timing = core.plan.timing
+        stalled_until = (
+            -NEVER
+            if probing.sure or core.peer_at is None
+            else core.peer_at + core.stalls.required_silence_before_takeover_s()
+        )
         if probing.early and probing.sent and core.stalls.alive_at >= probing.started:
             self.probing = None
             core.phase = Phase.FOLLOWING
-        elif probing.sent < questions:
+        elif probing.sent < questions or core.now < stalled_until:
             probing.sent += 1
             core.send(MessageType.PROBE)
             core.probe_addresses()
             last = probing.sent == questions
             spacing_s = timing.early_probe_spacing_s(core.arbiter.use) if probing.early else timing.probe_spacing_s
-            probing.next_at = core.now + (self._last_probe_timeout_s() if last else spacing_s)
-        elif (
-            not probing.sure
-            and core.peer_at is not None
-            and core.now < core.peer_at + core.stalls.required_silence_before_takeover_s()
-        ):
-            probing.sent += 1
-            core.send(MessageType.PROBE)
-            core.probe_addresses()
-            probing.next_at = min(
-                core.now + STALL_PROBE_INTERVAL_S, core.peer_at + core.stalls.required_silence_before_takeover_s()
+            probing.next_at = (
+                core.now + (self._last_probe_timeout_s() if last else spacing_s)
+                if probing.sent <= questions
+                else min(core.now + STALL_PROBE_INTERVAL_S, stalled_until)
             )
         elif core.now > probing.next_at + MAX_EVALUATION_DELAY_S and not probing.repeated:
             self.begin_probing(probing.reason, probing.sure, probing.heard, repeated=True)
@@ -398,13 +388,13 @@ class Passive:
         core = self.core
         timing = self.core.plan.timing
         if self.adopting is not None:
-            self._resume_active_role_after_restart(probing)
+            self._resume_active_role_after_restart(probing, self.adopting)
             return
         if core.phase is Phase.LISTENING:
             return
-        never_active = not core.peer_was_active
         readings = {
-            name: port.reading(probing.started, never_active, core.peer_at) for name, port in core.ports.items()
+            name: port.reading(probing.started, cold=not core.peer_was_active, peer_at=core.peer_at)
+            for name, port in core.ports.items()
         }
         if probing.heard:
             self._claim_unless_starting_peer_holds_addresses(probing, readings)
@@ -423,15 +413,10 @@ class Passive:
             if core.plan.peer
             else Verdict.CLAIM
         )
-        barred = False
-        if verdict in (Verdict.CLAIM, Verdict.CLAIM_UNCONFIRMED):
-            consent = core.arbiter.may_serve()
-            if consent is None:  # the probe round is evaluated again when the arbiter replies
-                self.probing = probing
-                probing.waits = True
-                probing.repeated = False
-                return
-            barred = not consent
+        consent = core.arbiter.may_serve() if verdict in (Verdict.CLAIM, Verdict.CLAIM_UNCONFIRMED) else True
+        if consent is None:  # the probe round is evaluated again when the arbiter replies
+            self.probing = replace(probing, waits=True, repeated=False)
+            return
         evidence = (
             *(
                 Sentence("%(sent)s of %(sent)s probes unanswered on %(name)s", sent=probing.sent, name=name)
@@ -441,7 +426,7 @@ class Passive:
             *((CLONE_REASON,) if clone else ()),
             *core.arbiter.describe_reply(),
         )
-        if verdict is Verdict.CLAIM_UNCONFIRMED and not barred:
+        if verdict is Verdict.CLAIM_UNCONFIRMED and consent:
             core.claim(
                 Sentence(
                     "%(peer)s did not answer for %(seconds)s s", peer=core.plan.peer_name, seconds=f"{silent_for:.1f}"
@@ -454,7 +439,7 @@ class Passive:
                     ),
                 ),
             )
-        elif verdict is Verdict.CLAIM and not barred:
+        elif verdict is Verdict.CLAIM and consent:
             core.claim(
                 Sentence(
                     "%(peer)s stopped answering (%(reason)s)",
@@ -483,7 +468,7 @@ class Passive:
                     Sentence("a clone of this gateway is running")
                     if clone
                     else Sentence("the arbiter does not allow a takeover yet")
-                    if barred
+                    if not consent
                     else Sentence("its failure is not confirmed yet")
                 )
                 core.log_event(
@@ -512,11 +497,9 @@ class Passive:
         else:
             self.probe_listener_at = core.now + TIE_TIMEOUT_S
 
-    def _resume_active_role_after_restart(self, probing: ProbeRound) -> None:
+    def _resume_active_role_after_restart(self, probing: ProbeRound, term: Term) -> None:
         core = self.core
-        term = self.adopting
         self.adopting = None
-        assert term is not None
         if (
             core.now < core.start.adopt_until
             and core.arbiter.has_recent_proof()
@@ -545,6 +528,7 @@ class Passive:
     def begin_waiting_for_peer_lease(self) -> None:
         core = self.core
         core.phase = Phase.HOLDING
+        self.probing = None
         self.hold = LeaseWait(core.now, max(self.peer_lease_until, core.restart.peer_until, core.now), core.now)
 
     def _continue_waiting_for_peer_lease(self, hold: LeaseWait) -> None:
@@ -554,7 +538,6 @@ class Passive:
         if core.now < hold.next_probe:
             return
         if core.restart.has_peer_died():
-            self.hold = None
             self.begin_probing(
                 Sentence("its links went down and the virtual IP fell silent while its agent was restarting")
             )
@@ -569,7 +552,6 @@ class Passive:
             and self._are_arp_replies_suspect()
         )
         if alone and may_claim and core.arbiter.may_serve():
-            self.hold = None
             # ``out_of_hold`` is not set, because a guest could then undo every failover with forged ARP replies.
             core.claim(
                 ONLY_ARP_REASON,
@@ -589,7 +571,6 @@ class Passive:
         expired = core.now >= (hold.expiry if answered else hold.expiry + grace_s)
         if expired and silent and may_claim and core.arbiter.may_serve():
             since = max((port.answered_at or 0.0) for port in readable)
-            self.hold = None
             restarted = core.restart.peer_until > hold.since
             why = (
                 Sentence("%(peer)s's agent did not come back from its restart", peer=core.plan.peer_name)
@@ -695,12 +676,6 @@ class Passive:
         """Give the peer time to claim the role first."""
         self.yield_until = self.core.now + duration_s
 
-    def expect_peer_lease_until(self, until: float) -> None:
-        self.peer_lease_until = until
-
-    def stop_probing(self) -> None:
-        self.probing = None
-
     def restart_probe_round(self) -> None:
         if self.probing is not None:
             self.probing.sent = 0
@@ -708,15 +683,11 @@ class Passive:
 
     def end_claim_attempt(self) -> None:
         self.probing = self.hold = self.granted = None
+        self.wait_logged = False
 
     def observe_peer_anew(self) -> None:
         self.peer_passive_since = None
         self.next_probe = self.core.now
-
-    def on_stepped_down(self) -> None:
-        self.probing = self.hold = None
-        self.wait_logged = False
-        self.observe_peer_anew()
 
     def note_peer_role(self, peer: Heartbeat, before: Heartbeat | None) -> None:
         """Follow the peer's lease, and since when it has been passive. This runs in either role."""

@@ -69,10 +69,11 @@ def decide_action_on_peer_silence(
     :param no_sign: the peer has been silent for so long that ``gated`` no longer blocks a claim.
     """
     observations = (Reading.ANSWERED in readings, clone, Reading.SILENT in readings, gated, no_sign)
-    for pattern, verdict in SILENCE_TABLE:
-        if all(want is None or want == observed for want, observed in zip(pattern, observations, strict=True)):
-            return verdict
-    raise AssertionError("the table covers every case")  # pragma: no cover - a test proves it
+    return next(
+        verdict
+        for pattern, verdict in SILENCE_TABLE
+        if all(want is None or want == observed for want, observed in zip(pattern, observations, strict=True))
+    )
 
 
 def may_serve_alone(reply: ArbiterReply, required: bool) -> bool:
@@ -80,15 +81,6 @@ def may_serve_alone(reply: ArbiterReply, required: bool) -> bool:
     if reply is ArbiterReply.SILENT:
         return not required  # unless it is required, decide as if there were no arbiter
     return reply is ArbiterReply.GRANTED  # otherwise the peer holds the grant: it serves, or is about to
-
-
-def describe_arbiter_reply(reply: ArbiterReply, peer: str) -> str:
-    """Return the arbiter's reply as evidence."""
-    return {
-        ArbiterReply.GRANTED: Sentence("the arbiter allowed this gateway to serve"),
-        ArbiterReply.DENIED: Sentence("the arbiter had already allowed %(peer)s to serve", peer=peer),
-        ArbiterReply.SILENT: Sentence("the arbiter did not answer"),
-    }[reply]
 
 
 def total_weight(causes: Collection[Cause]) -> int:
@@ -137,11 +129,9 @@ def required_probe_count(lost: float, least: int) -> int:
 
 def both_active_winner(mine: TieBreakInfo, theirs: TieBreakInfo) -> str:
     """Return the node that stays active. Criteria in order: served guests, term, data position, health, node id."""
-
-    def rank(gateway: TieBreakInfo) -> tuple[bool, int, int, int, str]:
-        return (gateway.served, gateway.term.counter, gateway.position, -total_weight(gateway.causes), gateway.node)
-
-    return max(mine, theirs, key=rank).node
+    return max(
+        mine, theirs, key=lambda one: (one.served, one.term.counter, one.position, -total_weight(one.causes), one.node)
+    ).node
 
 
 def both_passive_winner(mine: TieBreakInfo, theirs: TieBreakInfo) -> str:
@@ -149,11 +139,7 @@ def both_passive_winner(mine: TieBreakInfo, theirs: TieBreakInfo) -> str:
 
     Criteria in order: kernel accepts the addresses, not in maintenance, health, data position, term, node id.
     """
-
-    def rank(gateway: TieBreakInfo) -> tuple[tuple[bool, bool, int, int], int, str]:
-        return (_fitness_rank(gateway), gateway.term.counter, gateway.node)
-
-    return max(mine, theirs, key=rank).node
+    return max(mine, theirs, key=lambda one: (_fitness_rank(one), one.term.counter, one.node)).node
 
 
 def should_claim_before_starting_peer(mine: TieBreakInfo, theirs: TieBreakInfo) -> bool:
@@ -201,20 +187,31 @@ def find_handover_obstacle(
     return ""
 
 
-def _describe_cause(kind: CauseKind, name: str) -> str:
+_NAMED_BY_INDEX = {
+    UPLINK_DOWN: Sentence("no cable or carrier on the uplink"),
+    DISK_FULL: Sentence("no room for the database"),
+    NOT_FORWARDING: Sentence("IP forwarding switched off"),
+    WEB_APP_DOWN: Sentence("no answer from the web app"),
+}
+
+
+def _describe_cause(cause: Cause, name: str) -> str:
     """Return a fault as text that fits both the current health and a past failover."""
-    return {
-        CauseKind.NO_CARRIER: Sentence("no cable or carrier on %(port)s", port=name),
-        CauseKind.UNSEEN: Sentence("virtual IP unreachable on %(port)s", port=name),
-        CauseKind.NO_REFERENCE: Sentence("no answer from any reference address"),
-        CauseKind.DATABASE: Sentence("database unavailable"),
-        CauseKind.DISK: Sentence("disk nearly full"),
-        CauseKind.SERVICE: Sentence("failed check %(name)s", name=name),
-        CauseKind.REFUSED: Sentence("virtual IP rejected by the kernel"),
-        CauseKind.ENSLAVED: Sentence("%(port)s in a bridge or bond", port=name),
-        CauseKind.UNREACHABLE: Sentence("no replies to guests on %(port)s", port=name),
-        CauseKind.NO_UPLINK: Sentence("no way to the internet for guests"),
-    }[kind]
+    return (
+        _NAMED_BY_INDEX.get(cause)
+        or {
+            CauseKind.NO_CARRIER: Sentence("no cable or carrier on %(port)s", port=name),
+            CauseKind.UNSEEN: Sentence("virtual IP unreachable on %(port)s", port=name),
+            CauseKind.NO_REFERENCE: Sentence("no answer from any reference address"),
+            CauseKind.DATABASE: Sentence("database unavailable"),
+            CauseKind.DISK: Sentence("disk nearly full"),
+            CauseKind.SERVICE: Sentence("failed check %(name)s", name=name),
+            CauseKind.REFUSED: Sentence("virtual IP rejected by the kernel"),
+            CauseKind.ENSLAVED: Sentence("%(port)s in a bridge or bond", port=name),
+            CauseKind.UNREACHABLE: Sentence("no replies to guests on %(port)s", port=name),
+            CauseKind.NO_UPLINK: Sentence("no way to the internet for guests"),
+        }[cause.kind]
+    )
 
 
 def describe_health_faults(causes: Collection[Cause], plan: Plan | None = None) -> str:
@@ -224,18 +221,10 @@ def describe_health_faults(causes: Collection[Cause], plan: Plan | None = None) 
     """
 
     def describe(cause: Cause) -> str:
-        if cause == UPLINK_DOWN:
-            return Sentence("no cable or carrier on the uplink")
-        if cause == DISK_FULL:
-            return Sentence("no room for the database")
-        if cause == NOT_FORWARDING:
-            return Sentence("IP forwarding switched off")
-        if cause == WEB_APP_DOWN:
-            return Sentence("no answer from the web app")
         checked = cause.kind is CauseKind.SERVICE
         names = () if plan is None else plan.checks if checked else plan.ports + plan.further_ports
         number = f"{cause.port + 1}" if checked else Sentence("interface %(number)s", number=cause.port + 1)
-        return _describe_cause(cause.kind, names[cause.port] if cause.port < len(names) else number)
+        return _describe_cause(cause, names[cause.port] if cause.port < len(names) else number)
 
     return join_sentences(map(describe, sorted(causes)), ", ") or Sentence("no faults")
 

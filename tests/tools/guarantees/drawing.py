@@ -9,7 +9,7 @@ from flask_hsmx_cluster.core.decision.bounds import (
     addresses_gone_after_s,
     last_probe_timeout_s,
     message_transit_delay,
-    probe_round_duration_s,
+    probe_round_delay,
     probing_delay_after_lease_expiry,
     silence_detection_delay,
 )
@@ -91,7 +91,7 @@ def draw_power_off(site: Site, top: int) -> Panel:
     """Draw a power loss: A dies right after a heartbeat, and B probes and claims."""
     timing = site.timing
     suspects = silence_detection_delay(site).seconds
-    claims = suspects + probe_round_duration_s(site)
+    claims = suspects + probe_round_delay(site).seconds
     panel = Panel(top, "Power off, through a switch", -0.05, claims + 0.06)
     panel.draw_bar(0, -0.05, 0.0, "holds", "has the address")
     panel.draw_bar(1, suspects, claims, "waits", f"{timing.round_probes} probes", below=True)
@@ -115,7 +115,7 @@ def draw_agent_death(site: Site, top: int) -> Panel:
     panel.draw_bar(0, -0.2, lease, "holds", "has the address, by its lease")
     panel.draw_bar(0, lease, late, "waits", "the kernel may be late")
     panel.draw_bar(
-        1, suspects + probe_round_duration_s(site), claims, "waits", "holding: the address still answers", below=True
+        1, suspects + probe_round_delay(site).seconds, claims, "waits", "holding: the address still answers", below=True
     )
     panel.draw_ticks(
         1, [suspects, *(at * 0.5 for at in range(1, int(lease / 0.5))), lease, late + last_probe_timeout_s(site)]
