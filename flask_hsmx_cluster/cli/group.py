@@ -9,7 +9,7 @@ import click
 from flask import current_app
 from flask.cli import AppGroup, ScriptInfo
 
-from ..core.cli.base import APP_VARIABLES, COMMANDS, HELP_POSITIONS, HelpSection, get_login_name, print_error
+from ..core.cli.base import COMMANDS, HELP_POSITIONS, WEB_APP, HelpSection, get_login_name, print_error
 from ..core.rpc import user
 from ..entry_point import HELP, NAME
 from ..errors import ClusterError
@@ -22,7 +22,7 @@ class _ClusterGroup(AppGroup):
     def invoke(self, ctx: click.Context) -> Any:
         info = ctx.ensure_object(ScriptInfo)
         info.load_app = partial(host_app.load, info.load_app)  # type: ignore[method-assign]
-        ctx.meta[APP_VARIABLES] = lambda: host_app.get_web_app().read_environment()
+        ctx.meta[WEB_APP] = host_app.get_web_app
         try:
             with user.act_as(get_login_name()):
                 return super().invoke(ctx)

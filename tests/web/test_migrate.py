@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pwd
 import shlex
+import sys
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,10 @@ from flask_hsmx_cluster.core.node.api import FailOver
 from flask_hsmx_cluster.core.rpc.request import ControlRequest
 from flask_hsmx_cluster.core.values import Json
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
+from flask_hsmx_cluster.installation import host_app
+from flask_hsmx_cluster.installation.web_app import WebApp
 from flask_hsmx_cluster.replication.migration import cli
+from flask_hsmx_cluster.replication.migration.directory import choose_directory
 
 from .calls import run
 
@@ -87,6 +91,40 @@ def test_invalid_migrate_arguments_are_refused_before_database_writes_are_paused
     result = run(app, "migrate", *options, "--", "true")
     assert message in result.output
     assert (result.exit_code, steps.calls) == (1, [])
+
+
+def test_migration_runs_in_the_apps_directory_unless_the_caller_is_in_a_release(
+    app: Flask, steps: Agent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(host_app, "get_web_app", lambda: WebApp(directory="/usr"))
+    monkeypatch.chdir(tmp_path)
+    assert migrate(app, '[ "$(pwd)" = /usr ]').exit_code == 0
+    (tmp_path / "migrations").mkdir()
+    assert migrate(app, f'[ "$(pwd)" = {tmp_path} ]').exit_code == 0
+
+
+def test_missing_program_pauses_no_writes(app: Flask, steps: Agent) -> None:
+    result = run(app, "migrate", "--user", APP_USER.pw_name, "--", "./missing")
+    assert "./missing was not found" in result.output
+    assert (result.exit_code, steps.calls) == (1, [])
+
+
+def test_alembic_is_asked_whether_it_finds_its_migrations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "alembic.ini").write_text("[alembic]\nscript_location = history\n")
+    with pytest.raises(RequestRefused, match=f"cannot work in {tmp_path}: Path doesn't exist"):
+        choose_directory([sys.executable, "-m", "alembic", "upgrade", "head"], {"env": {}}, "")
+
+
+def test_app_that_fails_on_the_old_schema_is_migrated_where_its_migrations_are(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "history").mkdir()
+    (flask := tmp_path / "flask").write_text("""#!/bin/sh
+        [ "$2" = heads ] && [ -d "$4" ] && echo "no such column" || echo "Path doesn't exist"; exit 1""")
+    flask.chmod(0o755)
+    assert choose_directory([str(flask), "db", "upgrade", "r2", "-d", "history"], {"env": {}}, "/") == str(tmp_path)
 
 
 @pytest.mark.parametrize(("mode", "changed"), [("lead", False), ("follow", True), ("in_place", True)])

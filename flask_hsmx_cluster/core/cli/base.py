@@ -50,8 +50,8 @@ AS_APP_KEY = "hsmx_cluster.as_app"
 #: The commands of ``flask cluster`` by name, and the place of each in ``--help``. Each command registers itself here.
 COMMANDS: dict[str, click.Command] = {}
 HELP_POSITIONS: dict[str, tuple[HelpSection, int]] = {}
-#: The key in ``Context.meta`` of a function that returns the variables which the web server gives the app.
-APP_VARIABLES = "hsmx_cluster.app_variables"
+#: The key in ``Context.meta`` of a function that returns the ``WebApp``: how the web server runs the app.
+WEB_APP = "hsmx_cluster.web_app"
 
 
 class Output:

@@ -10,12 +10,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from typing import Final, TypedDict, Unpack
+from contextlib import contextmanager, nullcontext, suppress
+from typing import Final, Unpack
 
 import click
 
-from ...core.cli.base import APP_VARIABLES, HelpSection, Output, command, echo, send
+from ...core.cli.base import WEB_APP, HelpSection, Output, command, echo, send
 from ...core.linux.clock import boot_time_s
 from ...core.linux.interpreter import stop_process
 from ...core.node.api import FailOver, GetStatus, SetMaintenance
@@ -23,6 +23,7 @@ from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
 from ..api import STATUS, CopyOrResyncStatus
 from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 from .api import RunMigrationStep, Step, StepResult
+from .directory import PopenArguments, choose_directory
 
 #: How long a refused failover is retried, in seconds. The restarted web app may need a while.
 FAILOVER_TIMEOUT_S: Final = 60.0
@@ -44,15 +45,6 @@ class _ProgramFailed(RequestRefused):
     """A program has ended with an error."""
 
 
-class _PopenUserArguments(TypedDict, total=False):
-    """The arguments of ``Popen`` that run a program as the app's user."""
-
-    user: int
-    group: int
-    extra_groups: list[int]
-    env: dict[str, str]
-
-
 @command(HelpSection.DATA, order=50)
 @click.option("--user", metavar="NAME", help="The app's system user, who runs PROGRAM. Root must name one.")
 @click.option(
@@ -71,9 +63,14 @@ def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: 
     database, for example: -- flask db upgrade
     """
     account = _resolve_app_user_arguments(user)
-    if os.geteuid() == 0:  # without them, the program could migrate another database than the web app's
-        account["env"] = {**click.get_current_context().meta[APP_VARIABLES](), **account["env"]}
     commands = [_split_command(restart) for restart in restarts]
+    app_directory = ""
+    with nullcontext() if os.geteuid() == 0 else suppress(ClusterError):  # only root may be able to read the unit
+        web = click.get_current_context().meta[WEB_APP]()
+        app_directory = web.directory
+    if os.geteuid() == 0:  # without them, the program could migrate another database than the web app's
+        account["env"] = {**web.read_environment(), **account["env"]}
+    account["cwd"] = choose_directory(program, account, app_directory)
     migration = Migration(in_place)
     with _treat_termination_as_interrupt():
         outcome = migration.apply(program, account, commands)
@@ -94,7 +91,7 @@ class Migration:
         self._maintenance_left_s = 0.0  # of the maintenance that was ended for the takeover
 
     def apply(
-        self, program: Sequence[str], account: _PopenUserArguments, restarts: Sequence[Sequence[str]]
+        self, program: Sequence[str], account: PopenArguments, restarts: Sequence[Sequence[str]]
     ) -> StepResult | None:
         """Migrate, start the new firmware, and fail over or resync. Return None if no database is shared."""
         plan = send(RunMigrationStep(step="begin", ticket=self._ticket, in_place=self._in_place))
@@ -106,7 +103,7 @@ class Migration:
         self._in_progress = True
         self._renewed_at = boot_time_s()
         try:
-            ticketed: _PopenUserArguments = {
+            ticketed: PopenArguments = {
                 **account,
                 "env": self._build_migration_session_environment(account["env"]),
             }
@@ -131,7 +128,7 @@ class Migration:
             _wait_for_resync()
         return outcome
 
-    def _run_migration(self, program: Sequence[str], account: _PopenUserArguments, may_set_rows_aside: bool) -> None:
+    def _run_migration(self, program: Sequence[str], account: PopenArguments, may_set_rows_aside: bool) -> None:
         try:
             self._run(program, **account)
         except _ProgramFailed as failure:
@@ -192,7 +189,7 @@ class Migration:
         for program in programs:
             self._run(program)
 
-    def _run(self, program: Sequence[str], **account: Unpack[_PopenUserArguments]) -> None:
+    def _run(self, program: Sequence[str], **account: Unpack[PopenArguments]) -> None:
         """Run a program to its end. Its output goes to the error output, so that ``--json`` stays readable."""
         try:
             process = subprocess.Popen(program, stdout=sys.__stderr__, **account)
@@ -234,7 +231,7 @@ class Migration:
             echo(f"Maintenance is off: {error.message} Run `flask cluster maintenance on` here.", err=True)
 
 
-def _resolve_app_user_arguments(user: str | None) -> _PopenUserArguments:
+def _resolve_app_user_arguments(user: str | None) -> PopenArguments:
     """Return the arguments of ``Popen`` that run a program as the app's user.
 
     :raises ConfigError: that would be root, or a user that this one cannot become.

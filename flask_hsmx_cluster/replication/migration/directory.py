@@ -1,0 +1,84 @@
+"""Finds the directory in which the host's migration program can work, before the pair's writes are paused."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+import subprocess
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Final, TypedDict
+
+from ...errors import RequestRefused, cause_of
+
+#: How long the app may take to list its migrations, in seconds.
+LIST_TIMEOUT_S: Final = 30.0
+#: What Flask and Alembic say if they cannot find the app or its migrations. Any other failure may be the old schema's.
+_NOT_FOUND: Final = re.compile(
+    r"(?:Could not locate a Flask|Error: Could not import|No such command 'db'|Path doesn't exist|No config file"
+    r"|No 'script_location').*?(?=\.?$|\. )",
+    re.MULTILINE,
+)
+#: An app may migrate as it starts. If it overrides the options, the second variable keeps it out of the database.
+_READ_ONLY: Final = {"PGOPTIONS": "-c default_transaction_read_only=on", "PGTARGETSESSIONATTRS": "read-only"}
+
+
+class PopenArguments(TypedDict, total=False):
+    """The arguments of ``Popen`` that run a program as the app."""
+
+    user: int
+    group: int
+    extra_groups: list[int]
+    env: dict[str, str]
+    cwd: str
+
+
+def choose_directory(program: Sequence[str], account: PopenArguments, app_directory: str) -> str:
+    """Return the app's directory or the caller's. The latter comes first if it seems to hold the release.
+
+    :raises RequestRefused: the program would fail in both.
+    """
+    named = [word for word in program if re.search("[./]", word) and not os.path.isabs(word)]
+    directories = [app_directory or os.getcwd(), os.getcwd()]
+    if any(map(os.path.exists, ("migrations", "alembic.ini", *named))):
+        directories.reverse()
+    failures = []
+    for directory in dict.fromkeys(directories):
+        if not (obstacle := _find_obstacle(program, {**account, "cwd": directory})):
+            return directory
+        failures.append(f"`{shlex.join(program)}` cannot work in {directory}: {obstacle}.")
+    raise RequestRefused(
+        " ".join(failures), "Nothing was changed. Run the command in the app's directory, with its PATH and FLASK_APP."
+    )
+
+
+def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | None:
+    executable = os.path.join(account["cwd"], program[0]) if "/" in program[0] else program[0]
+    if not shutil.which(executable, path=account["env"].get("PATH")):
+        return f"{program[0]} was not found"
+    if not (listing := _build_listing_command(program)):
+        return None
+    account = {**account, "env": account["env"] | _READ_ONLY}
+    try:
+        done = subprocess.run(listing, input=b"", capture_output=True, timeout=LIST_TIMEOUT_S, check=False, **account)
+    except subprocess.TimeoutExpired:
+        return None
+    except OSError as error:
+        return cause_of(error)
+    said = _NOT_FOUND.search((done.stderr + done.stdout).decode(errors="replace"))
+    return said[0] if said and done.returncode else None
+
+
+def _build_listing_command(program: Sequence[str]) -> list[str] | None:
+    """Return the command of Flask-Migrate or Alembic that only lists a program's migrations. Others have none."""
+    for place, word in enumerate(program):
+        if word in ("upgrade", "downgrade") and {"flask", "alembic"} & set(map(os.path.basename, program[:place])):
+            folder = [
+                each
+                for before, each in pairwise(program[place:])
+                if each.startswith(("-d", "--directory")) or before in ("-d", "--directory")
+            ]
+            return [*program[:place], "heads", *folder]
+    return None
