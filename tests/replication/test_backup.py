@@ -346,7 +346,7 @@ def test_dump_of_any_format_restores_and_none_of_its_sql_runs(gateways: TwoGatew
     for form in ("custom", "tar", "directory", "plain"):
         path = dump(b, file.with_name(form), f"--format={form}", "--clean", "--encoding=LATIN1")
         if form == "plain":
-            path.write_bytes(path.read_bytes() + b"DELETE FROM public.licence;\n")
+            path.write_bytes(path.read_bytes().replace(b"\n", b"\r\n") + b"DELETE FROM public.licence;\n")
         a.execute(CHANGES)
         assert not restore(a, path).notes
         assert read(a, (*SHARED, "licence")) == before
@@ -365,6 +365,8 @@ def test_dump_that_is_incomplete_or_has_inserts_changes_nothing(gateways: TwoGat
         (plain[: plain.index(b"SELECT pg_catalog.setval('public")], "cut off"),
         (gzip.compress(plain)[:-4], "cut off"),
         (plain * 2, "several dumps"),
+        (plain[: plain.index(b"\n\\.\n", plain.index(b"\tsecond")) + 3], "cut off"),
+        (b"PGDMP\x01\x63" + custom[7:], "newer pg_dump"),
     ]
     for options, reason in (
         ("--inserts", "--inserts"),
@@ -492,6 +494,21 @@ def test_root_restores_as_the_owner_and_runs_none_of_the_hosts_code_as_superuser
     assert a.execute("SELECT nextval('voucher_id_seq')") == [(3,)]
     assert read_definitions(a) == definitions
     wait_until(lambda: not a.execute("SELECT 1 FROM pg_proc WHERE proname ^@ 'hsmx_restore'"))
+
+
+def test_ordinary_role_writes_the_tables_that_only_a_superuser_could(gateways: TwoGateways, file: Path) -> None:
+    a, b = gateways.a, gateways.b
+    back_up(a, file)
+    before = read(a, (*SHARED, *LOCAL)), read(b)
+    a.execute(f"""{CHANGES}; DELETE FROM licence; REASSIGN OWNED BY {OWNER} TO postgres;
+        ALTER TABLE licence ENABLE ROW LEVEL SECURITY, ADD CHECK (current_user <> 'postgres')""")
+    definitions = read_definitions(a), a.execute("TABLE pg_roles")
+
+    restore(a, file, local=True, as_root=True)
+    gateways.settle(a, b)
+
+    assert (read(a, (*SHARED, *LOCAL)), read(b)) == before
+    assert (read_definitions(a), a.execute("TABLE pg_roles")) == definitions
 
 
 @pytest.mark.parametrize("awaited", ["undeclared", "alembic_version"], ids=["after its lock", "before its lock"])

@@ -17,11 +17,24 @@ from typing import IO, Final, cast
 from ...errors import RequestRefused
 from .archive import verify_backup
 from .login import Login, Member
-from .script import HEADING
 
 #: What precedes a custom archive is skipped: an app may have printed lines before ``backup -`` began.
 _FORMAT: Final = re.compile(
-    rb"\A(?P<gzip>\x1f\x8b)|\A(?P<tar>toc\.dat\0)|\A[^\0]*?(?:(?P<custom>PGDMP\x01)|(?P<plain>%s))" % HEADING
+    rb"\A(?P<gzip>\x1f\x8b)|\A(?P<tar>toc\.dat\0)"
+    rb"|\A[^\0]*?(?:(?P<custom>PGDMP\x01)|(?P<plain>-- PostgreSQL database dump\r*\n))"
+)
+_GZIP: Final = b"\x1f\x8b"
+#: How a file begins that may have a dump inside, what it is, and the command that gets the dump out.
+_WRAPPINGS: Final = (
+    (_GZIP, "compressed twice with gzip", "gzip -dc FILE >DUMP"),
+    (rb"\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18", "compressed with zstd", "zstd -dc FILE >DUMP"),
+    (rb"\xfd7zXZ|\x5d\0\0", "compressed with xz", "xz -dc FILE >DUMP"),
+    (rb"BZh", "compressed with bzip2", "bzip2 -dc FILE >DUMP"),
+    (rb"\x04\x22\x4d\x18", "compressed with lz4", "lz4 -dc FILE >DUMP"),
+    (rb"PK\x03\x04", "a zip archive", "unzip FILE"),
+    (rb"7z\xbc\xaf", "a 7z archive", "7z x FILE"),
+    (rb"(?s)(?!toc\.dat\0).{256}\0ustar", "a tar archive that pg_dump has not written", "tar -xf FILE"),
+    (rb"\xff\xfe|\xfe\xff|-\0-\0", "in the encoding UTF-16", "iconv -f UTF-16 -t UTF-8 FILE >DUMP"),
 )
 _HEAD_BYTES: Final = 1024 * 1024
 _END_OF_TAR: Final = bytes(1024)
@@ -50,8 +63,10 @@ def open_script(login: Login, path: Path | None) -> Iterator[tuple[IO[bytes], Me
 def _open_file(login: Login, file: IO[bytes], stack: ExitStack) -> tuple[IO[bytes], Member | None]:
     is_gzipped = isinstance(file, gzip.GzipFile)
     head = file.read(_HEAD_BYTES)
+    if is_gzipped or not head.startswith(_GZIP):
+        _refuse_wrapping(head)
     match = _FORMAT.match(head)
-    if match is None or (match["gzip"] and is_gzipped):
+    if match is None:
         raise RequestRefused(
             "The file is not a dump of PostgreSQL." if head else "The file is empty.",
             "Nothing was changed. Use what `backup` or pg_dump has written, as it is or gzipped.",
@@ -74,6 +89,12 @@ def _open_file(login: Login, file: IO[bytes], stack: ExitStack) -> tuple[IO[byte
     origin = verify_backup(file) if kind == "custom" else None
     os.lseek(file.fileno(), 0, os.SEEK_SET)  # seek() may move only within Python's buffer
     return stack.enter_context(login.run("pg_restore", f"--format={kind}", "--file=-", given=file)), origin
+
+
+def _refuse_wrapping(head: bytes) -> None:
+    for start, what, command in _WRAPPINGS:
+        if re.match(start, head):
+            raise RequestRefused(f"The file is {what}.", f"Nothing was changed. Unpack it first: {command}")
 
 
 def _require_whole_data_files(directory: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import tempfile
@@ -31,6 +32,7 @@ _SETTINGS: Final = {
     "default_transaction_isolation": "read committed",
     "row_security": "off",
     "jit": "off",
+    "constraint_exclusion": "off",  # it would run functions of a CHECK as the owner who validates a foreign key
     # Values are read as pg_dump wrote them, and different values have different texts.
     "DateStyle": "ISO",
     "IntervalStyle": "postgres",
@@ -142,4 +144,10 @@ class Login:
             if process.wait():
                 errors.seek(0)
                 said = " ".join(errors.read(2000).decode(errors="replace").split())
+                if name == "pg_restore" and re.search(r"\(1\.\d+\)", said):  # "unsupported version", in any language
+                    raise RequestRefused(
+                        f"The archive is from a newer pg_dump than this gateway's PostgreSQL: {said}.",
+                        "Nothing was changed. Convert it with the newer version's `pg_restore --file=dump.sql FILE`, "
+                        "and restore dump.sql.",
+                    )
                 raise RequestRefused(f"{name} has failed with status {process.returncode}: {said}")

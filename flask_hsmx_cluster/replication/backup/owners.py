@@ -50,14 +50,30 @@ $$;
 GRANT EXECUTE ON FUNCTION pg_temp.{name} TO PUBLIC
 """
 #: Selects the role with these privileges on all rows of these tables. It is the first table's owner if possible.
-#: A superuser comes last, because the statement may run the host's functions.
+#: A superuser reads only its sequences, because any statement on a table may run the host's functions.
 _ACTOR: Final = """
 SELECT r.oid FROM pg_roles r WHERE r.oid = ANY(%s::oid[]) AND true = ALL (
     SELECT has_table_privilege(r.oid, c.oid, privilege) AND has_schema_privilege(r.oid, relnamespace, 'USAGE')
-        AND (r.oid = relowner OR NOT rolsuper)
-        AND (rolsuper OR rolbypassrls OR NOT relrowsecurity OR r.oid = relowner AND NOT relforcerowsecurity)
+        AND (NOT rolsuper OR r.oid = relowner AND relkind = 'S')
+        AND (rolbypassrls OR NOT relrowsecurity OR r.oid = relowner AND NOT relforcerowsecurity)
     FROM pg_class c, unnest(%s::text[]) AS privilege WHERE c.oid = ANY(%s::oid[]))
 ORDER BY rolsuper, r.oid <> %s::oid, rolname <> current_user, r.oid LIMIT 1
+"""
+#: Selects a superuser, and the superusers' tables and sequences that the app cannot fully use, with their schemas.
+_OUT_OF_REACH: Final = f"""
+SELECT min(relowner), string_agg(c.oid::regclass::text, ', '), string_agg(DISTINCT n.oid::regnamespace::text, ', ')
+FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_roles r ON r.oid = relowner
+WHERE relkind IN ('r', 'p', 'S') AND {HOST_ONLY} AND rolsuper AND (
+    relrowsecurity OR NOT has_schema_privilege(n.oid, 'USAGE') OR false = ANY (
+        SELECT has_table_privilege(c.oid, privilege)
+        FROM pg_catalog.unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) AS privilege))
+HAVING bool_or(relkind <> 'S')
+""".encode()
+#: Of the privileges on a sequence, UPDATE allows nextval(). PostgreSQL skips the two that a sequence cannot have.
+_STAND_IN: Final = """
+CREATE ROLE {role} BYPASSRLS IN ROLE SESSION_USER;
+GRANT USAGE ON SCHEMA {schemas} TO {role};
+GRANT SELECT, INSERT, UPDATE, DELETE ON {relations} TO {role}
 """
 
 
@@ -83,23 +99,43 @@ class Owners:
         return self._run(self._find_actor(tables, ["SELECT"]), query, counts=False)
 
     def borrow(self, superuser: Connection, owners: list[int], cleanup: ExitStack) -> None:
-        """Get the rights of these roles, and of the role that stands in for a superuser."""
+        """Get the rights of these roles, and of the role that applies replicated changes."""
         connection = self.connection
         roles = connection.execute(_ROLES, (owners,)).fetchall()
         if lacking := [name for _, name, has_temporary_tables in roles if not has_temporary_tables]:
             names = sql.Identifier(connection.info.dbname), join_identifiers(lacking)
             superuser.execute(sql.SQL("GRANT TEMP ON DATABASE {} TO {}").format(*names))
             cleanup.callback(superuser.execute, sql.SQL("REVOKE TEMP ON DATABASE {} FROM {}").format(*names))
+        for oid, role, _ in roles:
+            superuser.execute(self._create_runner(oid, role))
+
+    @contextmanager
+    def stand_in_for_superusers(self) -> Iterator[None]:
+        """Let an ordinary role write the tables that only a superuser could. It exists only within the transaction."""
+        found = self.connection.execute(_OUT_OF_REACH).fetchone()
+        if found is None or found[0] not in self._runners:
+            yield
+            return
+        superuser, relations, schemas = found
+        role = f"hsmx_restore_{secrets.token_hex(8)}"
+        self._run(superuser, _STAND_IN.format(role=role, schemas=schemas, relations=relations), counts=True)
+        oid = fetch_first_value(self.connection, "SELECT %s::regrole::oid", role)
+        self._run(superuser, self._create_runner(oid, role).as_string(), counts=True)
+        yield
+        self._run(superuser, f"DROP OWNED BY {role}; DROP ROLE {role}", counts=True)
+
+    def _create_runner(self, oid: int, role: str) -> sql.Composed:
+        """Create a role's function, and return the statement with which a superuser hands it over."""
+        connection = self.connection
         schemas = fetch_first_value(connection, "SELECT current_schemas(false)")
         path = join_identifiers(("pg_catalog", *schemas, "pg_temp"))
-        for oid, role, _ in roles:
-            self._secrets[oid] = secrets.token_bytes()  # a role could alter its own function to learn it
-            digest = hashlib.sha256(self._secrets[oid]).hexdigest()
-            name = f"hsmx_restore_{secrets.token_hex(8)}"
-            connection.execute(sql.SQL(_RUNNER).format(name=sql.Identifier(name), path=path, digest=digest))
-            schema = fetch_first_value(connection, "SELECT pg_catalog.pg_my_temp_schema()::pg_catalog.regnamespace")
-            self._runners[oid] = runner = sql.Identifier(schema, name)
-            superuser.execute(sql.SQL("ALTER FUNCTION {} OWNER TO {}").format(runner, sql.Identifier(role)))
+        self._secrets[oid] = secrets.token_bytes()  # a role could alter its own function to learn it
+        digest = hashlib.sha256(self._secrets[oid]).hexdigest()
+        name = f"hsmx_restore_{secrets.token_hex(8)}"
+        connection.execute(sql.SQL(_RUNNER).format(name=sql.Identifier(name), path=path, digest=digest))
+        schema = fetch_first_value(connection, "SELECT pg_catalog.pg_my_temp_schema()::pg_catalog.regnamespace")
+        self._runners[oid] = sql.Identifier(schema, name)
+        return sql.SQL("ALTER FUNCTION {} OWNER TO {}").format(self._runners[oid], sql.Identifier(role))
 
     def _find_owner(self, table: int) -> int | None:
         query = "SELECT relowner FROM pg_class WHERE oid = %s::oid"

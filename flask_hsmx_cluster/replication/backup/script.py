@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple
+from functools import partial
+from typing import IO, Final, NamedTuple
 
 from ...errors import RequestRefused
 from ..postgres.catalog import Name
 
-HEADING: Final = b"-- PostgreSQL database dump\n"
+#: A statement is held in memory. A long row is passed on in pieces, up to PostgreSQL's own limit.
+MAX_STATEMENT_BYTES: Final = 16 * 2**20
+MAX_ROW_BYTES: Final = 2**30
+_HEADING: Final = b"-- PostgreSQL database dump\n"
 _ENDING: Final = b"-- PostgreSQL database dump complete\n"
 _END_OF_ROWS: Final = b"\\.\n"
 #: Matches the start of a comment or of a quoted text. Such a text ends as it begins.
 _OPENING: Final = re.compile(rb"""--|['"]|\$\w*\$""")
-_IDENTIFIER: Final = r'(?:"(?:[^"]|"")+"|\w+)'
+_IDENTIFIER: Final = r'(?:(?:"[^"]*")+|\w+)'
 _NAME: Final = rf"({_IDENTIFIER}\.{_IDENTIFIER})".encode()
 _COPY: Final = re.compile(rb"COPY %s (.*) FROM stdin;" % _NAME, re.DOTALL)
 _CREATE: Final = re.compile(rb"CREATE (?:UNLOGGED )?TABLE %s" % _NAME)
@@ -25,7 +29,7 @@ _ENCODING: Final = re.compile(rb"SET client_encoding = '(\w+)';")
 
 
 class TableData(NamedTuple):
-    """The rows of a table, in COPY's text format."""
+    """The rows of a table, in COPY's text format. A long one comes in pieces."""
 
     name: Name
     columns: list[str]
@@ -38,7 +42,7 @@ class Script:
     :param decode: turns bytes into text, given PostgreSQL's name of their encoding.
     """
 
-    def __init__(self, lines: Iterator[bytes], decode: Callable[[bytes, str], str]) -> None:
+    def __init__(self, file: IO[bytes], decode: Callable[[bytes, str], str]) -> None:
         self.encoding = "UTF8"
         #: The last number of each sequence that had issued one.
         self.last_numbers: dict[Name, int] = {}
@@ -46,14 +50,16 @@ class Script:
         self.parents: dict[Name, Name | None] = {}
         #: The partitions of each partitioned table that the script creates.
         self.partitions: dict[Name, list[Name]] = {}
-        self._lines = lines
+        pieces = iter(partial(file.readline, 2 * MAX_STATEMENT_BYTES), b"")
+        # COPY escapes a value's carriage returns, so any other is from Windows' line ends.
+        self._lines = (piece.replace(b"\r", b"") for piece in pieces)
         self._decode = decode
 
     def read_tables(self) -> Iterator[TableData]:
         """Yield each table's data. The caller need not read the rows.
 
         :raises EOFError: the script is cut off.
-        :raises RequestRefused: the script has INSERT statements, or several dumps.
+        :raises RequestRefused: the script has INSERT statements, an overlong line, or several dumps.
         """
         for statement in self._read_statements():
             if match := _COPY.match(statement):
@@ -87,19 +93,20 @@ class Script:
 
     def _read_statements(self) -> Iterator[bytes]:
         """Yield whole statements, so that no line of a function's body or of a comment is taken for one."""
-        if HEADING not in self._lines:
+        if _HEADING not in self._lines:
             raise EOFError
         awaited = {_ENDING}
-        statement: list[bytes] = []
+        statement = bytearray()
         quote = b""
         for line in self._lines:
+            _require_at_most(MAX_STATEMENT_BYTES, len(statement) + len(line))
             if statement or not line.startswith((b"--", b"\\", b"\n")):
-                statement.append(line)
+                statement += line
                 quote = _find_open_quote(line, quote)
                 if not quote and line.endswith(b";\n"):
-                    yield b"".join(statement)
+                    yield bytes(statement)
                     statement.clear()
-            elif line == HEADING:
+            elif line == _HEADING:
                 raise RequestRefused(
                     "The file holds several dumps.", "Nothing was changed. Use one dump of the app's database."
                 )
@@ -111,11 +118,13 @@ class Script:
             raise EOFError
 
     def _read_rows(self) -> Iterator[bytes]:
-        for line in self._lines:
-            if line == _END_OF_ROWS:
+        begun = 0  # the bytes of an unfinished row
+        for piece in self._lines:
+            if piece == _END_OF_ROWS and not begun:
                 return
-            if line.endswith(b"\n"):
-                yield line
+            begun = 0 if piece.endswith(b"\n") else begun + len(piece)
+            _require_at_most(MAX_ROW_BYTES, begun)
+            yield piece
         raise EOFError
 
     def _parse_name(self, text: bytes) -> Name:
@@ -125,6 +134,14 @@ class Script:
     def _parse_identifiers(self, text: bytes) -> list[str]:
         names = re.findall(_IDENTIFIER, self._decode(text, self.encoding))
         return [name[1:-1].replace('""', '"') if name[0] == '"' else name for name in names]
+
+
+def _require_at_most(limit: int, size: int) -> None:
+    if size > limit:
+        raise RequestRefused(
+            f"A line or statement of the dump is too long: it has more than {limit:,} bytes.",
+            "Nothing was changed. The dump is damaged, or was taken with --inserts. Use another backup.",
+        )
 
 
 def _find_open_quote(line: bytes, quote: bytes) -> bytes:

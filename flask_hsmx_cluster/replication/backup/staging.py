@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import Final
+from typing import IO, Final
 
 from psycopg import sql
 
@@ -46,7 +46,7 @@ class Staging:
     """
 
     def __init__(
-        self, owners: Owners, lines: Iterator[bytes], tables: Sequence[SharedTable], scope: Scope, local: bool
+        self, owners: Owners, lines: IO[bytes], tables: Sequence[SharedTable], scope: Scope, local: bool
     ) -> None:
         self.script = Script(lines, partial(fetch_first_value, owners.connection, "SELECT convert_from(%s, %s)"))
         #: Where the dump was taken, if it has the cluster's tables.
