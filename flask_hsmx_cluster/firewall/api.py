@@ -27,8 +27,8 @@ class FirewallReport(TypedDict):
     firmware: str
     peer_firmware: str  #: empty if the peer's firmware version is unknown
     findings: list[FindingJson]
-    closes: bool | None  #: whether the kernel's rules block anything; None if they cannot be read
-    table: Literal["off", "kept", "waits"]  #: the state of the agent's own nftables table
+    closes: bool | None  #: whether the kernel's rules block any traffic; None if they cannot be read
+    table: Literal["off", "kept", "waits"]  #: the agent's own table is not wanted, installed, or not yet installed
 
 
 class FirewallQuery(Arguments):

@@ -41,12 +41,15 @@ MAX_FILE_SIZE = 4 * MAX_LIST
 #: Maximum number of errors that are reported for one list.
 MAX_REPORTED = 10
 #: Lines to skip: comments, horizontal rules, empty rows, code fences, and Excel's separator hint.
+#: Examples: "# printers", "|---|---|", ";;;", "sep=;".
 _IGNORED = re.compile(r'"?#.*|[ ,;|:"=+-]*|```\w*|"?sep=.?"?')
 #: After these words an address is part of the note: "NAT for 10.1.0.5", "was 10.0.0.3".
 _REFERS = re.compile(r"(\b(for|of|was|nat)|\b(?!up )[a-z]\w* (?P<leads>to|->))\W*$", re.IGNORECASE)
 #: Matches a word that looks like a port name. A note that begins with it may name a port that this gateway lacks.
+#: Examples: "eth0.5", "enp3s0", "vlan20".
 _LIKE_A_PORT = re.compile(r"(eth|en[ops]|[vw]?lan|wan|dmz|br|bond|sync|back)[0-9][\w.]*", re.I)
 #: Matches the start of a note that may really be a range's end, a piece of an address, or a hexadecimal netmask.
+#: Examples: "through 9", "255. 255.255.0", "0.0.8", "ffffff00".
 _LIKE_A_PIECE = re.compile(
     r"(([-–—~+&.:>→]+|to|and|bis|thru|through|until|à|tot|t/m) ?\.?([0-9]{1,3}|[0-9a-f]{1,2}|[0-9][0-9a-f]{2,3}(?<!\d))"
     r"|255\. ?255\S*"
@@ -54,6 +57,7 @@ _LIKE_A_PIECE = re.compile(
     re.I,
 )
 #: A number at the beginning of a note, or set apart at its end, may be a prefix length.
+#: Examples: "24 printer", "prefix: 24", "(24)", "printer, 24".
 _LIKE_A_LENGTH = re.compile(
     r"^(?:(?:subnet|pr.fi[xj]e?|m.s[kq]\w*|len|length|bits)[ :=]+|[(\[∕⁄])?([0-9]{1,3})(?:\.0|-?bits?)?(?:$|[ ,;)\]])"
     r"|\D(?:,| /) ([0-9]{1,3}) ?(?:$|,)",

@@ -9,7 +9,7 @@ import math
 from collections import Counter
 from collections.abc import Collection
 
-from ..core.health.alarm_journal import QUIET_S
+from ..core.health.alarm_journal import SAME_FAULT_S
 from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from ..core.health.status import VerdictState, VerdictStatus
 from ..core.health.verdict import HEADLINES, is_cause_upstream
@@ -65,7 +65,7 @@ class VerdictTracker:
         if state not in _ONLINE and identify(verdict["alarm"] or "").kind.name in _CAUSES_OF_TRIALS:
             # A dead line shows long before its trial. Other outages upstream get theirs before a message is due.
             is_known = state == "offline" and is_cause_upstream(verdict) and role_s > SETTLE_S
-            if now - self._doubted_at >= QUIET_S and not is_known:
+            if now - self._doubted_at >= SAME_FAULT_S and not is_known:
                 self._trial_ends_at = now + SETTLE_S
             self._doubted_at = now
         if state == self.state:
@@ -89,7 +89,7 @@ class VerdictTracker:
 
     def holds_good_news(self, now: float) -> bool:
         """Return whether an all-clear must wait, because the verdict flaps."""
-        is_flapping = self._losses[self.state] >= FLAPPING_LOSSES and now - self._changed_at < QUIET_S
+        is_flapping = self._losses[self.state] >= FLAPPING_LOSSES and now - self._changed_at < SAME_FAULT_S
         return is_flapping and _is_worse(self.told, self.state)
 
     def is_notice_due(self, now: float, has_message: bool) -> bool:

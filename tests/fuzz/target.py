@@ -26,11 +26,11 @@ class InvariantViolated(AssertionError):
 class Target(ABC):
     """An interface of the product that receives fuzzed input.
 
-    :cvar name: as in the bench's cases.
-    :cvar longest: bytes of an input.
-    :cvar words: what a mutated input is likely to need.
-    :cvar is_json: inputs are JSON, mutated as a tree too.
-    :cvar max_time_s: one input may take so long, s of processor time.
+    :cvar name: the name of its case in the benchmark.
+    :cvar longest: the maximum size of an input, in bytes.
+    :cvar words: the fuzzer's dictionary.
+    :cvar is_json: True if inputs are JSON. Their structure is then mutated too.
+    :cvar max_time_s: the processor seconds allowed for each input.
     """
 
     name: ClassVar[str]

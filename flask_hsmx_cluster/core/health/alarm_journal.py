@@ -17,7 +17,7 @@ log = logging.getLogger(__name__)
 #: The kind of an alarm's events is this prefix and the alarm's key. The event of its end has the severity ``info``.
 EVENT_PREFIX = "alarm_"
 #: An alarm that returns within this many seconds is taken for one lasting fault. It ends once it stays away as long.
-QUIET_S = 120.0
+SAME_FAULT_S = 120.0
 
 
 @dataclass
@@ -60,7 +60,7 @@ class AlarmJournal:
         key = alarm["key"]
         with self._lock:
             if key not in self._open:
-                self._open[key] = _Entry(alarm["text"], "", now - self._ended_at.pop(key, -math.inf) < QUIET_S)
+                self._open[key] = _Entry(alarm["text"], "", now - self._ended_at.pop(key, -math.inf) < SAME_FAULT_S)
             entry = self._open[key]
             entry.absent_since = math.inf
             if entry.severity not in (alarm["severity"], "critical"):
@@ -80,8 +80,8 @@ class AlarmJournal:
     def end_quiet_alarms(self, now: float) -> None:
         """Record the end of each open alarm that has stayed away."""
         with self._lock:
-            for key in [key for key, entry in self._open.items() if now - entry.absent_since >= QUIET_S]:
-                self._end(key, Sentence("It has not been seen for %(seconds)s s.", seconds=f"{QUIET_S:.0f}"))
+            for key in [key for key, entry in self._open.items() if now - entry.absent_since >= SAME_FAULT_S]:
+                self._end(key, Sentence("It has not been seen for %(seconds)s s.", seconds=f"{SAME_FAULT_S:.0f}"))
 
     def write_to_log(self, alarms: Iterable[AlarmJson]) -> None:
         """Log those of these raised alarms that are new to the log, or have become critical."""

@@ -1,8 +1,7 @@
 """The agent's jobs, under one APScheduler: the heartbeat without a trigger, periodic ones that re-arm themselves.
 
-An interval trigger follows the wall clock: a step of -5 s gave 5.1 s of silence, one of +10 days kept it busy
-for more than 10 s (measured with APScheduler 3.11). So a periodic job asks for its next run when it ends, and all
-are re-armed after a step of the clock.
+An interval trigger follows the wall clock. A step back would silence it, and a step forward would keep it busy. So a
+periodic job asks for its next run when it ends, and all are re-armed after a step of the clock.
 
 APScheduler counts a run as ended a moment after the job has asked for the next one. Its ``max_instances`` would drop
 that next run, so this module keeps a job from running twice at once.

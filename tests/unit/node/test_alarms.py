@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from flask_hsmx_cluster.core.health.alarm_journal import QUIET_S, AlarmJournal
+from flask_hsmx_cluster.core.health.alarm_journal import SAME_FAULT_S, AlarmJournal
 from flask_hsmx_cluster.core.health.alarm_kinds import KINDS, identify
 from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
@@ -104,7 +104,7 @@ def test_an_alarm_that_comes_and_goes_is_recorded_and_logged_as_one_lasting_faul
         assert (site.hold(20, DISK), site.hold(10)) == (["disk"], []), "the status says what holds now"
     assert site.events() == [START, END, START]
     assert sum(record.levelno >= logging.WARNING for record in caplog.records) == 3
-    site.hold(QUIET_S)
+    site.hold(SAME_FAULT_S)
     assert site.events() == [START, END] * 2
     site.hold(5, DISK)
     site.hold(5)
@@ -123,9 +123,9 @@ def test_an_alarm_has_one_start_and_one_end_across_a_restart(site: Site, outlast
     site.hold(5, DISK)
     site.restart()
     if outlasts_restart:
-        site.hold(2 * QUIET_S, DISK)
+        site.hold(2 * SAME_FAULT_S, DISK)
     assert site.events() == [START]
-    site.hold(1 if outlasts_restart else QUIET_S + 5)
+    site.hold(1 if outlasts_restart else SAME_FAULT_S + 5)
     assert site.events() == [START, END]
 
 
