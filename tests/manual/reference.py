@@ -169,21 +169,28 @@ def describe_option(option: click.Option) -> list[str]:
     return [f"`{as_cell(usage)}`", as_cell(f"{option.help or ''} {default}")]
 
 
-def render_command(path: str, command: click.Command) -> str:
+def render_command(path: str, command: click.Command, explained: dict[tuple[str, str], str]) -> str:
+    """Describe a command. ``explained`` has the first command with each option, to which the later ones link."""
     arguments = [describe_argument(each) for each in command.params if isinstance(each, click.Argument)]
     options = [each for each in command.params if isinstance(each, click.Option) and not each.hidden]
-    rows = [describe_option(option) for option in options if "--json" not in option.opts]
+    rows, links = [], []
+    for usage, meaning in (describe_option(option) for option in options if "--json" not in option.opts):
+        if (first := explained.setdefault((usage, meaning), path)) == path:
+            rows.append([usage, meaning])
+        else:
+            links.append(f"[`{', '.join(re.findall('--[a-z0-9-]+', usage))}`](#{anchor(first)})")
     parts = (
         f"### {path}",
         f"Arguments: `{' '.join(arguments)}`" if arguments else "",
         " ".join((command.help or "").replace("\b", "").split()),
         render_table(["option", "meaning"], rows) if rows else "",
+        f"{'More options' if rows else 'Options'}: {', '.join(links)}" if links else "",
     )
     return "\n\n".join(filter(None, parts))
 
 
 def render_commands() -> str:
-    overview, sections = [], []
+    overview, sections, explained = [], [], {}
     for section in HelpSection:
         names = [name for name, place in HELP_POSITIONS.items() if place[0] is section]
         names.sort(key=lambda name: (HELP_POSITIONS[name][1], name))
@@ -194,7 +201,7 @@ def render_commands() -> str:
             for each in walk_commands(cluster.commands[name], name)
         ]
         overview.append([section.value, ", ".join(f"[{path}](#{anchor(path)})" for path, _command in found)])
-        sections += [f"## {section.value}", *(render_command(*each) for each in found)]
+        sections += [f"## {section.value}", *(render_command(*each, explained) for each in found)]
     return render_page(
         "# Commands",
         """Run `flask cluster COMMAND` on a gateway, as root or as a user who is in `HSMX_CLUSTER_ALLOWED_UIDS` and the

@@ -16,15 +16,14 @@ SHARED = Site(Timing(), data=True, services=True)
 HEAD = """\
 # Decisions
 
-This page is the detail behind [Guarantees](../../../docs/reference/guarantees.md): the
-[decision tables](#decision-tables), the [hard cases](#hard-cases) with their tests, and the
-[steps of each time](#steps-of-each-time). [How it works](../../../docs/how-it-works.md) explains the terms.
+This page is the detail behind [Guarantees](../../../docs/reference/guarantees.md).
 
 ## Decision tables
 
-The tables are made by running `flask_hsmx_cluster/core/decision/` on every combination of evidence. Each combination
+The tables are made by running `flask_hsmx_cluster/core/decision/` on every combination of their columns. Each
 is in exactly one row, and a dash means "any". To *take over* is to make the database writable, start the early
-services, lease the addresses and announce them. Every place in the code that takes or gives up the role is covered.
+services, lease the addresses and announce them. No table has trials, returns, the ranking of faults or the wait of
+a gateway that is behind: see [How it works](../../../docs/how-it-works.md#health).
 """
 
 HARD_CASES_TEXT = """\

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
+from .markdown import render_table
+
 #: The cell text for a column whose value does not affect the outcome.
 ANY = "–"
 
@@ -95,11 +97,11 @@ class Table:
             at for at, column in enumerate(self.columns) if any(len(row.cells[at]) < len(column.values) for row in rows)
         ]
         head = [*(self.columns[at].name for at in kept), self.outcome]
-        lines = [f"| {' | '.join(head)} |", f"| {' | '.join('---' for _ in head)} |"]
+        lines = []
         for row in rows:
             cells = []
             for at in kept:
                 values = [value for value in self.columns[at].values if value in row.cells[at]]
                 cells.append(ANY if len(values) == len(self.columns[at].values) else ", or ".join(values))
-            lines.append(f"| {' | '.join(cells)} | {row.outcome} |")
-        return "\n".join(lines)
+            lines.append([*cells, row.outcome])
+        return render_table(head, lines)
