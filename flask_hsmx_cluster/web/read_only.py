@@ -27,6 +27,7 @@ from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 from werkzeug.routing import RequestRedirect
 
 from ..core.i18n.translate import gettext as _
+from ..core.i18n.translate import language
 from ..core.node.api import GetStatus
 from ..core.web.access import is_own_view
 from ..core.web.layout import render_page
@@ -49,6 +50,7 @@ _REFUSAL = "hsmx_cluster.refusal"
 _ANSWER = "hsmx_cluster.answer"
 #: The key that is true if a view of the host goes on running while its response is sent.
 HOST_STREAM = "hsmx_cluster.host_stream"
+_OWN_LAYOUT = "hsmx_cluster/base.html"
 
 #: Sent with the ``error`` of a refused write that gets its page. This signal is internal.
 refusal_answered = Signal()
@@ -231,7 +233,7 @@ def _build_not_active_error() -> NotActive:
     if status and status["node"]["role"] == "active":
         return NotActive(
             _("This gateway is active, but its database does not accept changes at the moment. Nothing was saved."),
-            _("Wait a few seconds, then try again."),
+            _("Try again later. If this lasts, the cluster's status says why."),
         )
     return NotActive(
         _("This gateway is passive. Shared data can only be changed on the active gateway. Nothing was saved."),
@@ -246,13 +248,23 @@ def _build_http_url(address: str) -> str:
 
 
 def _render_refused_write_page(refused: NotActive) -> str:
-    context = {"error": refused, "_": _, "stylesheet": _find_stylesheet_url()}
-    layout = get_config().base_template
+    is_stranger = _is_stranger()
+    context = {"error": refused, "_": _, "hsmx_stranger": is_stranger, "hsmx_language": language()}
+    stylesheet = "" if is_stranger else _find_stylesheet_url()
+    for layout in [_OWN_LAYOUT] if is_stranger else [get_config().base_template, _OWN_LAYOUT]:
+        try:
+            return render_page("not_active", hsmx_base=layout, stylesheet=stylesheet, **context)
+        except Exception:  # the host's layout and context processors may fail in any way, and may themselves write
+            log.warning("%s cannot be shown around the page of a refused write", layout, exc_info=True)
+    return current_app.jinja_env.get_template("hsmx_cluster/not_saved.html").render(context)
+
+
+def _is_stranger() -> bool:
     try:
-        return render_page("not_active", hsmx_base=layout, **context)
-    except Exception:  # the host's layout may fail in any way, and may itself write
-        log.warning("%s cannot be shown around the page of a refused write", layout, exc_info=True)
-        return render_page("not_active", hsmx_base="hsmx_cluster/base.html", **context)
+        return not state().allows("view")
+    except Exception:  # the host's callable may abort, expect a login, or itself write
+        roll_back()
+        return True
 
 
 def _find_stylesheet_url() -> str:

@@ -6,7 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from flask import Flask, after_this_request
+from flask import Flask, abort, after_this_request
+from jinja2 import DictLoader
 from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 
 from flask_hsmx_cluster import HSMXCluster, signals
@@ -124,7 +125,8 @@ def test_refused_write_page_has_no_link_to_the_active_gateway_if_the_agent_is_do
 
 def test_refused_write_page_has_no_link_on_the_active_gateway(app: Flask, paired: RealAgent) -> None:
     text = host(app, refused()).post("/voucher").text
-    assert "Wait a few seconds" in text
+    assert "Try again later" in text
+    assert "Not the active gateway" not in text
     assert "http://" not in text
 
 
@@ -216,3 +218,23 @@ def test_refused_write_page_finds_its_style_sheet_wherever_the_blueprint_is_regi
     cluster.init_app(app)
     app.register_blueprint(cluster.blueprint, url_prefix="/ha", name="other")
     assert 'href="/ha/static/cluster.css"' in host(app, refused()).post("/voucher").text
+
+
+@pytest.mark.parametrize("permission", [lambda _: False, lambda _: abort(401), lambda _: raise_(refused())])
+@pytest.mark.parametrize("processor", [dict, lambda: abort(401)])
+def test_a_stranger_gets_a_plain_page_with_the_link(
+    make_app: Callable[..., Flask], passive: RealAgent, permission: Any, processor: Any
+) -> None:
+    app = make_app(permission=permission, HSMX_CLUSTER_BASE_TEMPLATE="admin.html")
+    app.jinja_loader = DictLoader({"admin.html": "Menu {% block content %}{% endblock %}"})
+    app.context_processor(processor)
+    answer = host(app, refused()).post("/voucher")
+    assert answer.status_code == 409
+    assert 'href="http://10.0.0.100/"' in answer.text
+    assert [word for word in ("Menu", "gateway", "stylesheet", "seconds") if word in answer.text] == []
+
+
+def test_a_stranger_gets_the_hosts_own_page(make_app: Callable[..., Flask], passive: RealAgent) -> None:
+    app = make_app(permission=lambda _: False)
+    app.jinja_loader = DictLoader({"hsmx_cluster/not_active.html": "Sorry: {{ error.active[0] }}"})
+    assert host(app, refused()).post("/voucher").text == "Sorry: http://10.0.0.100/"
