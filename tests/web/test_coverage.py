@@ -61,7 +61,7 @@ def run(app: Flask, *arguments: str) -> Result:
 def test_replication_coverage_page_lists_each_table_and_field_with_a_reason(make_app: Any, metadata: MetaData) -> None:
     text = make_app(**options(metadata)).test_client().get(PREFIX + "/coverage").text  # no agent runs
     for table in metadata.tables.values():
-        assert f">public.{table.name}</h2>" in text
+        assert f">{table.name}</h2>" in text
         for column in table.columns:
             assert column.name in text
     for expected in (
