@@ -6,7 +6,7 @@ from contextlib import nullcontext
 
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import wall_time
-from ..core.node.cluster import generate_cluster_key
+from ..core.node.cluster import REPEAT_TIMEOUT_S, generate_cluster_key
 from ..core.node.part import AgentCore, AgentPart
 from ..core.rpc.dispatch import handles
 from ..core.settings import revisions
@@ -42,7 +42,7 @@ class CreateHandler(AgentPart):
     @handles(api.CreateCluster)
     def create_cluster(self, request: api.CreateCluster) -> api.PairingCode:
         cluster = self._cluster
-        with cluster.change():
+        with cluster.change(REPEAT_TIMEOUT_S):
             cluster.require_standalone()
             former_id = cluster.node_id
             cluster.reset_cloned_identity()
@@ -59,7 +59,7 @@ class CreateHandler(AgentPart):
                         )
                     ]
                 )
-            report = self._preflight.run(settings, None)
+            report = self._preflight.run(settings, None, {})
             if report.blocking:
                 raise ChecksFailed(report.findings)
             with self._replication.set_up_database_for_new_cluster() if self._replication else nullcontext():

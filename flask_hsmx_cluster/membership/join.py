@@ -13,6 +13,7 @@ from ipaddress import ip_address
 
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence
+from ..core.node.cluster import REPEAT_TIMEOUT_S
 from ..core.node.manager import Manager
 from ..core.node.part import AgentCore, AgentPart
 from ..core.node.peer import Recipient, list_peer_routes
@@ -136,7 +137,7 @@ class JoinManager(AgentPart, Manager):
     def join_cluster(self, request: api.JoinCluster) -> api.JoinResult:
         """Join the other gateway's cluster. A refused join changes neither gateway."""
         ends = parse_link_endpoints(request.ends)
-        with self._cluster.change():
+        with self._cluster.change(REPEAT_TIMEOUT_S):
             client = self._connect(request.address, request.code, ends)
             own = self._describe_this_gateway()
             inviter, settings, is_member = _exchange_gateway_descriptions(client, own, ends)
@@ -162,7 +163,7 @@ class JoinManager(AgentPart, Manager):
     def preview_join(self, request: api.PreviewJoin) -> api.JoinPreview:
         """Compare both gateways' shared data without joining. The pairing code stays valid."""
         ends = parse_link_endpoints(request.ends)
-        with self._cluster.change():
+        with self._cluster.change(REPEAT_TIMEOUT_S):
             client = self._connect(request.address, request.code, ends)
             own_info = self._describe_this_gateway()
             inviter, settings, _member = _exchange_gateway_descriptions(client, own_info, ends)

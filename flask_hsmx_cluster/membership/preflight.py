@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from ..arbiter.manager import ArbiterManager
+from ..core.i18n.sentence import Sentence
 from ..core.node.part import AgentCore, AgentPart
 from ..core.rpc.dispatch import handles
 from ..core.settings.model import Settings, from_dict
 from ..core.settings.revisions import RevisionState
+from ..errors import ClusterError, Finding
 from ..files.preflight import check_files
 from ..firewall.manager import FirewallManager
 from ..interfaces.other_managers import check_other_network_managers, find_managers_for_settings
 from ..network.manager import NetworksManager
 from ..replication.manager import ReplicationManager
 from ..settings import address_conflicts, checks, rules
-from ..settings.api import PreflightReport, RunPreflight
+from ..settings.api import PreflightReport, ReportPorts, RunPreflight
+from ..settings.ports import PortsByNode
 from ..settings.preflight import Report
 from ..settings.sync import fill_in_ids_and_passwords
 from .path_mtu import PathMtuMonitor
@@ -41,13 +44,23 @@ class LocalPreflight(AgentPart):
     @handles(RunPreflight)
     def run_preflight(self, request: RunPreflight) -> PreflightReport:
         settings = self._cluster.settings()
+        peer_ports: PortsByNode = {}
+        unchecked = []
         if request.settings is not None:
             settings = from_dict(
                 fill_in_ids_and_passwords(request.settings, settings, self._cluster.node_id, self._config.node_name)
             )
-        return self.run(settings, self._cluster.revision_state()).as_dict()
+            try:
+                if peer := self._cluster.peer():
+                    peer_ports = {peer.node_id: self._rpc.send(ReportPorts(), timeout_s=3.0)["ports"]}
+            except ClusterError as error:
+                text = Sentence("The other gateway's interfaces were not checked: %(why)s", why=error.message)
+                unchecked.append(Finding(error.code, text, error.remedy, blocking=False))
+        report = self.run(settings, self._cluster.revision_state(), peer_ports)
+        report.findings += unchecked
+        return report.as_dict()
 
-    def run(self, settings: Settings | None, revision_state: RevisionState | None) -> Report:
+    def run(self, settings: Settings | None, revision_state: RevisionState | None, peer_ports: PortsByNode) -> Report:
         """Run the preflight checks on this gateway.
 
         If no settings are given, the checks that need settings are skipped.
@@ -61,7 +74,9 @@ class LocalPreflight(AgentPart):
             report.add("arbiter", self._arbiter.preflight())
         if settings is None:
             return report
-        report.add("settings", rules.check(settings, {node_id: ports}) + rules.check_missing_passwords(settings))
+        report.add(
+            "settings", rules.check(settings, {node_id: ports, **peer_ports}) + rules.check_missing_passwords(settings)
+        )
         if report.blocking:
             return report  # probing is pointless with invalid settings
         report.add("carrier", checks.check_carrier(settings, node_id, ports, joining=False))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from urllib.parse import urlsplit
+
 from flask import Blueprint, make_response, redirect, request, url_for
 
 from ..core.i18n.formats import strip_prefix_length
@@ -14,10 +16,12 @@ from ..core.web import page as web_page
 from ..core.web.access import requires_permission
 from ..core.web.form_fields import Ports
 from ..core.web.page import PageResponse, attach_error, page, require_valid_form, send, show_message
-from ..errors import ClusterError, PairingFailed
+from ..errors import ClusterError, PairingFailed, RequestRefused
 from ..settings import fields, rules
 from ..settings.api import GetSettings
+from ..settings.client import get_settings_if_clustered, list_peer_addresses
 from ..settings.forms import SettingsForm
+from ..settings.interface_edit import fetch_peer_ports
 from ..settings.web import run_preflight
 from . import text
 from .api import (
@@ -85,6 +89,8 @@ def create() -> PageResponse:
             return _render_create_page(form, ports, checklist=run_preflight(form, new_settings))
         pairing = send(CreateCluster(settings=new_settings))
     except ClusterError as error:
+        if isinstance(error, RequestRefused) and _is_formed():  # the first click of two was still under way
+            return redirect(url_for(".index"), 303)
         return _render_create_page(form, ports, attach_error(form, error))
     return _render_pairing_page(pairing)
 
@@ -145,12 +151,27 @@ def join() -> PageResponse:
             return _render_confirmation_page(form, preview)
         result = send(JoinCluster(**arguments))
     except ClusterError as error:
+        if isinstance(error, RequestRefused) and (peer := _find_joined_peer(form)):
+            show_message(_("This gateway has joined the cluster of %(peer)s.", peer=peer))
+            return redirect(url_for(".index"), 303)
         field = "code" if isinstance(error, PairingFailed) else ""
         return _render_join_page(form, ports, attach_error(form, error, field))
     show_message(_("This gateway has joined the cluster of %(peer)s.", peer=result["peer"]))
     for finding in result["findings"]:
         show_message(_(join_sentences([finding["text"], finding["remedy"]])), "warn")
     return redirect(url_for(".index"), 303)
+
+
+def _find_joined_peer(form: JoinForm) -> str:
+    """Return the other gateway's name if an earlier click has done what this form asks for."""
+    if not (current := get_settings_if_clustered(send(GetSettings()))):
+        return ""
+    joined = current["settings"]
+    addresses = {str(address.ip) for address in list_peer_addresses(current, fetch_peer_ports(send)[0] or ())}
+    addresses |= {strip_prefix_length(vip["address"]) for vip in joined["virtual_ips"]}
+    typed = fields.parse_peer_address(form.address.data)
+    is_same = urlsplit(f"//{typed}").hostname in addresses  # it may have a port
+    return next((node["name"] for node in joined["nodes"] if is_same and node["node_id"] != current["node_id"]), "")
 
 
 def _render_confirmation_page(form: JoinForm, preview: JoinPreview) -> PageResponse:
@@ -184,10 +205,17 @@ def leave() -> PageResponse:
     form = forms.LeaveForm()
     require_valid_form(form)
     before = send(GetStatus())
-    return handover.run_action_that_may_fail_over(
-        lambda: describe_completed_leave(before, send(LeaveCluster(force=form.force.data))["peer_informed"]),
-        of_gateway=True,
-    )
+
+    def leave_cluster() -> str:
+        try:
+            return describe_completed_leave(before, send(LeaveCluster(force=form.force.data))["peer_informed"])
+        except RequestRefused:
+            after = send(GetStatus())
+            if after["cluster"] or any(alarm["key"] in ("joining", "foreign_machine") for alarm in after["alarms"]):
+                raise
+            return _("This gateway is not in a cluster.")  # an earlier click has left it
+
+    return handover.run_action_that_may_fail_over(leave_cluster, of_gateway=True)
 
 
 @requires_permission("administer")
@@ -202,7 +230,12 @@ def replace() -> PageResponse:
     form = forms.ReplaceForm()
     if not form.validate_on_submit():
         return page("replace", form=form, status=send(GetStatus())), 422
-    return _render_pairing_page(send(ReplacePeer()))
+    try:
+        return _render_pairing_page(send(ReplacePeer()))
+    except RequestRefused:
+        if send(GetStatus())["peer"]:
+            raise
+        return _render_pairing_page(send(CreatePairingCode()))  # the code of an earlier click was never shown
 
 
 def _is_formed() -> bool:

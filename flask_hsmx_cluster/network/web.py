@@ -145,11 +145,10 @@ class NetworksPage(SettingsEntryPage[_NetworkForm]):
             return self.index(form, 422)
         return self.index(form, preview=form.alias_list.preview())
 
-    def remove(self, name: str = "") -> PageResponse:
-        """Remove the ticked entries."""
+    def apply_removal(self, name: str) -> SettingsJson:
         if not (names := request.form.getlist("names")[: 2 * PAGE_SIZE]):
             raise RequestRefused(_("Nothing was selected."), _("Go back and select the entries to remove."))
-        return self.save_removal(lambda: edit.remove_entries(self.settings, names))
+        return edit.remove_entries(self.settings, names)
 
     def build_list_context(
         self, forms: Mapping[str, _NetworkForm], submitted: _NetworkForm | None

@@ -127,8 +127,8 @@ class TargetsPage(SettingsEntryPage[TargetForm]):
     def apply_form(self, form: TargetForm) -> SettingsJson:
         return TARGETS.saved(self.settings, form.row(), new=not form.entry)
 
-    def remove(self, name: str) -> PageResponse:
-        return self.save_removal(lambda: TARGETS.removed(self.settings, name))
+    def apply_removal(self, name: str) -> SettingsJson:
+        return TARGETS.removed(self.settings, name)
 
     def check(self, form: TargetForm, wanted: SettingsJson) -> list[Finding]:
         return check_target(form.row(), wanted, self.settings)

@@ -89,8 +89,8 @@ class PPPoEPage(SettingsEntryPage[PPPoEForm]):
     def apply_form(self, form: PPPoEForm) -> SettingsJson:
         return CONNECTIONS.saved(self.settings, form.row(), new=not form.entry)
 
-    def remove(self, name: str) -> PageResponse:
-        return self.save_removal(lambda: CONNECTIONS.removed(self.settings, name))
+    def apply_removal(self, name: str) -> SettingsJson:
+        return CONNECTIONS.removed(self.settings, name)
 
     def check(self, form: PPPoEForm, wanted: SettingsJson) -> list[Finding]:
         path = CONNECTIONS.path(wanted, form.row()["name"])

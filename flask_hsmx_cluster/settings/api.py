@@ -73,6 +73,14 @@ class PeerPortList(TypedDict):
     node_name: str
 
 
+class FormerSettings(TypedDict):
+    settings: SettingsJson | None
+
+
+class GetFormerSettings(ControlRequest[FormerSettings], name="former_settings"):
+    """The settings of the revision before the one in force, if this gateway has it."""
+
+
 class ListPeerPorts(ControlRequest[PeerPortList], name="peer_ports", timeout_s=10, rest="GET peer-ports", slow=True):
     """The other gateway's network interfaces."""
 

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from ipaddress import ip_interface
 from typing import Protocol
 
+from ..core.health.ports import PortJson
 from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import ControlRequest, Reply
 from ..core.settings.json_form import SettingsJson
+from ..core.values import Interface
 from ..errors import RequestRefused
 from .api import CurrentRevision, CurrentSettings
+from .ports import parse_own_addresses
 
 
 class Send(Protocol):
@@ -41,3 +46,12 @@ def require_cluster_settings(current: CurrentSettings) -> ClusterMemberSettings:
 def get_peer_id(current: ClusterMemberSettings) -> str:
     """Return the node id of the other gateway; empty if there is none."""
     return next((node["node_id"] for node in current["settings"]["nodes"] if node["node_id"] != current["node_id"]), "")
+
+
+def list_peer_addresses(current: ClusterMemberSettings, peer_ports: Sequence[PortJson]) -> list[Interface]:
+    """Return the other gateway's own addresses: those in the settings, and those on its ports."""
+    peer = get_peer_id(current)
+    settings = current["settings"]
+    stated = [address for entry in settings.get("interfaces", ()) for address in entry["addresses"].get(peer, ())]
+    stated += [link["ends"][peer]["address"] for link in settings["links"] if peer in link["ends"]]
+    return [*map(ip_interface, stated), *(address for port in peer_ports for address in parse_own_addresses(port))]

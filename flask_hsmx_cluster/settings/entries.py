@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Generic, TypeVar
 
-from flask import Blueprint, redirect, url_for
+from flask import Blueprint, redirect, request, url_for
 from wtforms import Field
 
 from ..core.i18n.sentence import join_sentences
@@ -27,7 +28,7 @@ from ..core.web.page import (
 )
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from . import review, rules
-from .api import GetSettings, SaveResult
+from .api import GetFormerSettings, GetSettings, SaveResult
 from .client import ClusterMemberSettings, get_settings_if_clustered
 from .forms import BaseRevisionForm
 
@@ -89,7 +90,11 @@ class SettingsEntryPage(ABC, Generic[Form]):
             current = get_settings_if_clustered(send(GetSettings()))
             if current is None:
                 return redirect(url_for(".index"), 303 if action == "remove" else 302)
-            method: Callable[..., PageResponse] = getattr(cls(current), action)
+            views = cls(current)
+            if result := views._find_earlier_result(action, **arguments):
+                review.flash_save_result(result, len(views.settings["nodes"]) > 1)
+                return cls.redirect_to_list()
+            method: Callable[..., PageResponse] = getattr(views, action)
             return method(**arguments)
 
         view.__name__ = view.__qualname__ = endpoint  # Flask extensions of the host app tell views apart by name.
@@ -121,8 +126,16 @@ class SettingsEntryPage(ABC, Generic[Form]):
             return self._render(self.edit_template, **self.build_edit_context(form, name)), code
         return self.redirect_to_list()
 
+    def remove(self, name: str = "") -> PageResponse:
+        require_valid_form(form := BaseRevisionForm())
+        if form.base_revision.data != str(self.revision):
+            raise RequestRefused(_build_outdated_form_finding().text, _build_outdated_form_finding().remedy)
+        review.flash_save_result(self._propose(self.apply_removal(name)), len(self.settings["nodes"]) > 1)
+        return self.redirect_to_list()
+
     @abstractmethod
-    def remove(self, name: str) -> PageResponse: ...
+    def apply_removal(self, name: str) -> SettingsJson:
+        """Return the settings without the entries that the request names, or raise :class:`RequestRefused`."""
 
     @abstractmethod
     def build_list_context(self, forms: Mapping[str, Form], submitted: Form | None) -> dict[str, object]: ...
@@ -155,13 +168,27 @@ class SettingsEntryPage(ABC, Generic[Form]):
             form.attach(error.findings)
             return None
 
-    def save_removal(self, change: Callable[[], SettingsJson]) -> PageResponse:
-        """Save the settings that ``change`` returns, or raise :class:`ClusterError`."""
-        require_valid_form(form := BaseRevisionForm())
-        if form.base_revision.data != str(self.revision):
-            raise RequestRefused(_build_outdated_form_finding().text, _build_outdated_form_finding().remedy)
-        review.flash_save_result(self._propose(change()), len(self.settings["nodes"]) > 1)
-        return self.redirect_to_list()
+    def _find_earlier_result(self, action: str, name: str = "", kind: str = "") -> SaveResult | None:
+        """Return the result of this very request, if an earlier click has made the revision in force with it."""
+        if not any(
+            key.endswith("base_revision") and base == str(self.revision - 1) for key, base in request.form.items()
+        ):
+            return None
+        with suppress(ClusterError):
+            if former := send(GetFormerSettings())["settings"]:
+                wanted = type(self)({**self.current, "settings": former})._apply_request(action, name, kind)
+                return review.find_saved(wanted) if wanted else None
+        return None
+
+    def _apply_request(self, action: str, name: str, kind: str) -> SettingsJson | None:
+        if action == "remove":
+            require_valid_form(BaseRevisionForm())
+            return self.apply_removal(name)
+        if not (form_class := self.forms.get(self.find(name, kind)[0] if name else kind)):
+            return None
+        form = form_class()
+        form.entry = name
+        return self.validate_form(form)
 
     @classmethod
     def redirect_to_list(cls) -> PageResponse:

@@ -120,6 +120,12 @@ class SettingsManager(AgentPart, Manager):
             },
         }
 
+    @handles(api.GetFormerSettings)
+    def get_former_settings(self) -> api.FormerSettings:
+        digest = self._read_stored_revision_digests().get(self._cluster.require_revision_state().applied.number - 1)
+        former = self._store.revisions.revision(digest) if digest else None
+        return {"settings": strip_passwords(to_dict(former.settings)) if former else None}
+
     @handles(api.ListPeerPorts)
     def list_peer_ports(self) -> api.PeerPortList:
         try:

@@ -16,6 +16,8 @@ A change that cannot lock anybody out is never saved on trial: it would be lost 
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
+from ipaddress import ip_interface
 from typing import NamedTuple, TypedDict
 from urllib.parse import urlsplit
 
@@ -30,13 +32,14 @@ from ..core.settings.json_form import (
     SettingsJson,
 )
 from ..core.settings.model import CONFIRM_WITHIN_S, can_lock_out, from_dict, to_dict
+from ..core.web.form_fields import Ports
 from ..core.web.forms import ActionForm
 from ..core.web.page import page, ports, send, show_message
 from ..core.web.reached_address import list_request_target_addresses
-from ..errors import ClusterError
+from ..errors import ClusterError, RequestRefused
 from . import differences
-from .api import DifferenceList, SaveResult, SaveSettings
-from .client import ClusterMemberSettings
+from .api import DifferenceList, GetSettings, SaveResult, SaveSettings
+from .client import ClusterMemberSettings, list_peer_addresses
 from .warnings import fetch_virtual_mac_warnings, list_dropped_keys
 
 CONFIRM_TIMEOUT_S = CONFIRM_WITHIN_S[1]
@@ -102,15 +105,28 @@ def propose(
                     )
                 )
             )
-    if action in ("review", "try", "apply") and _needs_timed_confirmation(current, wanted):
-        if "unconfirmed" in current:  # An agent that still runs an older version cannot revert unconfirmed settings.
-            return send(
-                SaveSettings(settings=wanted, base_revision=current["revision"], confirm_within_s=CONFIRM_TIMEOUT_S)
-            )
+    save = partial(SaveSettings, settings=wanted, base_revision=current["revision"])
+    is_trial = action in ("review", "try", "apply") and _needs_timed_confirmation(current, wanted)
+    if is_trial and "unconfirmed" not in current:
+        is_trial = False
         show_message(
             _("The running agent is an older version and cannot undo a change automatically. Restart it."), "warn"
         )
-    return send(SaveSettings(settings=wanted, base_revision=current["revision"]))
+    try:
+        return send(save(confirm_within_s=CONFIRM_TIMEOUT_S) if is_trial else save())
+    except RequestRefused:
+        if saved := find_saved(wanted):  # the first click of two was still under way
+            return saved
+        raise
+
+
+def find_saved(wanted: SettingsJson) -> SaveResult | None:
+    """Return the result of saving these settings, if they are in force already. Only the agent knows the passwords."""
+    with suppress(ClusterError):
+        result = send(SaveSettings(settings=wanted, base_revision=send(GetSettings())["revision"], dry_run=True))
+        if result.get("differences") == []:
+            return result
+    return None
 
 
 def flash_save_result(result: SaveResult, paired: bool) -> None:
@@ -176,6 +192,15 @@ def build_confirmation_banner(status: Status | None) -> ConfirmationBanner:
         if waiting
         else None,
     }
+
+
+def find_peer_page(current: ClusterMemberSettings, peer_ports: Ports = ()) -> str:
+    """Return the URL of the other gateway's page, if possible in the network through which the browser has come."""
+    addresses = list_peer_addresses(current, peer_ports)
+    virtual_ips = [ip_interface(vip["address"]).ip for vip in current["settings"]["virtual_ips"]]
+    used = [*list_request_target_addresses(), *virtual_ips]
+    ranked = [address for ip in used for address in addresses if ip in address.network] + addresses
+    return _build_page_url(str(ranked[0].ip)) if ranked else ""
 
 
 def _get_address_used_by_browser() -> str:

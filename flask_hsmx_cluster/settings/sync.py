@@ -14,6 +14,7 @@ from ..core.health.status import PeerStatus
 from ..core.heartbeat import topology
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s, wall_time
+from ..core.node.cluster import REPEAT_TIMEOUT_S
 from ..core.node.part import AgentCore, AgentPart
 from ..core.node.peer import UnreadableReply, list_peer_routes
 from ..core.rpc import user
@@ -83,7 +84,7 @@ class SettingsSync(AgentPart):
         :param on_drafted: a callback that runs before either gateway applies the change. It receives the new revision
             and the settings that would undo it.
         """
-        with self._cluster.change():
+        with self._cluster.change(REPEAT_TIMEOUT_S):
             revision_state = self._cluster.require_revision_state()
             present = revision_state.applied.settings
             ports = self.validate(revision_state, settings, base_revision)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 from flask import Blueprint, jsonify, make_response, redirect, render_template, request, url_for
@@ -29,6 +30,7 @@ from . import api, differences, interface_section, review, rules
 from .client import ClusterMemberSettings, get_peer_id, get_settings_if_clustered, require_cluster_settings
 from .credentials import mask_webhook_tokens
 from .forms import BaseRevisionForm, SettingsForm, build_form_data, match_peer_addresses_by_port
+from .interface_edit import fetch_peer_ports
 
 
 class ConflictForm(forms.BaseForm):
@@ -131,11 +133,15 @@ def save() -> PageResponse:
         return _render_settings_page(form, status, current, code=422)
     if not form.enabled.data:
         return redirect(url_for(".leave_page"))
-    if form.base_revision.data != str(current["revision"]):
-        return _render_settings_page(
-            form, status, current, code=409, overtaken=_rebase_form_on_current_revision(form, current)
-        )
     wanted = _read_entered_settings(form, current, ports)
+    if form.base_revision.data != str(current["revision"]):
+        may_be_repeated = action != "check" and form.base_revision.data == str(current["revision"] - 1)
+        if may_be_repeated and (saved := review.find_saved(wanted)):
+            review.flash_save_result(saved, bool(form.peer_id))
+            return redirect(url_for(".index", tab="settings"), 303)
+        form.base_revision.data = str(current["revision"])  # saving again overwrites the other user's change
+        overtaken = differences.compare_settings(wanted, current["settings"])
+        return _render_settings_page(form, status, current, code=409, overtaken=overtaken)
     try:
         # Validate locally first: the agent would wait for the peer, and some of its errors omit the warnings.
         if form.attach(rules.check(settings.from_dict(wanted), {current["node_id"]: ports})):
@@ -173,18 +179,12 @@ def _render_settings_page(
     **extra: object,
 ) -> tuple[str, int]:
     ports = web_page.ports()
+    is_peer_reachable = any(path["remote"] and path["state"] == "up" for path in status["paths"])
+    if is_settings_tab() and is_peer_reachable:  # the status must never wait for the other gateway
+        form.offer(ports, fetch_peer_ports(send)[0], own_id=form.own_id, peer_id=form.peer_id)
+    extra["peer_page"] = review.find_peer_page(current)
     extra |= interface_section.build_template_context(current, ports, compare=compare)
     return page("settings", form=form, status=status, held=current, ports=ports, proposal=None, **extra), code
-
-
-def _rebase_form_on_current_revision(form: SettingsForm, current: ClusterMemberSettings) -> list[differences.Line]:
-    """Return the differences between the form and the settings that another user has saved meanwhile.
-
-    The form's base revision is updated, so that submitting it again overwrites the other user's change.
-    """
-    form.base_revision.data = str(current["revision"])
-    entered = _read_entered_settings(form, current, web_page.ports())
-    return differences.compare_settings(entered, current["settings"])
 
 
 def _read_entered_settings(form: SettingsForm, current: ClusterMemberSettings, ports: Ports) -> SettingsJson:
@@ -228,6 +228,7 @@ def peer_ports() -> PageResponse:
     return jsonify(
         node_name=peer["node_name"],
         ports=peer["ports"],
+        page=review.find_peer_page(require_cluster_settings(send(api.GetSettings())), peer["ports"]),
         matched={name: address for name, address in proposals.items() if address},
         unmatched={
             name: _build_unmatched_port_finding(name).text for name, address in proposals.items() if not address
@@ -292,10 +293,22 @@ def restore_revision(number: int) -> PageResponse:
     """Restore an earlier revision. If that could lock users out, it is reverted unless it is confirmed in time."""
     require_valid_form(BaseRevisionForm())
     restore = partial(api.RestoreRevision, revision=number, base_revision=_read_posted_revision("base_revision"))
-    within_s = _get_confirm_timeout(send(restore(dry_run=True)))
-    result = send(restore(confirm_within_s=within_s) if within_s else restore())
+    try:
+        within_s = _get_confirm_timeout(send(restore(dry_run=True)))
+        result = send(restore(confirm_within_s=within_s) if within_s else restore())
+    except RequestRefused as refusal:
+        result = _require_restored(number, refusal)
     review.flash_save_result(result, send(GetStatus())["peer"] is not None)
     return redirect(url_for(".revisions"), 303)
+
+
+def _require_restored(number: int, refusal: RequestRefused) -> api.SaveResult:
+    """Raise a refusal, unless an earlier click has brought this revision's settings back."""
+    with suppress(ClusterError):
+        result = send(api.RestoreRevision(revision=number, dry_run=True))
+        if result["revision"] > number and not result["differences"]:
+            return result
+    raise refusal
 
 
 def _get_confirm_timeout(dry_run: api.SaveResult) -> int | None:
@@ -332,7 +345,11 @@ def confirm_settings() -> PageResponse:
 def revert_settings() -> PageResponse:
     """Undo the settings on trial now."""
     require_valid_form(forms.ActionForm())
-    result = send(api.RevertSettings(revision=_read_posted_revision("revision")))
+    number = _read_posted_revision("revision")
+    try:
+        result = send(api.RevertSettings(revision=number))
+    except RequestRefused as refusal:
+        result = _require_restored(number - 1, refusal)
     show_message(_("The former settings are back, as revision %(n)s.", n=result["revision"]))
     return _redirect_back()
 

@@ -9,8 +9,8 @@ import re
 import time
 from collections.abc import Callable, Iterator
 
-from ..core.health.alarms import select_root_causes
-from ..core.health.status import ProofStatus, Status
+from ..core.health.alarms import attribute_to_gateway, select_root_causes
+from ..core.health.status import ProofStatus, Status, VerdictStatus
 from ..core.health.text import (
     Kind,
     get_active_gateway,
@@ -57,6 +57,16 @@ def describe_headline(status: Status) -> str:
 def describe_cause(status: Status) -> str:
     """Return the verdict's cause; empty if there is none."""
     return _(cause) if status["cluster"] and (cause := get_verdict(status)["cause"]) else ""
+
+
+def reword_own_verdict(status: Status) -> VerdictStatus:
+    """Return the verdict for this gateway's page, which does not quote itself."""
+    verdict = get_verdict(status)
+    for alarm in status["alarms"]:
+        cause, remedy = attribute_to_gateway(status["node"]["name"], alarm["text"], alarm["remedy"])
+        if alarm["key"] == verdict["alarm"] and (cause, remedy) == (verdict["cause"], verdict["remedy"]):
+            return {**verdict, "cause": alarm["text"], "remedy": alarm["remedy"]}
+    return verdict
 
 
 def describe_last_served(status: Status) -> tuple[str, float | None]:

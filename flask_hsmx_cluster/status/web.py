@@ -12,7 +12,6 @@ from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import sort_by_severity
 from ..core.health.status import Status
 from ..core.health.text import describe_failover, get_active_gateway
-from ..core.health.verdict import get_verdict
 from ..core.i18n.formats import format_duration
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
@@ -30,7 +29,7 @@ from ..core.web.status_parts import (
     build_status_context,
     register_polled_status_templates,
 )
-from ..errors import AgentUnavailable
+from ..errors import AgentUnavailable, RequestRefused
 from ..pppoe import api as pppoe_api
 from ..settings.api import GetSettings
 from . import text
@@ -72,7 +71,7 @@ def _build_template_context(status: Status) -> dict[str, object]:
     step = next_step(status)
     return {
         "status": status,
-        "verdict": get_verdict(status),
+        "verdict": text.reword_own_verdict(status),
         "last_served": text.describe_last_served(status),
         "repair": find_repair(status) if step == "repair" else None,
         "drawing": draw_diagram(status),
@@ -228,7 +227,14 @@ def take_over() -> PageResponse:
     if not form.validate_on_submit():
         return page("take_over", form=form, status=send(GetStatus())), 422
     only_writes = text.do_writes_wait(send(GetStatus()))
-    send(TakeOver(by=form.by.data))
+    try:
+        send(TakeOver(by=form.by.data))
+    except RequestRefused:
+        status = send(GetStatus())
+        if status["node"]["role"] != "active" or status["readiness"]["ready"]:  # no takeover leaves a pair ready
+            raise
+        show_message(_("This gateway is active, and no longer waits for the other one."))
+        return redirect(url_for(".index"), 303)
     show_message(
         _("This gateway now accepts writes.") if only_writes else _("This gateway is taking over the virtual IPs.")
     )

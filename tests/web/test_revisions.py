@@ -191,7 +191,9 @@ def test_an_earlier_settings_revision_can_be_restored(
     client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review))
     assert get_applied_hold_s(world.b) == 3
     assert unconfirmed(world)["revision"] == 4
-    assert client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review)).status_code == 409
+    assert client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review)).status_code == 303, "a second click"
+    assert client.post(f"{PREFIX}/revisions/3", data=hidden_fields(review)).status_code == 409
+    assert unconfirmed(world)["revision"] == 4
     assert client.get(f"{PREFIX}/revisions/1").status_code == 409
 
 

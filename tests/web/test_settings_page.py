@@ -532,3 +532,17 @@ def test_element_ids_are_unique_on_a_page(make_app: Any, paired: RealAgent) -> N
         ids = re.findall(r'\sid="([^"]*)"', page)
         assert sorted(ids) == sorted(set(ids)), path
         assert "csrf_token" in page or path == "/events"
+
+
+def test_the_other_column_offers_the_other_gateways_interfaces(client: Any, paired: RealAgent) -> None:
+    paired.amend("peer_ports", ports=[port("enp3s0", "192.168.254.2/30")])
+    menu = client.get(PREFIX + "/?tab=settings").text.partition('name="sync-other-port"')[2].partition("</select>")[0]
+    assert re.findall(r">([^<]+)</option>", menu)[1:] == ["enp3s0 · 192.168.254.2/30", "sync0 (not found)"]
+
+
+def test_check_finds_an_interface_that_the_other_gateway_lacks(client: Any, paired: RealAgent) -> None:
+    assert "gateway-b has no interface eth9" in save(client, action="check", sync__other__port="eth9").text
+
+
+def test_check_says_if_it_could_not_ask_the_other_gateway(client: Any, peer_off: RealAgent) -> None:
+    assert "interfaces were not checked" in save(client, action="check").text

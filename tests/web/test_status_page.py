@@ -308,3 +308,10 @@ def test_status_headline_does_not_repeat_the_alarm_texts(paired: RealAgent) -> N
     status["alarms"] = [alarm("hold", "critical", phase, ""), alarm("carrier_lan0", "critical", "No carrier.", "")]
     assert phase not in status_text.list_headline_details(status)
     assert not status_text.list_faults(status)
+
+
+def test_a_gateway_does_not_quote_itself(client: Any, paired: RealAgent) -> None:
+    paired.amend("status", alarms=[alarm("disk", "warning", "It is full.", "Free some space.")])
+    page = client.get(PREFIX + "/").text
+    assert find_texts(r'data-key="cause"><strong>(.*?)</strong>', page) == ["It is full."]
+    assert find_texts(r'data-key="remedy">(.*?)</p>', page) == ["Free some space."]

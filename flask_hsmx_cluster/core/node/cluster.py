@@ -31,6 +31,8 @@ log = logging.getLogger(__name__)
 
 #: How many seconds a change of settings or membership waits for a running change to end.
 CHANGE_TIMEOUT_S = 2.0
+#: A slow change waits longer, because the running one may be the same: the first click of two.
+REPEAT_TIMEOUT_S = 15.0
 
 #: Only the MACs of this kind of port identify the machine.
 #: Virtual devices have random MACs, or the same MAC on both gateways.
@@ -244,12 +246,12 @@ class Cluster:
     # -- changes ----------------------------------------------------------------------------------------------
 
     @contextmanager
-    def change(self) -> Iterator[None]:
+    def change(self, timeout_s: float = CHANGE_TIMEOUT_S) -> Iterator[None]:
         """Hold the lock that allows one change of settings or membership at a time.
 
         :raises RequestRefused: another change is in progress.
         """
-        if not self._change_lock.acquire(timeout=CHANGE_TIMEOUT_S):
+        if not self._change_lock.acquire(timeout=timeout_s):
             raise RequestRefused(
                 Sentence("The cluster is being changed right now."), Sentence("Try again in a few seconds.")
             )
