@@ -16,6 +16,8 @@
   const MOVED_WITHIN_MS = 25000;
   // A reload would cancel the user's navigation. After this long, that was a download or has been stopped.
   const LEFT_WITHIN_MS = 20000;
+  // After requests have failed for this long, the page withdraws its verdict.
+  const OUTDATED_MS = 15000;
   const banner = root.querySelector("[data-banner]");
   // A form that is shown again holds what was typed before.
   let typed = Boolean(root.querySelector("form [data-focus]"));
@@ -30,11 +32,30 @@
   const isAwaited = () => performance.now() - pressed < ANSWERED_WITHIN_MS;
   const isLeaving = () => performance.now() - leftAt < LEFT_WITHIN_MS;
   const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
+  const make = (tag, properties) => Object.assign(document.createElement(tag), properties);
+
+  // ---- a double click sends a form once: the browser would show only the second answer ----
+
+  let sentBy = null;
+  const allowAgain = () => { sentBy = null; };
+  root.addEventListener("input", allowAgain);
+  addEventListener("pagehide", allowAgain);
+  window.navigation?.addEventListener("navigateerror", allowAgain);  // the Stop button
+  root.addEventListener("submit", (event) => {
+    if (event.target.method !== "post") return;
+    if (sentBy && sentBy === event.submitter && performance.now() - pressed < LEFT_WITHIN_MS) {
+      event.preventDefault();
+      event.stopPropagation();
+    }
+    sentBy = event.submitter;
+  }, {capture: true});
+  // The second click may also hit a button of the dialog or page that the first one has opened.
+  root.addEventListener("click", (event) => { if (event.detail > 1 && event.target.closest("button")) event.preventDefault(); });
 
   function say(text, signInUrl) {
     if (banner.dataset.said === text) return;
     banner.textContent = banner.dataset.said = text;
-    if (signInUrl) banner.append(Object.assign(document.createElement("a"), {href: signInUrl, textContent: root.dataset.signIn}));
+    if (signInUrl) banner.append(make("a", {href: signInUrl, textContent: root.dataset.signIn}));
     banner.hidden = !text;
   }
 
@@ -88,18 +109,27 @@
     released = Promise.race([ended("pointerup"), ended("pointercancel"), sleep(3000)]);
   });
 
-  const headline = () => root.querySelector("[data-title]")?.textContent.trim();
+  // A host's own templates may lack these texts.
+  const texts = root.querySelector("[data-silent]")?.dataset ?? {silent: root.dataset.lost, refused: root.dataset.signedOut};
+  const headline = () => root.querySelector("[data-title], [data-part=headline] h1")?.textContent.trim();
+  const [firstTitle, firstHeadline] = [document.title, headline()];
+  const isOutdated = () => root.classList.contains("hsmx-outdated");
+
+  // A hidden tab doesn't ask, so its title has no verdict.
+  function retitle() {
+    const text = document.hidden ? texts.neutralTitle ?? location.host : headline();
+    if (firstHeadline && text) document.title = firstTitle.replace(firstHeadline, () => text);
+  }
 
   async function show(changes) {
     await released;
-    const former = headline();
     for (const [place, html] of changes) {
       const template = document.createElement("template");
       template.innerHTML = html;
       localise(template.content);
       patchChildren(place, template.content);
     }
-    if (former && headline()) document.title = document.title.replace(former, headline);
+    retitle();
     tick();
     announce();
   }
@@ -141,6 +171,7 @@
   }
 
   // The server writes times in the zone of the cookie. Only the very first page has to be corrected.
+  const locale = root.lang === "en" ? "en-GB" : root.lang || undefined;
   const DATE = {year: "numeric", month: "short", day: "numeric"};
   const TIME = {hour: "2-digit", minute: "2-digit", hourCycle: "h23"};
   const STYLES = {
@@ -156,7 +187,7 @@
       const when = new Date(node.dateTime);
       const offset = (Date.parse(`${node.dateTime.slice(0, -6)}Z`) - when) / 60000;
       if (Number.isNaN(offset) || offset === -when.getTimezoneOffset()) continue;
-      node.textContent = when.toLocaleString(root.lang === "en" ? "en-GB" : root.lang, STYLES[node.dataset.style]);
+      node.textContent = when.toLocaleString(locale, STYLES[node.dataset.style]);
       corrected = true;
     }
     return corrected;
@@ -169,7 +200,46 @@
   // Only the server can redraw a time axis. A page that answers a form, or has a message, is not fetched again.
   if (localise(root) && !hadZone && hasZone() && "repeatable" in root.dataset) location.reload();
   tick();
-  setInterval(() => document.hidden || tick(), 500);
+  setInterval(() => document.hidden || isOutdated() || tick(), 500);
+
+  // ---- old news: the next answer patches all of this away ----
+
+  function outdateDrawing(drawing, time) {
+    drawing.setAttribute("aria-label", headline());
+    drawing.querySelectorAll("title, .hsmx-dot, .hsmx-dot-sign, .hsmx-d-vip").forEach((node) => node.remove());
+    drawing.querySelectorAll(".hsmx-line").forEach((line) => line.setAttribute("class", "hsmx-line hsmx-line-unknown"));
+    drawing.querySelectorAll(".hsmx-d-role").forEach((role, at) => {
+      const isHere = at === 0;
+      role.parentNode.setAttribute("class", "hsmx-box hsmx-box-unknown");
+      role.textContent = (isHere ? texts.noAnswer : texts.unknown) ?? "?";
+      role.nextElementSibling?.replaceChildren(isHere && texts.since ? texts.since.replace("{time}", time) : "");
+    });
+  }
+
+  function outdate(text, since) {
+    const place = root.querySelector("[data-part=headline]");
+    if (!place) return;
+    const time = since.toLocaleString(locale, {weekday: "short", ...TIME});
+    const heading = make("h1", {className: "hsmx-headline"});
+    heading.dataset.announce = "outdated";
+    heading.append(make("span", {className: "hsmx-lamp hsmx-bad"}), make("span", {textContent: text.replace("{time}", time)}));
+    place.replaceChildren(heading, make("p", {className: "hsmx-lead", textContent: texts.old}));
+    if (texts.peerPage) place.append(make("a", {className: "hsmx-button hsmx-primary", href: texts.peerPage, textContent: texts.openPeer}));
+    root.querySelectorAll(".hsmx-diagram").forEach((drawing) => outdateDrawing(drawing, time));
+    root.classList.add("hsmx-outdated");
+    seen = "";
+    retitle();
+    announce();
+  }
+
+  // The settings may name only the other gateway's address on the sync cable, which no browser reaches.
+  async function findPeerPage() {
+    const response = await fetch(texts.peerPorts, {headers: {Accept: "application/json"}, redirect: "error"});
+    texts.peerPage = (await response.json()).page || texts.peerPage;
+  }
+
+  // A simulated pair has both gateways on one host.
+  if (texts.peerPorts && new URL(texts.peerPage, location).hostname !== location.hostname) findPeerPage().catch(() => {});
 
   // ---- status ----
 
@@ -177,6 +247,8 @@
   let seen = root.dataset.version || root.dataset.page;
   let figuresAt = performance.now() + FIGURES_MS;
   let failures = 0;
+  let answeredAt = new Date();
+  let outdating = null;
 
   // Returns the news, {} if there is none, {lost} without an answer, and {signedOut} for a refusal or a login page.
   async function ask(query, timeout) {
@@ -204,14 +276,23 @@
   async function refresh() {
     if (isAwaited()) return false;
     const due = inside && (inside.open || performance.now() > figuresAt);
+    const askedAt = performance.now();
     const news = await ask(`seen=${seen}${due ? `&figures=${inside.open ? "all" : ""}` : ""}`, 5000);
     await released;
     const here = root.dataset.page;
     failures = news.lost ? failures + 1 : 0;
+    if (news.lost || news.signedOut || isElsewhere(news)) {
+      const text = news.lost ? texts.silent : texts.refused;
+      outdating ??= setTimeout(() => outdate(text, answeredAt), askedAt + OUTDATED_MS - performance.now());
+    } else {
+      clearTimeout(outdating);
+      outdating = null;
+      answeredAt = new Date();
+    }
     if (isAwaited()) return false;
     if (news.lost) {
       if (failures > 1) say(root.dataset.lost);
-      return failures < 5;
+      return failures < OUTDATED_MS / BUSY_MS;
     }
     if (news.signedOut) {
       say(root.dataset.signedOut, root.dataset.indexUrl);
@@ -225,6 +306,8 @@
     }
     say("");
     if (!news.page) return false;
+    if (isOutdated() && !news.parts?.headline && news.page === here) return true;  // only figures, asked for earlier
+    root.classList.remove("hsmx-outdated");
     const changed = news.version !== seen;
     seen = news.version;
     figuresAt = performance.now() + (changed ? 2 * IDLE_MS : FIGURES_MS);
@@ -248,6 +331,8 @@
     let wake;
     // The clock of a sleeping computer may stand still: fetch the ages again.
     document.addEventListener("visibilitychange", () => { if (!document.hidden) { seen = ""; wake(); } });
+    document.addEventListener("visibilitychange", () => { if (document.hidden || isOutdated()) retitle(); });
+    retitle();
     inside?.addEventListener("toggle", () => wake());
     for (let pause = BUSY_MS; ;) {
       await new Promise((done) => { wake = done; setTimeout(done, pause); });
@@ -283,7 +368,7 @@
     const form = event.target;
     if (!("moves" in form.dataset) || !form.elements.active?.value) return;
     if (form.elements.watched && isAwaited() && form.querySelector("[aria-busy]")) return event.preventDefault();
-    form.append(Object.assign(document.createElement("input"), {type: "hidden", name: "watched", value: "1"}));
+    form.append(make("input", {type: "hidden", name: "watched", value: "1"}));
     event.submitter?.setAttribute("aria-busy", "true");
     watchMove(form);
   });
@@ -353,21 +438,16 @@
   });
 
   function note(text, kind = "warn", symbol = "!") {
-    const line = document.createElement("p");
-    line.className = `hsmx-note hsmx-${kind}`;
-    const sign = document.createElement("span");
-    sign.className = "hsmx-sign";
-    sign.textContent = symbol;
+    const line = make("p", {className: `hsmx-note hsmx-${kind}`});
+    const sign = make("span", {className: "hsmx-sign", textContent: symbol});
     sign.setAttribute("aria-hidden", "true");
-    const words = document.createElement("span");
-    words.textContent = text;
-    line.append(sign, words);
+    line.append(sign, make("span", {textContent: text}));
     return line;
   }
 
-  function choose(select, name) {
-    if (![...select.options].some((option) => option.value === name)) select.add(new Option(name, name));
-    select.value = name;
+  function offer(select, ports) {
+    const offered = new Set([...select.options].map((option) => option.value));
+    for (const {name} of ports) if (!offered.has(name)) select.add(new Option(name, name));
   }
 
   // The address of this column, by port: the other gateway's is to be in its subnet.
@@ -381,9 +461,10 @@
     for (const link of root.querySelectorAll("[data-link]")) {
       const [mine, other] = link.querySelectorAll(".hsmx-end");
       const name = mine.querySelector("select").value;
+      if (other) offer(other.querySelector("select"), answer.ports);
       if (!name || !other) continue;
       if (answer.matched[name]) {
-        choose(other.querySelector("select"), name);
+        other.querySelector("select").value = name;
         const address = other.querySelector("input");
         address.value = answer.matched[name];
         address.classList.add("hsmx-fetched");
