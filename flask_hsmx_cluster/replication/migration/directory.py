@@ -32,30 +32,30 @@ class PopenArguments(TypedDict, total=False):
     group: int
     extra_groups: list[int]
     env: dict[str, str]
-    cwd: str
+    cwd: str | None
 
 
-def choose_directory(program: Sequence[str], account: PopenArguments, app_directory: str) -> str:
-    """Return the app's directory or the caller's. The latter comes first if it seems to hold the release.
+def choose_directory(program: Sequence[str], account: PopenArguments, app_directory: str) -> str | None:
+    """Return the app's directory, or None to stay in the caller's. That comes first if it seems to hold the release.
 
     :raises RequestRefused: the program would fail in both.
     """
     named = [word for word in program if re.search("[./]", word) and not os.path.isabs(word)]
-    directories = [app_directory or os.getcwd(), os.getcwd()]
+    directories = [app_directory or None, None]
     if any(map(os.path.exists, ("migrations", "alembic.ini", *named))):
         directories.reverse()
     failures = []
     for directory in dict.fromkeys(directories):
         if not (obstacle := _find_obstacle(program, {**account, "cwd": directory})):
             return directory
-        failures.append(f"`{shlex.join(program)}` cannot work in {directory}: {obstacle}.")
+        failures.append(f"`{shlex.join(program)}` cannot work in {directory or os.getcwd()}: {obstacle}.")
     raise RequestRefused(
         " ".join(failures), "Nothing was changed. Run the command in the app's directory, with its PATH and FLASK_APP."
     )
 
 
 def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | None:
-    executable = os.path.join(account["cwd"], program[0]) if "/" in program[0] else program[0]
+    executable = os.path.join(account["cwd"] or "", program[0]) if "/" in program[0] else program[0]
     if not shutil.which(executable, path=account["env"].get("PATH")):
         return f"{program[0]} was not found"
     if not (listing := _build_listing_command(program)):
