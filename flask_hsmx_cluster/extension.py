@@ -61,6 +61,8 @@ class _State(AppState):
     config: Config
     declared_hooks: AppDeclarations[Registered]
     get_role: Callable[[], Role]
+    #: True if the blueprint's registration has set the app up. ``init_app`` may still follow.
+    is_implicit: bool = False
 
     @property
     def hooks(self) -> list[Registered]:
@@ -85,7 +87,7 @@ class HSMXCluster:
     :param allow_unprotected: explicitly allow anybody who reaches the pages to use them.
     :param firmware_version: a string, or a callable that returns one. It overrides the key
         ``HSMX_CLUSTER_FIRMWARE_VERSION``.
-    :param register_blueprint: False if the host registers :attr:`blueprint` itself, under its own prefix.
+    :param register_blueprint: False if the host both calls :meth:`init_app` and registers :attr:`blueprint`.
     :param metadata: the SQLAlchemy metadata of the host's tables. The default is the metadata of a Flask-SQLAlchemy
         ``db``.
     :param scope: maps ``table`` or ``schema.table`` to how that table is replicated. Use it for tables whose ``info``
@@ -121,8 +123,8 @@ class HSMXCluster:
         self._firewall_rules: list[FirewallRules] = []
         #: The ``extensions`` of the newest app of each gateway, by control socket.
         self._gateways: dict[Path, Mapping[str, _State]] = {}
-        #: The pages, the REST API and the other gateway's endpoints.
-        self.blueprint: Blueprint = create_blueprint()
+        #: The pages, the REST API and the other gateway's endpoints. Registering it does the work of :meth:`init_app`.
+        self.blueprint: Blueprint = create_blueprint(self._set_up_for_blueprint)
         if app is not None:
             self.init_app(app)
 
@@ -139,8 +141,44 @@ class HSMXCluster:
 
         :raises ConfigError: a configuration key is wrong, or there is no permission callable.
         """
-        if EXTENSION_KEY in app.extensions:
-            raise ConfigError("HSMXCluster.init_app was called twice for this app.", "Call it once.")
+        if former := app.extensions.get(EXTENSION_KEY):
+            if not former.is_implicit:
+                raise ConfigError("HSMXCluster.init_app was called twice for this app.", "Call it once.")
+            self._gateways.pop(former.config.control_socket, None)
+        app_state = self._build_state(app, db, permission, metadata, user)
+        self._attach(app, app_state)
+        if self._register_blueprint and app.blueprints.get(self.blueprint.name) is not self.blueprint:
+            app.register_blueprint(self.blueprint, url_prefix=app_state.config.url_prefix)
+
+    def _set_up_for_blueprint(self, app: Flask, options: dict[str, Any]) -> None:
+        """Set up an app that registers the blueprint without having called :meth:`init_app`."""
+        if EXTENSION_KEY in app.extensions or not self._register_blueprint:
+            return
+        try:
+            if self._db is None and ("sqlalchemy" in app.extensions or "SQLALCHEMY_DATABASE_URI" in app.config):
+                raise ConfigError(
+                    "The app has Flask-SQLAlchemy, but HSMXCluster has no db, so no table would be replicated.",
+                    "Pass it: HSMXCluster(db=db, ...). To replicate nothing, call cluster.init_app(app) instead.",
+                )
+            app_state = self._build_state(app)
+        except ConfigError as error:
+            if not options.keys() & {"name", "name_prefix"}:
+                raise
+            # A renamed or nested blueprint may come before an init_app that brings what is missing.
+            log.warning("The cluster's pages wait for init_app. %s %s", error.message, error.remedy)
+            return
+        self._attach(app, replace(app_state, is_implicit=True))
+        if options.get("url_prefix") is None:
+            options["url_prefix"] = app_state.config.url_prefix
+
+    def _build_state(
+        self,
+        app: Flask,
+        db: Any = None,
+        permission: Permission | None = None,
+        metadata: MetaData | None = None,
+        user: UserName | None = None,
+    ) -> _State:
         permission = permission or self._permission
         if permission is None and not self._allow_unprotected:
             raise ConfigError(
@@ -166,7 +204,7 @@ class HSMXCluster:
         client = ControlClient(config.control_socket)
         events = EventFeed(client, EVENTS_AT_ONCE)
         role = RoleCache(config.control_socket)
-        app.extensions[EXTENSION_KEY] = _State(
+        return _State(
             config,
             client,
             events,
@@ -178,16 +216,14 @@ class HSMXCluster:
             self._hooks.begin_app(),
             role.get,
         )
+
+    def _attach(self, app: Flask, app_state: _State) -> None:
+        if EXTENSION_KEY not in app.extensions:
+            for module in (layout, read_only, dropped_writes, writers, psycopg_watch, sessions):
+                module.register(app)
+        app.extensions[EXTENSION_KEY] = app_state
         app.cli.add_command(build_cluster_command(app))
-        if self._register_blueprint:
-            app.register_blueprint(self.blueprint, url_prefix=config.url_prefix)
-        self._gateways[config.control_socket] = app.extensions
-        layout.register(app)
-        read_only.register(app)
-        dropped_writes.register(app)
-        writers.register(app)
-        psycopg_watch.register(app)
-        sessions.register(app)
+        self._gateways[app_state.config.control_socket] = app.extensions
         hide_cluster_tables_from_alembic()
         appcontext_pushed.connect(hide_cluster_tables_from_alembic, app)
 

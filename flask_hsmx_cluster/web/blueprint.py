@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
-from flask import Blueprint, Response
+from flask import Blueprint, Flask, Response
 from jinja2 import FileSystemLoader
 
 from .. import features
@@ -15,9 +17,23 @@ from . import api, monitoring, openapi, relay
 from .template_names import build_template_context
 
 
-def create_blueprint() -> Blueprint:
-    """Return a new blueprint named ``hsmx_cluster``."""
-    blueprint = Blueprint("hsmx_cluster", __name__, static_folder="static", static_url_path="/static")
+class _ClusterBlueprint(Blueprint):
+    """A function of ``Blueprint.record`` would run too late to choose the prefix of the static files."""
+
+    before_register: Callable[[Flask, dict[str, Any]], None]
+
+    def register(self, app: Any, options: dict[str, Any]) -> None:
+        self.before_register(app, options)
+        super().register(app, options)
+
+
+def create_blueprint(before_register: Callable[[Flask, dict[str, Any]], None]) -> Blueprint:
+    """Return a new blueprint named ``hsmx_cluster``.
+
+    :param before_register: gets the app and the options of each registration, and may change the options.
+    """
+    blueprint = _ClusterBlueprint("hsmx_cluster", __name__, static_folder="static", static_url_path="/static")
+    blueprint.before_register = before_register
     blueprint.jinja_loader = FileSystemLoader(_list_template_folders())
     blueprint.register_error_handler(ClusterError, show_error)
     blueprint.url_value_preprocessor(host_compatibility.exempt_from_browser_checks)

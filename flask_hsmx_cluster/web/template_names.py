@@ -9,6 +9,7 @@ from flask import current_app
 from ..core.health import text as health_text
 from ..core.i18n import formats
 from ..core.i18n.translate import TEMPLATE_NAMES
+from ..core.web.state import state
 from ..membership import text as membership_text
 from ..replication import text as replication_text
 from ..status import text as status_text
@@ -63,6 +64,15 @@ def build_template_context() -> dict[str, object]:
         **{name: current_app.jinja_env.globals[name] for name in ("dict", "namespace", "range")},
         "words": WORDS,
         "hsmx_base": config.base_template,
+        "hsmx_has_had_agent": _has_had_agent,
         "network_settings_url": config.network_settings_url,
         "firewall_url": config.firewall_url,
     }
+
+
+def _has_had_agent() -> bool:
+    try:
+        (get_config().state_dir / "agent.lock").stat()
+    except OSError as error:
+        return isinstance(error, PermissionError) or state().client.is_simulated
+    return True

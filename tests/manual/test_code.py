@@ -40,6 +40,7 @@ ON_A_GATEWAY = {
     "pg_dropcluster",
     "pg_upgradecluster",
     "pip",
+    "pytest",
     "python",
     "runuser",
     "setfacl",
@@ -168,4 +169,6 @@ def test_the_five_lines_embed_the_extension_and_guard_its_pages(page: str, tmp_p
     exec(lines.text, {"app": app, "db": create_engine("sqlite://"), "current_user": user})
     assert app.test_client().get("/network/cluster/").status_code == 403
     user.is_admin = True
-    assert app.test_client().get("/network/cluster/").status_code == 503, "no agent runs"
+    answer = app.test_client().get("/network/cluster/")
+    assert answer.status_code == 503
+    assert re.findall("simulated pair|cluster setup|systemctl", answer.text) == ["simulated pair", "cluster setup"]

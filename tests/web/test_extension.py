@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from flask import Flask
+from flask import Blueprint, Flask
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import create_engine
 
@@ -224,6 +224,50 @@ def test_the_host_may_register_the_blueprint_itself(tmp_path: Path, paired: Real
     assert "/admin/pair-of-gateways/static/cluster.css" in page
     with app.app_context():
         assert cluster.agent_config().peer_path == "/admin/pair-of-gateways/peer"
+
+
+@pytest.fixture
+def bare_app(tmp_path: Path) -> Flask:
+    app = Flask("firmware")
+    app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="1")
+    return app
+
+
+@pytest.mark.parametrize(
+    ("key", "options", "prefix"),
+    [(None, {}, PREFIX), ("/ha", {"name": "ha"}, "/ha"), ("/ha", {"url_prefix": "/own"}, "/own")],
+)
+def test_registering_the_blueprint_sets_the_app_up(bare_app: Flask, key: Any, options: Any, prefix: str) -> None:
+    bare_app.config[ConfigVars.URL_PREFIX] = key
+    cluster = HSMXCluster(permission=lambda action: False)
+    bare_app.register_blueprint(cluster.blueprint, **options)
+    assert bare_app.test_client().get(f"{prefix}/static/cluster.css").status_code == 403
+    assert "cluster" in bare_app.cli.commands
+    with bare_app.app_context():
+        assert cluster.agent_config().peer_path == f"{prefix}/peer"
+
+
+def test_registering_the_blueprint_asks_for_what_is_missing(bare_app: Flask) -> None:
+    with pytest.raises(ConfigError, match="no permission"):
+        bare_app.register_blueprint(HSMXCluster().blueprint)
+    bare_app.config["SQLALCHEMY_DATABASE_URI"] = "sqlite://"
+    with pytest.raises(ConfigError, match="has no db"):
+        bare_app.register_blueprint(HSMXCluster(allow_unprotected=True).blueprint)
+
+
+@pytest.mark.parametrize(("is_nested", "is_complete"), [(False, True), (True, True), (True, False)])
+def test_init_app_may_follow_the_registration(bare_app: Flask, is_nested: bool, is_complete: bool) -> None:
+    cluster = HSMXCluster(allow_unprotected=is_complete)
+    cluster.hook("after_active")(print)
+    admin = Blueprint("admin", __name__)
+    (admin if is_nested else bare_app).register_blueprint(cluster.blueprint, url_prefix="/ha")
+    bare_app.register_blueprint(admin)
+    cluster.init_app(bare_app, create_engine(URL), permission=lambda action: False)
+    assert bare_app.test_client().get("/ha/").status_code == 403
+    assert database_url(bare_app) == URL
+    assert len(bare_app.extensions["hsmx_cluster"].hooks) == 1
+    with pytest.raises(ConfigError, match="twice"):
+        cluster.init_app(bare_app)
 
 
 def test_a_url_prefix_is_refused_if_the_host_registers_the_blueprint(make_app: Any) -> None:

@@ -134,6 +134,7 @@ def test_settings_form_offers_the_existing_ports(client: Any, paired: RealAgent)
 
 
 def test_page_reports_an_absent_agent(client: Any) -> None:
+    (client.application.extensions["hsmx_cluster"].config.state_dir / "agent.lock").touch()
     for path in ("/", "/events", "/failover", "/create", "/join", "/conflict"):
         answer = client.get(PREFIX + path)
         assert answer.status_code == 503
