@@ -22,6 +22,8 @@ from ..errors import ConfigError
 STEPS = ("before_active", "after_active", "before_passive", "after_passive")
 #: Environment variable with the descriptor on which the hook runner receives requests.
 RUNNER_FD = "HSMX_CLUSTER_HOOKS_FD"
+#: The ``User-Agent`` of a guest check.
+GUEST_CHECK_AGENT = "hsmx-cluster-guest-check"
 #: Limits on the length of a name, the number and length of a command's arguments, and the number of declarations.
 MAX_NAME_LENGTH = 40
 MAX_ARGUMENTS = 100

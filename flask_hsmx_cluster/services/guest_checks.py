@@ -24,6 +24,7 @@ from ..core.linux.packets import ETH_ALL, PROBE_HOP_LIMIT, attach_filter
 from ..core.values import read, write
 from ..errors import cause_of
 from .api import GuestCheckStatus, ProbeResult
+from .config import GUEST_CHECK_AGENT
 from .interface import Participant
 from .subprocesses import CommandFailed, Program
 from .worker_api import GUEST_CHECKS, GuestChecksReport, GuestChecksSetup, GuestCheckTarget
@@ -80,7 +81,8 @@ def probe_portal(address: str, port: int, path: str, limit_s: float) -> None:
     head = b""
     deadline = boot_time_s() + limit_s
     with _report_socket_errors(page), socket.create_connection((address, port), limit_s) as connection:
-        connection.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        headers = f"Host: {host}\r\nConnection: close\r\nUser-Agent: {GUEST_CHECK_AGENT}\r\n"
+        connection.sendall(f"GET {path} HTTP/1.1\r\n{headers}\r\n".encode())
         while len(head) < len("HTTP/1.1 200") and (more := _receive_before_deadline(connection, deadline)):
             head += more
         # Errors are ignored here. The rest of the reply is read only so that the server logs no early disconnect.

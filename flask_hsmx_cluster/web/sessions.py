@@ -17,8 +17,10 @@ from flask.sessions import SecureCookieSessionInterface, SessionInterface, Sessi
 from sqlalchemy.exc import SQLAlchemyError
 from werkzeug.local import LocalProxy
 
+from ..core.web.access import is_monitoring_request, is_peer_request
 from ..replication.may_write import may_write
 from ..replication.scope.host_app import host_database
+from ..services.config import GUEST_CHECK_AGENT
 from .dropped_writes import raise_refusals
 from .read_only import is_refused_write, roll_back
 
@@ -94,6 +96,8 @@ class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
 
     @raise_refusals()
     def save_session(self, app: Flask, session: SessionMixin, response: Response) -> None:
+        if _is_probe():
+            return
         host = self._get_current_object()
         opened: _SessionOrigin | None = request.environ.get(_ORIGIN_KEY)
         if opened is not None and opened.ended:
@@ -113,6 +117,12 @@ class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
         object.__setattr__(self, "_refused", False)
         if opened is not None:
             response.delete_cookie(_get_cookie_name(app, host), **_get_cookie_options(app, host))
+
+
+def _is_probe() -> bool:
+    """Agents and monitors keep no cookie, so each of their requests would leave a new session behind."""
+    is_check = is_monitoring_request() or request.user_agent.string == GUEST_CHECK_AGENT
+    return is_peer_request() or (is_check and not request.cookies)
 
 
 def _store_changes_in_cookie(app: Flask, host: SessionInterface, session: SessionMixin, response: Response) -> bool:

@@ -158,3 +158,16 @@ def test_the_host_app_still_sees_its_own_session_interface(gateway: Gateway, app
     assert gateway.app.session_interface.client is gateway.db
     with app.app_context():
         assert type(app.session_interface) is SecureCookieSessionInterface
+
+
+def test_agents_and_monitors_pass_the_hosts_hooks_and_leave_no_session(gateway: Gateway) -> None:
+    seen = []
+    gateway.app.before_request(lambda: seen.append(session.setdefault("language", "en")))
+    client = gateway.app.test_client(use_cookies=False)
+    for method, path in (("HEAD", "peer"), ("POST", "peer"), ("POST", "pair"), ("GET", "health"), ("GET", "metrics")):
+        assert "Set-Cookie" not in client.open(f"{PREFIX}/{path}", method=method).headers
+    client.get("/me")
+    client.get("/me", headers={"User-Agent": sessions.GUEST_CHECK_AGENT})
+    assert len(seen) == 7
+    with gateway.app.app_context():
+        assert gateway.db.session.scalar(text("SELECT count(*) FROM sessions")) == 1

@@ -57,6 +57,10 @@ def monitoring_endpoint(is_admitted: Callable[[], bool]) -> Callable[[View], Vie
     return _mark_view(hsmx_needs="view", hsmx_may=is_admitted)
 
 
+def is_monitoring_request() -> bool:
+    return hasattr(current_app.view_functions.get(request.endpoint or ""), "hsmx_may")
+
+
 def check_access() -> Response | None:
     """Refuse the request unless the host permits it and its body is short enough."""
     endpoint = request.endpoint or ""
