@@ -225,3 +225,18 @@ def test_flask_limiter_exempts_the_peer_endpoints(make_host_app: Any, obliging: 
     assert [client.get(f"{PREFIX}/status.json").status_code for _ in range(2)] == [200, 429]
     limiter.exempt(app.blueprints["hsmx_cluster"])  # as the manual says
     assert client.get(f"{PREFIX}/status.json").status_code == 200
+
+
+def test_flask_seasurf_lets_only_the_clusters_views_pass(make_host_app: Any, paired: RealAgent) -> None:
+    from flask_seasurf import SeaSurf
+
+    app, _ = make_host_app(lambda app: SeaSurf(app).exempt_urls(("/webhook",)), WTF_CSRF_ENABLED=True)
+    app.add_url_rule("/<name>", "own", lambda name: "done", methods=["POST"])
+    client = app.test_client()
+    token = re.findall(r'name="csrf_token"[^>]* value="([^"]+)"', client.get(f"{PREFIX}/").text)[0]
+    assert "Nothing was done" in client.post(f"{PREFIX}/failover").text
+    assert client.post(f"{PREFIX}/failover", data={"csrf_token": token}).status_code == 303
+    assert client.post(f"{PREFIX}/api/maintenance", json={"on": False}, headers=HEADERS).status_code == 200
+    assert client.post(f"{PREFIX}/peer").status_code == 415
+    assert [client.post(path).status_code for path in ("/sell", "/webhook")] == [403, 200]
+    assert "_csrf_token=" in str(app.test_client().get(f"{PREFIX}/failover").headers)

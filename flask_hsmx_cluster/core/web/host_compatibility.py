@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from contextlib import suppress
 from io import BytesIO
 from typing import Any
@@ -46,6 +47,8 @@ def exempt_from_browser_checks(endpoint: str | None, values: dict[str, Any] | No
     # Flask-WTF's CSRFProtect would refuse the REST API, too. Our views check CSRF themselves.
     if exempt := getattr(current_app.extensions.get("csrf"), "exempt", None):
         exempt(view)
+    if request.method not in ("GET", "HEAD", "OPTIONS"):
+        _exempt_from_seasurf(view)
     if not is_peer_request():
         return
     # Exempt peer requests from Flask-Limiter, because the agent limits their rate itself.
@@ -54,3 +57,13 @@ def exempt_from_browser_checks(endpoint: str | None, values: dict[str, Any] | No
     for limiter in limiters if isinstance(limiters, set) else [limiters]:
         if hasattr(limiter, "exempt"):
             limiter.exempt(view)
+
+
+def _exempt_from_seasurf(view: object) -> None:
+    """Flask-SeaSurf is not in ``app.extensions``, so it is found by its request hook."""
+    if module := sys.modules.get("flask_seasurf"):
+        for hook in current_app.before_request_funcs.get(None, ()):
+            seasurf: Any = getattr(hook, "__self__", None)
+            if isinstance(seasurf, module.SeaSurf):
+                seasurf.exempt(view)
+                seasurf.set_cookie(view)  # the forms in the host's layout still need their token
