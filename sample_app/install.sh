@@ -48,10 +48,15 @@ prepare_python() {
     local repository=$1 extras=$2 stamp
     "$base_python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || fail "Python 3.11 or later is needed, this is $(python3 -V)."
     venv=${HSMX_VENV:-$repository/.venv}
-    mkdir -p "$venv"
+    stamp=$extras-$(sha256sum "$repository"/{setup.cfg,pyproject.toml} | sha256sum | cut -d' ' -f1) # with their paths
+    if [[ $EUID != 0 && -n $(find -H "$venv" -name __pycache__ -prune -o ! -type l ! -writable -print -quit 2>/dev/null) ]]; then
+        # Root has installed here. Use that as it is, or else make an environment of this user's.
+        [[ ! -e $venv/stamp-$stamp ]] || return 0
+        venv=$venv-$EUID
+    fi
+    mkdir -p "$venv" 2>/dev/null || fail "this user cannot make $venv. Use a clone of your own, or name another place in HSMX_VENV."
     exec {lock}>"$venv/lock"
     flock "$lock" # Somebody may have started the demo and the tests at once.
-    stamp=$extras-$(sha256sum "$repository"/{setup.cfg,pyproject.toml} | sha256sum | cut -d' ' -f1) # with their paths
     if [[ ! -e $venv/stamp-$stamp ]]; then
         say "Installing the package with its extras [$extras] into $venv"
         [[ -x $venv/bin/python ]] || (umask 022 && "$base_python" -m venv "$venv") || fail "the virtual environment could not be made"
@@ -65,5 +70,5 @@ prepare_python() {
         fail "other users cannot read the files here; the lab's gateways are other users: chmod -R go+rX '$repository'"
     fi
     # The gateways' own users cannot write here; so that they start fast, it is compiled for them.
-    [[ ! -w $repository ]] || "$venv/bin/python" -m compileall -q "$repository/flask_hsmx_cluster" "$repository/sample_app"
+    [[ $EUID != 0 || ! -w $repository ]] || "$venv/bin/python" -m compileall -q "$repository/flask_hsmx_cluster" "$repository/sample_app"
 }
