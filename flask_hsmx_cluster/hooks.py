@@ -111,8 +111,11 @@ class HookRunner:
     def serve(self) -> None:
         """Handle calls until the connection is closed. First send a message that reports that the app is loaded."""
         self._connection.send(json.dumps({"id": 0, "error": "", "pid": os.getpid()}).encode())
+        has_reported = False
         while True:
-            ready, _, _ = select.select([self._connection], [], [], REAP_EVERY_S if self._running else None)
+            has_reported = has_reported or jobs.report_won_seats(self._app)  # a starting agent may not listen yet
+            is_idle = has_reported and not self._running
+            ready, _, _ = select.select([self._connection], [], [], None if is_idle else REAP_EVERY_S)
             self._reap_child_processes()
             if not ready:
                 continue

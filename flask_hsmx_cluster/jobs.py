@@ -6,20 +6,23 @@ A command loads the app, and so starts its scheduler a second time. The jobs bel
 from __future__ import annotations
 
 import logging
-import os
-import re
-import socket
 import threading
 from contextlib import suppress
-from pathlib import Path
+
+from flask import Flask
+
+from . import seats
+from .core.node.api import MAX_SEATS, ReportSeats, WatchSeats
+from .core.rpc.client import ControlClient
+from .core.web.state import EXTENSION_KEY
+from .errors import AgentUnavailable, ClusterError
 
 log = logging.getLogger(__name__)
-#: A ``lockf`` on a whole file, as proc(5) shows it. SQLite locks ranges, and must keep them.
-_WHOLE_FILE_LOCK = re.compile(r"POSIX .* WRITE .* 0 EOF")
 
 #: The names of the jobs under ``on_active_gateway``.
 guarded: set[str] = set()
 _logged: set[str] = set()
+_released: set[str] = set()
 _is_command = False
 _logs_skips = False
 
@@ -47,35 +50,32 @@ def resign_if_skipping() -> None:
 
 def resign() -> None:
     """Release the file locks and addresses with which an app may have elected this process as its one scheduler."""
-    for info in list(Path("/proc/self/fdinfo").glob("*")):
-        descriptor = int(info.name)
+    for descriptor, seat in seats.list_own().items():
+        _released.add(seat)
         with suppress(OSError):
-            if os.get_inheritable(descriptor):  # it is the caller's, as under flock(1)
-                continue
-            if Path("/proc/self/fd", info.name).is_socket():
-                _unbind(descriptor)
-            else:
-                _unlock(descriptor, info.read_text())
+            seats.release(descriptor, seat)
 
 
-def _unlock(descriptor: int, info: str) -> None:
-    import fcntl  # Windows lacks it, and loads this module
-
-    fcntl.flock(descriptor, fcntl.LOCK_UN)
-    if _WHOLE_FILE_LOCK.search(info):
-        fcntl.lockf(descriptor, fcntl.LOCK_UN)
+def list_won_seats() -> tuple[str, ...]:
+    """Return the seats that this command has or had. A web server that asked meanwhile has lost the election."""
+    return tuple(sorted({*_released, *seats.list_own().values()})[:MAX_SEATS]) if _is_command else ()
 
 
-def _unbind(descriptor: int) -> None:
-    """Replace a socket that only holds an address by an idle one. Hooks may need connections and UDP sockets."""
-    was_blocking = os.get_blocking(descriptor)
-    with socket.socket(fileno=os.dup(descriptor)) as held:
-        os.set_blocking(descriptor, was_blocking)  # gevent or a default timeout has changed it
-        with suppress(OSError):
-            held.getpeername()
-            return
-        address = held.getsockname()
-        is_bound = address if held.family == socket.AF_UNIX else held.type == socket.SOCK_STREAM and address[1]
-    if is_bound:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as idle:
-            os.dup2(idle.fileno(), descriptor, inheritable=False)
+def report_won_seats(app: Flask) -> bool:
+    """Let the agent watch what this command has won. Return False if the agent could not be told yet."""
+    try:
+        if EXTENSION_KEY in app.extensions and (won := list_won_seats()):
+            app.extensions[EXTENSION_KEY].client.send(WatchSeats(won=list(won)))
+    except ClusterError as error:
+        return not isinstance(error, AgentUnavailable)
+    return True
+
+
+def report_vacancy(client: ControlClient) -> None:
+    """In a web worker, tell the agent what has become of the seats that it watches."""
+    with suppress(ClusterError):  # the agent asks again
+        if watched := client.send(WatchSeats(won=[]))["seats"]:
+            held = set(map(seats.generalise, seats.list_own().values()))
+            own = [seat for seat in watched if seats.generalise(seat) in held]
+            has_vacancy = any(seats.is_vacant(seat) for seat in watched if seat not in own)
+            client.send(ReportSeats(own=own, has_vacancy=has_vacancy))

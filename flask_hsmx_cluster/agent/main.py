@@ -35,6 +35,7 @@ from ..core.linux.clock import boot_time_s
 from ..core.node.agent import Agent
 from ..core.node.api import RestartAgent
 from ..core.node.control_server import ControlServer
+from ..core.node.election import ElectionMonitor
 from ..core.node.health_checks import DISK_JOB
 from ..core.node.readiness import ReadinessManager
 from ..core.node.recovery_mode import RecoveryDispatcher
@@ -206,11 +207,13 @@ def run(
         register(agent)
 
     app_config = AppConfig(config, launch.variables if launch else {})
+    election = agent.add(ElectionMonitor(agent, probe_app))
+    election.watch(launch.seats if launch else ())
     startup = None
     if launch is not None and (launch.failure or launch.loader):
         # Allow as much time as an upgrade gets, because a machine that is still booting may be busy.
         restart_agent = partial(agent.failover.restart_agent, RestartAgent(within_s=MAX_RESTART_S))
-        startup = agent.add(StartupManager(launch, app_config, restart_agent, agent.status.get_summary))
+        startup = agent.add(StartupManager(launch, app_config, restart_agent, agent.status.get_summary, election.watch))
 
     def on_role_changed() -> None:
         for manager in agent.managers:

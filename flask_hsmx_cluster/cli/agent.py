@@ -17,7 +17,7 @@ import click
 from flask import Flask
 from flask.cli import ScriptInfo, pass_script_info
 
-from .. import extension
+from .. import extension, jobs
 from ..core.cli.base import (
     Command,
     HelpSection,
@@ -178,7 +178,7 @@ def run_agent(info: ScriptInfo) -> NoReturn:
             loader = None
     config = config or _load_config(info, environment)
     command = (sys.executable, *sys.orig_argv[1:])
-    _exec_agent(config, Launch(command, environment, config.variables, failure, loader))
+    _exec_agent(config, Launch(command, environment, config.variables, failure, loader, config.seats))
 
 
 def _load_config(info: ScriptInfo, environment: dict[str, str]) -> AppConfig:
@@ -189,7 +189,8 @@ def _load_config(info: ScriptInfo, environment: dict[str, str]) -> AppConfig:
         return report.config
     with info.load_app().app_context():
         config = extension.agent_config(build_hook_runner_command())
-    return AppConfig(config, {name: value for name, value in os.environ.items() if environment.get(name) != value})
+    variables = {name: value for name, value in os.environ.items() if environment.get(name) != value}
+    return AppConfig(config, variables, jobs.list_won_seats())
 
 
 def _load_app_and_build_report(info: ScriptInfo, environment: dict[str, str]) -> Report:
@@ -206,6 +207,7 @@ def _exec_agent(config: AppConfig, launch: Launch) -> NoReturn:
         LAUNCH_FD: _write_memory_file(launch.to_json()),
     }
     _reset_signals()
+    os.environ.pop("FLASK_RUN_FROM_CLI", None)  # a service that the agent starts may be the app's scheduler
     command = module_command("flask_hsmx_cluster.agent")
     os.execve(command[0], command, {**MALLOC_SETTINGS, **os.environ, **config.variables, **descriptors})
 

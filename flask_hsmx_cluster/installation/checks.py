@@ -24,7 +24,7 @@ from ..core.database_address import parse_database_url
 from ..core.health.status import Status
 from ..core.linux.clock import wait_until
 from ..core.linux.nftables import run
-from ..core.node.api import GetStatus
+from ..core.node.api import ELECTION_GUARD, GetStatus
 from ..core.settings.model import Settings, from_dict
 from ..core.values import Json
 from ..core.web.state import state
@@ -174,7 +174,18 @@ def check_firmware(host: Machine) -> list[Finding]:
     """Check the installed packages, who can change the code, and that the agent and this command could load it."""
     webs = map(host.web.with_user, host.config.allowed_uids) if host.web.uid is None else [host.web]
     owners = [finding for web in webs for finding in ownership.check(web)]
-    return [*check_packages(), *host_app.list_load_failures(host.status), *owners]
+    return [*check_packages(), *host_app.list_load_failures(host.status), *owners, *_check_election(host.web)]
+
+
+def _check_election(web: WebApp) -> Iterator[Finding]:
+    if web.footprint and web.footprint.seats:
+        yield Finding(
+            "scheduler",
+            f"This command's copy of the app took {', '.join(web.footprint.seats)}. If the app elects its scheduler "
+            "by that, the web server can lose the election at a boot, and then no job runs.",
+            f"Put the election under `{ELECTION_GUARD}`, and restart the web app.",
+            blocking=False,
+        )
 
 
 def check_packages() -> Iterator[Finding]:
@@ -321,9 +332,18 @@ def check_peer_endpoint(host: Machine, address: str, via: str = "") -> Iterator[
             + _describe_web_server_lines(host, address),
         )
         return
-    if response.status == 404 and via and not re.search(b"nginx|Apache", body):
+    is_from_app = not re.search(b"nginx|Apache", body)
+    is_from_view = response.getheader("Content-Type", "").startswith("application/octet-stream")
+    if response.status == 404 and via and is_from_app:
         return  # the app itself answers, and has not been restarted since the extension was added
-    if not response.getheader("Content-Type", "").startswith("application/octet-stream"):
+    if response.status == 403 and is_from_app and not is_from_view:
+        yield Finding(
+            "web_other",
+            f"The app refuses a POST to {host.config.peer_path} (status 403), probably for lack of a CSRF token.",
+            f"Exempt all views below {host.config.peer_path.removesuffix('peer')} from the app's CSRF check, because "
+            f"they have their own. Exempt {host.config.pair_path} and {host.config.peer_path} from its login too.",
+        )
+    elif not is_from_view:
         yield Finding(
             "web_other",
             f"Another application answers at {where}, or {host.config.peer_path} requires a login, HTTPS or a host "

@@ -11,6 +11,8 @@ from pathlib import Path
 
 from flask import Flask
 
+from .. import jobs
+
 _SETTINGS_SUFFIXES = (".py", ".cfg", ".conf", ".json", ".toml", ".yaml", ".yml")
 
 
@@ -23,6 +25,7 @@ class Footprint:
     :param settings: the files that the app may have read its settings from.
     :param code: the files of all loaded modules, and the directories in which Python searches for more.
     :param database_url: that of Flask-SQLAlchemy, even if the extension has not been given ``db``.
+    :param seats: the locks and addresses that it has won.
     """
 
     directory: str
@@ -31,6 +34,7 @@ class Footprint:
     settings: tuple[str, ...]
     code: tuple[str, ...]
     database_url: str = field(default="", repr=False)
+    seats: tuple[str, ...] = ()
 
     @classmethod
     def take(cls, app: Flask) -> Footprint:
@@ -43,7 +47,7 @@ class Footprint:
         instance = sorted(glob.glob(f"{glob.escape(str(app.instance_path))}/*"))
         settings = tuple(name for name in (*instance, *named) if name.endswith(_SETTINGS_SUFFIXES))
         url = str(app.config.get("SQLALCHEMY_DATABASE_URI") or "")
-        return cls(os.getcwd(), dict(os.environ), str(app.root_path), settings, code, url)
+        return cls(os.getcwd(), dict(os.environ), str(app.root_path), settings, code, url, jobs.list_won_seats())
 
     def list_own_files(self) -> list[Path]:
         """Return the app's source and settings, without those of libraries."""

@@ -7,10 +7,11 @@ import os
 import stat
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Annotated
 
 from ..core.agent_config import AgentConfig
 from ..core.linux import file_io
-from ..core.values import JsonConfig
+from ..core.values import OMIT_DEFAULT, JsonConfig
 from ..errors import ConfigError, cause_of
 
 log = logging.getLogger(__name__)
@@ -26,10 +27,12 @@ class AppConfig(JsonConfig):
     """The result of loading the app. It may hold passwords.
 
     :param variables: the environment variables that the app sets as it loads. Services and hooks inherit them.
+    :param seats: the locks and addresses that this copy of the app has won.
     """
 
     agent: AgentConfig = field(repr=False)
     variables: dict[str, str] = field(default_factory=dict, repr=False)
+    seats: Annotated[tuple[str, ...], OMIT_DEFAULT] = field(default=(), compare=False)
 
     def save(self, name: str) -> None:
         """Save this configuration to a file that only the current user may read.

@@ -156,6 +156,7 @@ class Launch(JsonConfig):
     :param variables: the environment variables that the app sets as it loads.
     :param failure: why the app could not be loaded, if the agent therefore uses the last good configuration.
     :param loader: the process that is still loading the app, while the agent uses the last good configuration.
+    :param seats: the locks and addresses that the app has won as it loaded.
     """
 
     command: tuple[str, ...]
@@ -163,6 +164,7 @@ class Launch(JsonConfig):
     variables: dict[str, str] = field(repr=False)
     failure: Failure | None = None
     loader: Loader | None = None
+    seats: tuple[str, ...] = ()
 
     @classmethod
     def inherit(cls) -> Launch | None:

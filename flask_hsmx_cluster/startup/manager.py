@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from ..core.health.alarms import Alarm
 from ..core.health.snapshot import Summary
@@ -33,6 +33,7 @@ class StartupManager(Manager):
     :param running: the configuration that this agent is running with.
     :param restart: restarts the agent without a failover; raises :class:`ClusterError` if that is not possible now.
     :param get_summary: returns this gateway and its peer, as the status has them.
+    :param watch_seats: gets the locks and addresses that the app has won as it loaded.
     :param clock: the current time, in seconds on the boot clock.
     """
 
@@ -42,12 +43,14 @@ class StartupManager(Manager):
         running: AppConfig,
         restart: Callable[[], object],
         get_summary: Callable[[], Summary],
+        watch_seats: Callable[[Sequence[str]], None],
         clock: Callable[[], float] = boot_time_s,
     ) -> None:
         self._launch = launch
         self._running = running
         self._restart = restart
         self._get_summary = get_summary
+        self._watch_seats = watch_seats
         self._clock = clock
         self._failure = launch.failure
         self._loader = launch.loader
@@ -145,6 +148,7 @@ class StartupManager(Manager):
 
     def _store_loader_result(self, report: Report) -> None:
         self._loaded = report.config
+        self._watch_seats(report.config.seats if report.config else ())
         self._failure = None if self._killed else report.failure
 
 

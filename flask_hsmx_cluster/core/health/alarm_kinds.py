@@ -203,6 +203,9 @@ declare_alarms(
     #: The two web apps have different values of ``SECRET_KEY``, so a failover would log everybody out. Fix: Give both
     #: the same key, and restart the web app whose key has changed. The alarm ends within a minute.
     AlarmKind("secret_key", Sentence("SECRET_KEY differs"), is_shared=True),
+    #: No job of the app runs, because the cluster's copy of the app won its scheduler's election. Fix: Restart the web
+    #: app. Elect only where ``FLASK_RUN_FROM_CLI`` is unset.
+    AlarmKind("scheduler", Sentence("the app's jobs do not run")),
     #: The app loads again, and its configuration has changed. The agent must restart to use it, but can't do so safely
     #: now. Fix: Wait, or run ``flask cluster agent restart``.
     AlarmKind("app_changed", Sentence("the app's configuration has changed")),

@@ -13,7 +13,7 @@ from ..health.status import MAX_GATEWAYS, AlarmStatus, FailoverResult, GuestPath
 from ..rpc.client import MAX_LINE
 from ..rpc.request import Arguments, ControlRequest, PeerRequest
 from ..rpc.schema import Description
-from ..values import Constraint, between, max_length
+from ..values import Constraint, between, max_length, printable
 
 #: Maximum duration of maintenance mode, in seconds.
 MAX_MAINTENANCE_S = 24 * 3600
@@ -169,6 +169,32 @@ class ReportSessionKeys(ControlRequest[None], name="session_keys"):
 
     cookie: _CookieName
     hashes: Annotated[list[_Hash], max_length(MAX_SESSION_KEYS)]
+
+
+#: With this query, a HEAD request to the peer endpoint asks the web app for :class:`ReportSeats`. Anybody can send it,
+#: so both requests about seats count as relayed.
+SEATS_QUERY = "seats"
+#: Flask sets this variable for every command, and so for each copy of the app that the extension loads.
+ELECTION_GUARD = 'if not os.environ.get("FLASK_RUN_FROM_CLI"):'
+MAX_SEATS = 16
+_Seats = Annotated[list[Annotated[str, printable(512)]], max_length(MAX_SEATS)]
+
+
+class WatchedSeats(TypedDict):
+    seats: list[str]
+
+
+class WatchSeats(ControlRequest[WatchedSeats], name="watch_seats", relayed=True):
+    """Tell the agent which locks and addresses a copy of the app has won, if any. Return those that it watches."""
+
+    won: _Seats
+
+
+class ReportSeats(ControlRequest[None], name="report_seats", relayed=True):
+    """Tell the agent which watched locks and addresses a web worker holds, and whether nobody holds another one."""
+
+    own: _Seats
+    has_vacancy: bool
 
 
 # -- from the other gateway -----------------------------------------------------------------------------------

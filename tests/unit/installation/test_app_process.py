@@ -45,6 +45,7 @@ def report(*_, **__):
 
 def create_app():
     global job
+    assert os.environ["FLASK_RUN_FROM_CLI"], "the manual tells hosts to elect no scheduler where this is set"
     app = flask.Flask("site")
     app.cli.add_command(click.Group("cluster", [click.Command("own", callback=report)]))
     cluster = HSMXCluster(app, permission=bool, firmware_version="6.0")

@@ -375,6 +375,20 @@ def test_web_check_accepts_any_user_that_reaches_the_agent(uids: tuple[int, ...]
     assert all(finding.blocking is (finding.key == "web_agent") for finding in findings)
 
 
+@pytest.mark.parametrize("page", [b"Forbidden", b"nginx"])
+def test_the_apps_own_403_points_to_csrf(page: bytes) -> None:
+    class Web(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(1)
+            self.wfile.write(b"HTTP/1.0 403 Forbidden\r\n\r\n" + page)
+
+    with HTTPServer(("127.0.0.1", 0), Web) as server:
+        Thread(target=server.handle_request, daemon=True).start()
+        host = checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", http_port=server.server_port))
+        (finding,) = checks.check_peer_endpoint(host, "127.0.0.1")
+    assert ("CSRF" in finding.remedy, "web server" in finding.remedy) == (page != b"nginx", page == b"nginx")
+
+
 @pytest.mark.parametrize(("status", "page", "is_named"), [(301, b"", True), (404, b"nginx", True), (404, b"", False)])
 @pytest.mark.parametrize("speaks_http", [True, False])
 def test_a_web_server_that_keeps_the_peer_out_gets_its_lines(

@@ -35,6 +35,7 @@ class Startup:
     peer_role: str = "passive"
     refusal: RequestRefused | None = None
     restarts: int = 0
+    seats: list[str] = field(default_factory=list)
     manager: StartupManager = field(init=False)
 
     def __post_init__(self) -> None:
@@ -42,7 +43,9 @@ class Startup:
         self.changed = AppConfig(replace(self.running.agent, firmware_version="2"))
         self.report = self.directory / "report"
         launch = Launch((sys.executable, "-S", "-c", LOADER, str(self.report)), {}, {}, Failure("KeyError: 'a'"))
-        self.manager = StartupManager(launch, self.running, self.restart, self.get_summary, lambda: self.now)
+        self.manager = StartupManager(
+            launch, self.running, self.restart, self.get_summary, self.seats.extend, lambda: self.now
+        )
 
     def restart(self) -> None:
         if self.refusal:
@@ -94,8 +97,9 @@ def test_retry_interval_grows_up_to_a_limit(agent: Startup) -> None:
 
 
 def test_app_that_loads_with_unchanged_config_clears_the_alarm_without_an_agent_restart(agent: Startup) -> None:
-    agent.attempt(Report(agent.running))
+    agent.attempt(Report(replace(agent.running, seats=("lock:/run/jobs",))))
     agent.manager.stop()
+    assert agent.seats == ["lock:/run/jobs"]
     assert not agent.alarms()
     assert agent.restarts == 0
     assert consume_config_from_previous_agent(agent.directory) is None

@@ -1,0 +1,92 @@
+"""Seats: the file locks and addresses by which an app elects one of its processes, such as its scheduler.
+
+A seat is written ``lock:PATH``, ``unix:ADDRESS`` or ``tcp:HOST:PORT``.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+from contextlib import suppress
+from pathlib import Path
+
+#: A lock on a whole file and its inode, as in ``1: FLOCK  ADVISORY  WRITE 812 fe:00:2154 0 EOF``. See proc(5).
+#: SQLite locks ranges, and must keep them.
+_WHOLE_FILE_LOCK = re.compile(r"(?:FLOCK|WRITE) .*:(\d+) 0 EOF")
+#: Linux gives ports from here on to sockets that ask for any port.
+_FIRST_EPHEMERAL_PORT = 32768
+
+
+def list_own() -> dict[int, str]:
+    """Return this process's seats by their file descriptors."""
+    seats = {}
+    for link in list(Path("/proc/self/fd").glob("*")):
+        descriptor = int(link.name)
+        with suppress(OSError):
+            if os.get_inheritable(descriptor):  # it is the caller's, as under flock(1)
+                continue
+            if link.is_socket() and (seat := _read_socket(descriptor)):
+                seats[descriptor] = seat
+            elif _has_lock(descriptor):
+                seats[descriptor] = f"lock:{link.readlink()}"
+    return seats
+
+
+def _has_lock(descriptor: int) -> bool:
+    return bool(_WHOLE_FILE_LOCK.search(Path(f"/proc/self/fdinfo/{descriptor}").read_text()))
+
+
+def _read_socket(descriptor: int) -> str | None:
+    """Return the seat of a socket that only holds an address. Hooks may need connections and UDP sockets."""
+    was_blocking = os.get_blocking(descriptor)
+    with socket.socket(fileno=os.dup(descriptor)) as held:
+        os.set_blocking(descriptor, was_blocking)  # gevent or a default timeout has changed it
+        with suppress(OSError):
+            held.getpeername()
+            return None
+        address = held.getsockname()
+        if held.family == socket.AF_UNIX:
+            return "unix:" + os.fsdecode(address).replace("\0", "@") if address else None
+        return f"tcp:{address[0]}:{address[1]}" if held.type == socket.SOCK_STREAM and address[1] else None
+
+
+def release(descriptor: int, seat: str) -> None:
+    """Give a seat up. Its descriptor stays open, because the app still has it."""
+    import fcntl  # Windows lacks it, and loads this module
+
+    if seat.startswith("lock:"):
+        fcntl.flock(descriptor, fcntl.LOCK_UN)
+        if _has_lock(descriptor):
+            fcntl.lockf(descriptor, fcntl.LOCK_UN)
+    else:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as idle:
+            os.dup2(idle.fileno(), descriptor, inheritable=False)
+
+
+def is_vacant(seat: str) -> bool:
+    """Return True if no process holds a seat. Return False if one does, or if this process cannot tell."""
+    kind, _, name = seat.partition(":")
+    with suppress(OSError, ValueError, OverflowError):
+        if kind == "lock":
+            # Only the inode counts, because btrfs and overlayfs show stat() another device.
+            locked = _WHOLE_FILE_LOCK.findall(Path("/proc/locks").read_text())
+            try:
+                return str(os.stat(name).st_ino) not in locked
+            except FileNotFoundError:  # its last holder has removed it
+                return os.path.isdir(os.path.dirname(name)) and not name.endswith(" (deleted)")
+        if kind == "unix":
+            return os.fsencode(f" {name}\n") not in Path("/proc/net/unix").read_bytes()
+        host, _, port = name.rpartition(":")
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.bind((host, int(port)))  # /proc lacks the sockets that do not listen
+            return True
+    return False
+
+
+def generalise(seat: str) -> str:
+    """Leave out what differs if each process takes a seat of its own: directory, process id and ephemeral port."""
+    if seat.startswith("tcp:"):
+        host, _, port = seat.rpartition(":")
+        return host if port.isdecimal() and int(port) >= _FIRST_EPHEMERAL_PORT else seat
+    return re.sub(r"/.*/|\d+", "", seat)

@@ -1,0 +1,83 @@
+"""The extension's copy of the app wins the election of the app's scheduler."""
+
+import fcntl
+import socket
+from contextlib import ExitStack
+
+import pytest
+
+from flask_hsmx_cluster import jobs, seats
+from flask_hsmx_cluster.core.agent_config import AgentConfig
+from flask_hsmx_cluster.installation import checks
+from flask_hsmx_cluster.installation.footprint import Footprint
+from flask_hsmx_cluster.installation.web_app import WebApp
+from flask_hsmx_cluster.testing import SimulatedPair
+
+from .conftest import PREFIX
+
+
+@pytest.fixture
+def win(tmp_path, monkeypatch):
+    """Return a function that wins an election in this process, which passes for a command."""
+    list_own, pytests = seats.list_own, seats.list_own()
+    monkeypatch.setattr(seats, "list_own", lambda: dict(list_own().items() - pytests.items()))
+    monkeypatch.setattr(jobs, "_is_command", True)
+    monkeypatch.setattr(jobs, "_released", set())
+    monkeypatch.chdir(tmp_path)
+
+    def win(kind, name="jobs"):
+        if kind in ("flock", "lockf"):
+            getattr(fcntl, kind)(stack.enter_context((tmp_path / name).open("w")), fcntl.LOCK_EX)
+        elif kind == "port":
+            stack.enter_context(socket.socket()).bind(("127.0.0.77", 0))
+        else:
+            address = f"\0{tmp_path}/{name}" if kind == "abstract" else name
+            stack.enter_context(socket.socket(socket.AF_UNIX)).bind(address)
+
+    with ExitStack() as stack:
+        yield win
+
+
+@pytest.mark.parametrize("kind", ["flock", "lockf", "port", "path", "abstract"])
+def test_a_seat_is_vacant_once_its_holder_has_resigned(win, kind):
+    win(kind)
+    (seat,) = jobs.list_won_seats()
+    assert not seats.is_vacant(seat)
+    jobs.resign()
+    assert seats.is_vacant(seat)
+    assert jobs.list_won_seats() == (seat,)
+
+
+def test_the_installation_check_gives_the_line_only_if_its_copy_has_won(app, win):
+    def list_remedies():
+        host = checks.Machine(AgentConfig("/none", "/none", "1"), web=WebApp(footprint=Footprint.take(app)))
+        with app.app_context():
+            return [finding.remedy for finding in checks.check_firmware(host) if finding.key == "scheduler"]
+
+    assert not list_remedies()
+    win("flock")
+    assert "FLASK_RUN_FROM_CLI" in list_remedies()[0]
+
+
+def test_the_alarm_stands_while_the_app_answers_and_nobody_is_elected(make_app, win, tmp_path):
+    app = make_app()
+
+    def list_alarms(reports):
+        for _ in range(reports):
+            app.test_client().head(f"{PREFIX}/peer?seats")
+            pair.wait(10)
+        return [alarm["remedy"] for alarm in pair.a.status()["alarms"] if alarm["key"] == "scheduler"]
+
+    with SimulatedPair(app, formed=False) as pair:
+        win("flock")
+        jobs.resign()
+        assert jobs.report_won_seats(app)
+        assert not list_alarms(reports=1), "the web server may have been restarting"
+        assert "FLASK_RUN_FROM_CLI" in list_alarms(reports=1)[0]
+        win("flock")
+        assert not list_alarms(reports=1)
+
+        pair.a.call("watch_seats", won=[f"lock:{tmp_path}/worker-100", "tcp:127.0.0.77:40000"])
+        win("flock", "worker-200")
+        win("port")
+        assert not list_alarms(reports=2), "what each process takes for itself is no election"
