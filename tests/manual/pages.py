@@ -17,6 +17,7 @@ DOCS = REPOSITORY / "docs"
 PAGES = [
     REPOSITORY / "README.md",
     REPOSITORY / "CONTRIBUTING.md",
+    REPOSITORY / "sample_app/README.md",
     *sorted(DOCS.rglob("*.md")),
     *sorted(PACKAGE.rglob("*.md")),
     *sorted((REPOSITORY / "tests").rglob("*.md")),
