@@ -18,6 +18,7 @@ from typing import Any
 from flask_hsmx_cluster.control import ControlClient
 from flask_hsmx_cluster.core.linux.file_io import MEMORY_LINK
 from flask_hsmx_cluster.errors import AgentUnavailable
+from flask_hsmx_cluster.replication import commands
 
 from .namespace import TIMEOUT_S, LabError, Namespace
 from .postgres import PostgresServer
@@ -161,8 +162,11 @@ class Gateway:
         server.database = "hsmx"
         self.environment["SQLALCHEMY_DATABASE_URI"] = f"postgresql+psycopg://hsmx@/hsmx?host={server.directory}"
         self.environment["FIRMWARE_STATE_DIR"] = str(self.directory / "home")
-        listen = [part for address in server.addresses[1:] for part in ("--listen", address)]
-        self.cli("database", "prepare", "--dsn", server.dsn, *listen, uid=AGENT_UID)
+        links = server.addresses[1:]
+        if "PYTHONPATH" in self.environment:  # another version prepares in its own way
+            self.cli("database", "prepare", "--dsn", server.dsn, *(f"--listen={link}" for link in links), uid=AGENT_UID)
+        else:  # the command would load the app first, for seconds
+            commands.prepare(server.dsn, None, links, self.state / "database.json")
         server.stop()  # the server restarts with the gateway, and then has its new settings
 
     def postgres_in_place(self) -> PostgresServer:
