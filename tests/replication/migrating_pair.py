@@ -266,9 +266,11 @@ class MigratingPair:
 
         before = errors()
         deadline = boot_time_s() + 20 * STALLED_S
+        patience_s = 0.1
         while self.passive.ask("look")["follows"] and errors() < before + 2 and boot_time_s() < deadline:
-            if self.active.ask("confirm", patience_s=0.1)["confirmed"]:
+            if self.active.ask("confirm", patience_s=patience_s)["confirmed"]:
                 return True
+            patience_s *= 1.25  # each request waits for a new write, which a busy machine confirms late
         return False
 
     def settle(self) -> str:

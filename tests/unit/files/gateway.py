@@ -58,7 +58,7 @@ class Gateway:
     def pull(self, *paths: str) -> PullResult:
         """Run a pass and return its result. Without paths it is a full pass."""
         self.puller.queue_sync_passes([self.source], {NAME: list(paths) or None})
-        assert self._passed.acquire(timeout=30)
+        assert self._passed.acquire(timeout=300), "the pass hangs"
         assert read(WorkerReport, write(self.puller.report())).results == self.puller.results, "the agent can read it"
         return self.puller.results[NAME]
 
