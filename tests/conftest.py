@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import gc
+from collections.abc import Callable, Generator, Iterator
 from functools import cache
 from typing import Any
 
@@ -24,6 +25,17 @@ QUICK = (
     "tests/simulation/broken/test_broken_cores.py::test_each_deliberate_bug_applies",
     "tests/lab/test_data.py::test_power_off_under_load",
 )
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the modules and the collected tests out of garbage collections, because they stay to the end."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects

@@ -1,6 +1,7 @@
 """Reads from the source which module of the package imports which."""
 
 import ast
+from functools import cache
 from pathlib import Path
 
 PACKAGE = Path(__file__).parents[2] / "flask_hsmx_cluster"
@@ -8,12 +9,18 @@ PACKAGE = Path(__file__).parents[2] / "flask_hsmx_cluster"
 MODULES = {".".join(path.relative_to(PACKAGE).with_suffix("").parts): path for path in PACKAGE.rglob("*.py")}
 
 
+@cache
+def parse(path):
+    """Return a file's syntax tree. Several tests read the whole package, which takes seconds."""
+    return ast.parse(path.read_text())
+
+
 def list_imports(module, lazy=False):
     """Yield what a module imports: our modules by name, libraries in angle brackets.
 
     :param lazy: also what it imports inside functions, or only for mypy.
     """
-    tree = ast.parse(MODULES[module].read_text())
+    tree = parse(MODULES[module])
     for node in ast.walk(tree) if lazy else tree.body:
         if isinstance(node, ast.Import):
             yield from (f"<{alias.name.split('.')[0]}>" for alias in node.names)

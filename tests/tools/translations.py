@@ -15,6 +15,7 @@ from jinja2.ext import extract_from_ast
 import flask_hsmx_cluster
 from flask_hsmx_cluster.core.i18n.translations import LANGUAGES
 from flask_hsmx_cluster.core.i18n.translations.catalog import FOLDER, messages
+from tests.support.imports import parse
 
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent
 #: The functions that mark texts, with the number of forms that each takes.
@@ -27,7 +28,7 @@ Forms = tuple[str, ...]
 @cache
 def calls(path: Path) -> list[tuple[str, ast.Call]]:
     """Return the calls in a module, each with the name of what it calls."""
-    found = (node for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.Call))
+    found = (node for node in ast.walk(parse(path)) if isinstance(node, ast.Call))
     return [(getattr(call.func, "id", None) or getattr(call.func, "attr", ""), call) for call in found]
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from flask_hsmx_cluster.cli import cluster
+from tests.support.imports import parse
 
 PACKAGE = Path(__file__).parents[2] / "flask_hsmx_cluster"
 #: The longest summary that fits every listing of commands in 80 columns.
@@ -33,7 +34,7 @@ def test_command_listings_do_not_truncate_help_texts():
 def find_texts():
     """Yield every string literal that is not a docstring, the templates without their comments, and all help."""
     for path in PACKAGE.rglob("*.py"):
-        nodes = list(ast.walk(ast.parse(path.read_text())))
+        nodes = list(ast.walk(parse(path)))
         docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
         for node in nodes:
             if isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in docstrings:
