@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from enum import Enum
-from itertools import compress
 
 from .active import HANDOVER_REPEAT_INTERVAL_S
 from .arbiter import REPLY_TIMEOUT_S
@@ -190,8 +189,8 @@ def _list_outages(site: Site) -> dict[Fault, tuple[Step, ...]]:
     discovery = delay_of_heartbeat_intervals(site, 4, "peer discovery")
     reported = delay_of_heartbeat_intervals(site, 2, "report and reaction")
     services = Step("starting services", "at most 1 s, or half a lease", site.services_s)
-    claim = tuple(compress((_PROMOTION, services), (site.data, site.services)))
-    release = tuple(compress((replace(services, name="stopping services"), _LAST_WRITES), (site.services, site.data)))
+    claim = (_PROMOTION,) * site.data + (services,) * site.services
+    release = (replace(services, name="stopping services"),) * site.services + (_LAST_WRITES,) * site.data
     # A handover whose outage begins with the fault has three messages: offer, answer, grant.
     handover = (message_transit_delay(site, 3), _REPEATED_OFFER_AND_GRANT, *release, *claim)
     # Otherwise the active gateway serves until it releases.
