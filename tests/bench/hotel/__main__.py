@@ -1,6 +1,7 @@
 """Measures what a guest of a full hotel sees of a failover.
 
-The exit status is 1 if a run of this tree failed, or lost a login, a limit or a connection.
+The exit status is 1 if a run of this tree failed, was refused, or lost a sale, a login, a limit or a connection.
+On request, a lost packet, a failed request or a sale on one gateway alone counts too.
 """
 
 from __future__ import annotations
@@ -10,22 +11,15 @@ import dataclasses
 import json
 import re
 import sys
-import time
-from collections.abc import Iterator
-from itertools import chain, zip_longest
 from pathlib import Path
 
-from flask_hsmx_cluster.errors import ClusterError, RequestRefused
-from sample_app.lab import LabError
-
 from .busy import count_false_failovers
-from .contenders import KEEPALIVED, THIS_TREE, Hotel, open_hotel, split_contender
+from .contenders import KEEPALIVED, THIS_TREE, split_contender
 from .crowd import MAX_GUESTS
-from .report import BUSY, HEADING, Row, format_run, format_shares, format_steps
-from .run import CASES, RUNS_PER_HOTEL, measure, wait_for_calm
+from .report import BUSY, HEADING, Row, format_shares
+from .rounds import Series, run_rounds
+from .run import CASES
 
-#: A contender is given up after this many failed runs with one number of guests.
-_MAX_FAILURES = 3
 _ALL_CASES = (*CASES, BUSY)
 
 
@@ -61,78 +55,25 @@ def parse_options() -> argparse.Namespace:
     return options
 
 
-def fill(rows: list[Row], options: argparse.Namespace) -> Iterator[None]:
-    """Measure the cases of one hotel in turn, and print each row when it is complete. A broken hotel is rebuilt.
-
-    With ``--in-turn``, yield between two runs, while the hotel is calm.
-    """
-    runs = options.runs
-
-    def find_next() -> Row | None:
-        row = min(rows, key=Row.count_attempts)
-        given_up = sum(len(each.failures) for each in rows) >= _MAX_FAILURES
-        return None if given_up or row.count_attempts() >= runs else row
-
-    while row := find_next():
-        try:
-            with open_hotel(row.contender, row.guests) as hotel:
-                for number in range(RUNS_PER_HOTEL):
-                    _add_run(row, hotel, number, options.steps)
-                    if row.count_attempts() == runs:
-                        print(row.format(), flush=True)
-                    if not (following := find_next()):
-                        break
-                    row = following
-                    if options.in_turn:
-                        hotel.wait_until_ready()
-                        wait_for_calm(hotel.lab)
-                        yield
-        except (LabError, ClusterError, OSError) as error:
-            _add_failure(row, error)
-
-
-def _add_run(row: Row, hotel: Hotel, number: int, steps: bool) -> None:
-    began = time.monotonic()
-    try:
-        run = measure(hotel, row.case, number)
-    except RequestRefused as error:  # the pair is as it was
-        _add_failure(row, error)
-        return
-    row.runs.append(run)
-    _tell(row, f"{format_run(run)} [{time.monotonic() - began:.0f} s]")
-    if steps:
-        print(format_steps(run), file=sys.stderr)
-
-
-def _add_failure(row: Row, error: Exception) -> None:
-    row.failures.append(str(error))
-    _tell(row, f"FAILED: {error}")
-
-
-def _tell(row: Row, text: str) -> None:
-    print(f"  {row.guests} {row.contender} {row.case} {row.count_attempts()}: {text}", file=sys.stderr, flush=True)
-
-
 def main() -> int:
     options = parse_options()
     table: list[Row] = []
-    print(HEADING, flush=True)
     try:
         for guests in options.guests:
-            hotels = []
+            all_series = []
             for contender in options.contenders:
                 if rows := [Row(guests, contender, case) for case in options.cases if case != BUSY]:
                     table += rows
-                    hotels.append(fill(rows, options))
-            for _turn in zip_longest(*hotels) if options.in_turn else chain(*hotels):
-                pass
+                    all_series.append(Series(rows, options.runs, options.steps))
+            for together in [all_series] if options.in_turn else [[series] for series in all_series]:
+                run_rounds(together)
         if BUSY in options.cases:
             rows = [Row(min(options.guests), contender, BUSY) for contender in options.contenders]
             table += rows
             count_false_failovers(rows, options.minutes)
             for row in rows:
                 for failure in row.failures:
-                    _tell(row, f"FAILED: {failure}")
+                    print(row.format_attempt(f"FAILED: {failure}"), file=sys.stderr)
     except KeyboardInterrupt:
         print("\ninterrupted", file=sys.stderr)
     if options.json:

@@ -29,6 +29,8 @@ KEEPALIVED = "keepalived"
 DEFAULT_HEARTBEAT_MS = 100
 #: A former release needs minutes for its first boot with 20,000 guests.
 _LOADING_TIMEOUT_S = 600
+#: Several hotels may recover at once.
+_READY_TIMEOUT_S = 120
 
 
 def split_contender(contender: str) -> tuple[str, int]:
@@ -80,14 +82,17 @@ class Firmware:
             gateway.keeps_queues = True
             record_commit_times(gateway)
         machines.start()
-        form(self.lab, heartbeat_ms=heartbeat_ms, ipv6=False, uplink=True)
+        for gateway in self.lab.gateways:
+            with gateway.postgres_in_place().connect(user="hsmx") as connection:
+                connection.execute("CREATE INDEX ON voucher (note)")  # the desk looks each sale up
+        form(self.lab, heartbeat_ms=heartbeat_ms, ipv6=False, timeout_s=_READY_TIMEOUT_S, uplink=True)
         logins.insert_logins(wait_for_roles(self.lab), self.devices)
         self._booted = set(self.lab.gateways)
 
     def wait_until_ready(self) -> Gateway:
         while self._booted:
             self._wait_for_logins(self._booted.pop())
-        active = wait_for_roles(self.lab)
+        active = self._wait_for_roles(_READY_TIMEOUT_S)
         until(lambda: active.call("status")["data"]["synchronous"], "commits do not wait for the other gateway")
         return active
 
@@ -108,10 +113,19 @@ class Firmware:
                 raise LabError(f"{gateway.node_name} lacks the portal's rules")
             time.sleep(0.25)
 
+    def _wait_for_roles(self, timeout_s: float) -> Gateway:
+        """Ask seldom. A status is built at the agent's priority, and slows the recovery down."""
+        deadline = time.monotonic() + timeout_s
+        while time.monotonic() < deadline:
+            with contextlib.suppress(LabError):
+                return wait_for_roles(self.lab, timeout_s=0)
+            time.sleep(0.3)
+        return wait_for_roles(self.lab, timeout_s=0)
+
     def _wait_for_logins(self, gateway: Gateway) -> None:
         """Wait until a kernel has all logins. Counting them slows the loading down, so it happens seldom."""
         deadline = time.monotonic() + _LOADING_TIMEOUT_S
-        wait_for_roles(self.lab, timeout_s=_LOADING_TIMEOUT_S)
+        self._wait_for_roles(_LOADING_TIMEOUT_S)
         while any(logins.count_missing(gateway, self.devices)):
             if time.monotonic() > deadline:
                 raise LabError(f"{gateway.node_name} lacks logins")

@@ -11,14 +11,16 @@ from .contenders import DEFAULT_HEARTBEAT_MS, KEEPALIVED, split_contender
 from .run import CALLS, CASES, FALSE_FAILOVER, Run
 
 BUSY = "busy"
-_TIMES = ("ping", "stream", "login", "commits", "answers", "boot")
-_LOSSES = ("logins_lost", "limits_lost", "connections_lost")
+_TIMES = ("ping", "later", "stream", "login", "commits", "answers", "boot")
+_SALES = ("failed", "alone")
+_PACKETS = tuple(f"{name}_{direction}" for name in CALLS for direction in ("out", "in"))
+_LOSSES = ("sales_lost", "logins_lost", "limits_lost", "connections_lost")
 HEADING = (
-    "Times are ms: the median, and the worst. Losses are sums; those of packets from the guest/to the guest.\n"
-    f"{'guests':>6} {'contender':<14}{'case':<9}{'runs':>4}"
+    "Times are ms: the median, and the worst. Counts are sums; those of lost packets from the guest/to the guest.\n"
+    f"{'guests':>6} {'contender':<14}{'case':<9}{'runs':>4}{'refused':>8}"
     + "".join(f"{name:>15}" for name in _TIMES)
-    + "".join(f"{name:>12}" for name in CALLS)
-    + "  lost: logins, limits, connections"
+    + "".join(f"{name:>12}" for name in (*CALLS, *_SALES))
+    + "  lost: sales, logins, limits, connections"
 )
 
 
@@ -31,13 +33,15 @@ class Row:
     case: str
     runs: list[Run] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
+    refusals: list[str] = field(default_factory=list)
 
     def count_attempts(self) -> int:
-        return len(self.runs) + len(self.failures)
+        return len(self.runs) + len(self.failures) + len(self.refusals)
 
     def is_sound(self) -> bool:
         """Return whether every run gave figures and lost nothing."""
-        return not self.failures and not any(run.figures.get(name) for run in self.runs for name in _LOSSES)
+        harms = (*_LOSSES, *_SALES, *_PACKETS) if self.case == "request" else _LOSSES
+        return not (self.failures or self.refusals or any(any(self._collect(name)) for name in harms))
 
     def has_false_failover(self) -> bool:
         """Return whether the role moved without a fault: in the busy minutes, or while the hotel was filled."""
@@ -45,28 +49,33 @@ class Row:
             run.figures.get("false_failovers") or FALSE_FAILOVER in run.notes for run in self.runs
         )
 
+    def format_attempt(self, text: str) -> str:
+        return f"  {self.guests} {self.contender} {self.case} {self.count_attempts()}: {text}"
+
     def format(self) -> str:
-        start = f"{self.guests:>6} {self.contender:<14}{self.case:<9}{len(self.runs):>4}"
+        start = f"{self.guests:>6} {self.contender:<14}{self.case:<9}{len(self.runs):>4}{len(self.refusals):>8}"
         failed = f"  FAILED: {len(self.failures)}" if self.failures else ""
         if self.case == BUSY:
             counts = (
                 "  false failovers in {minutes:g} minutes: {false_failovers}".format(**run.figures) for run in self.runs
             )
             return start + "".join(counts) + failed
-        packets = [f"{sum(self._collect(f'{name}_out'))}/{sum(self._collect(f'{name}_in'))}" for name in CALLS]
+        packets = [f"{self._format_sum(f'{name}_out')}/{self._format_sum(f'{name}_in')}" for name in CALLS]
         times = [f"{median(each):.0f} ({max(each):.0f})" if each else "-" for each in map(self._collect, _TIMES)]
-        losses = [f"{sum(each):.0f}" if each else "-" for each in map(self._collect, _LOSSES)]
         return (
             start
             + "".join(f"{text:>15}" for text in times)
-            + "".join(f"{text if self.runs else '-':>12}" for text in packets)
-            + f"  {', '.join(losses)}{failed}"
+            + "".join(f"{text:>12}" for text in (*packets, *map(self._format_sum, _SALES)))
+            + f"  {', '.join(map(self._format_sum, _LOSSES))}{failed}"
         )
 
     def format_profile(self) -> str:
         """Return the steps of the run with the median outage."""
         run = sorted(self.runs, key=lambda run: run.figures["ping"])[len(self.runs) // 2]
         return f"{self.guests} guests, {self.contender}, {self.case}: the median run\n{format_steps(run)}"
+
+    def _format_sum(self, name: str) -> str:
+        return f"{sum(counts):.0f}" if (counts := self._collect(name)) else "-"
 
     def _collect(self, name: str) -> Sequence[float]:
         return [run.figures[name] for run in self.runs if name in run.figures]

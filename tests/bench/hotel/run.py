@@ -11,12 +11,13 @@ import errno
 import os
 import select
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
 
-from sample_app.lab import AddressWatch, Call, Conversation, Gateway, Lab, LabError, Pinger, Seller
+from sample_app.lab import AddressWatch, Call, Conversation, Gateway, Lab, LabError, Pinger
 from sample_app.lab.guest import Guest, sell_voucher, until
 from sample_app.lab.measure import longest_gap_ms
 from sample_app.lab.netlink import AddressEvent, AddressSocket
@@ -24,6 +25,7 @@ from sample_app.lab.netlink import AddressEvent, AddressSocket
 from . import logins
 from .commits import read_commit_times
 from .contenders import Firmware, Hotel
+from .desk import SOLD, Desk
 from .steps import Step, read_steps
 
 CASES = ("request", "cable", "poweroff")
@@ -36,6 +38,8 @@ RUNS_PER_HOTEL = len(_NUMBERS) // 2
 #: renewal of the former gateway's connections.
 _AFTERMATH_S = 4.0
 _AFTERMATH_PER_CONNECTION_S = 50e-6
+#: A pause belongs to the failover if it begins at most this long after the new gateway got the address, s.
+_ANNOUNCING_S = 0.1
 _REQUEST_TIMEOUT_S = 30
 #: A packet that was sent this long before the fault may be lost by it, s.
 _UNDER_WAY_S = 0.05
@@ -63,7 +67,7 @@ class Run:
 class _Reception:
     """Sells vouchers all the time. One guest logs in just before the fault, and another one just after it."""
 
-    def __init__(self, hotel: Firmware, active: Gateway, number: int, stack: contextlib.ExitStack) -> None:
+    def __init__(self, hotel: Firmware, active: Gateway, case: str, number: int, stack: contextlib.ExitStack) -> None:
         self._hotel = hotel
         lab = hotel.lab
         assert hotel.machines.internet is not None
@@ -76,8 +80,12 @@ class _Reception:
                 raise LabError("a guest without a login reaches the internet")
             self._guests.append(guest)
             self._devices.append(logins.identify(guest.namespace, f"10.0.0.{last}"))
-        self.prefix = f"run {number} "
-        self.seller = stack.enter_context(Seller(lab.client, lab.virtual_ip, self.prefix))
+        self._prefix = f"run {number} "
+        # The database of a gateway without power does not answer.
+        self._dsns = (
+            [] if case == "poweroff" else [each.postgres_in_place().dsn for each in (active, lab.other(active))]
+        )
+        self.desk = stack.enter_context(Desk(lab.client.name, lab.virtual_ip, self._prefix, *self._dsns))
         self.wait_for_sale(0)
 
     def log_in(self, which: int) -> float:
@@ -87,7 +95,19 @@ class _Reception:
         return at
 
     def wait_for_sale(self, after: float) -> None:
-        until(lambda: any(sale.sent > after for sale in self.seller.sales()), "no sale is accepted")
+        until(lambda: any(sale.sent > after for sale in self.desk.list_sales()), "no sale is accepted")
+
+    def record_sales(self, run: Run, active: Gateway, at: float, end: float) -> None:
+        sales = self.desk.list_sales()
+        commits = read_commit_times(active, self._prefix)
+        failed = Counter(each.outcome for each in self.desk.list_requests() if each.outcome != SOLD and each.ended > at)
+        run.figures["commits"] = longest_gap_ms(list(commits.values()), at, end)
+        run.figures["answers"] = longest_gap_ms([sale.ended for sale in sales], at, end)
+        run.figures["failed"] = failed.total()
+        run.notes += [f"{outcome}: {count} requests" for outcome, count in failed.items()]
+        if self._dsns:
+            run.figures["alone"] = sum(sale.is_alone for sale in sales)
+        run.figures["sales_lost"] = sum(sale.name not in commits for sale in sales)
 
     def count_losses(self, active: Gateway) -> dict[str, float]:
         missing, unlimited = logins.count_missing(active, self._hotel.devices)
@@ -95,29 +115,26 @@ class _Reception:
         return {"logins_lost": max(missing, sent_back), "limits_lost": unlimited}
 
 
-def measure(hotel: Hotel, case: str, number: int) -> Run:
-    """Cause one failover, and undo its fault.
+def measure(hotel: Hotel, active: Gateway, case: str, number: int, run: Run) -> None:
+    """Cause one failover in a prepared hotel. Its fault stays.
 
-    :param number: counts the runs in this hotel from 0.
+    :param number: below :data:`RUNS_PER_HOTEL`, and another one for each run in this hotel.
     """
     lab = hotel.lab
-    run = Run()
-    active = prepare(hotel, run)
     passive = lab.other(active)
+    calls = {name: Call(lab.client, lab.router, lab.outside, per_second) for name, per_second in CALLS.items()}
+    addresses = AddressWatch(active.namespace, passive.namespace)
+    ping = Pinger(lab.client, lab.outside)
     with contextlib.ExitStack() as stack:
-        calls = {
-            name: stack.enter_context(Call(lab.client, lab.router, lab.outside, per_second))
-            for name, per_second in CALLS.items()
-        }
-        addresses = stack.enter_context(AddressWatch(active.namespace, passive.namespace))
-        ping = stack.enter_context(Pinger(lab.client, lab.outside))
+        with ThreadPoolExecutor() as starting:
+            list(starting.map(stack.enter_context, (*calls.values(), addresses, ping)))
         ping.wait_for_reply(0)
         with contextlib.suppress(PermissionError):  # a guest has a processor of its own, and waits for no gateway's
             os.sched_setscheduler(ping.pid, os.SCHED_FIFO, os.sched_param(1))
         stream = stack.enter_context(Conversation(lab))
         if not all(call.survived(0, timeout_s=15) for call in calls.values()):
             raise LabError("a call does not get through")
-        reception = _Reception(hotel, active, number, stack) if isinstance(hotel, Firmware) else None
+        reception = _Reception(hotel, active, case, number, stack) if isinstance(hotel, Firmware) else None
         if reception:
             reception.log_in(0)
         else:
@@ -140,7 +157,9 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
         survived = stream.survived(end, timeout_s=15)
 
         replies = [reply.answered for reply in ping.replies()]
-        run.figures["ping"] = longest_gap_ms(replies, at, end)
+        resumed = next(reply for reply in replies if reply > claimed + _ANNOUNCING_S)
+        run.figures["ping"] = longest_gap_ms(replies, at, resumed)
+        run.figures["later"] = longest_gap_ms(replies, resumed, end)
         run.figures["stream"] = stream.stall_ms(at, end - at) if survived else float("inf")
         for name, call in calls.items():
             if not call.survived(end, timeout_s=5):
@@ -153,13 +172,12 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
             Step(held.end, "former", "has no address") for held in addresses.held(active.namespace, lab.virtual_ip)
         ]
         steps.append(Step(claimed, "new", "has the address"))
-        steps += _describe_gap(replies, at, end, "ping")
+        steps += _describe_gap(replies, at, resumed, "ping")
         if reception and logged_in:
             reception.wait_for_sale(end)
-            sales = [sale.answered for sale in reception.seller.sales()]
+            sales = [sale.ended for sale in reception.desk.list_sales()]
             run.figures["login"] = (logged_in - began) * 1000
-            run.figures["commits"] = longest_gap_ms(read_commit_times(passive, reception.prefix), at, end)
-            run.figures["answers"] = longest_gap_ms(sales, at, end)
+            reception.record_sales(run, passive, at, end)
             steps += [*_describe_gap(sales, at, end, "sale"), Step(logged_in, "guest", "is logged in")]
         steps = sorted((step for step in steps if at <= step.at <= end), key=lambda step: step.at)
         run.steps = [(round((step.at - at) * 1000, 1), step.who, step.what) for step in steps]
@@ -169,8 +187,6 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
         connections_lost = beside.submit(hotel.crowd.count_lost, passive)
         run.figures |= reception.count_losses(passive) if reception else {}
     run.figures["connections_lost"] = connections_lost.result() + (not survived)
-    _undo(hotel, case, active, run)
-    return run
 
 
 def prepare(hotel: Hotel, run: Run) -> Gateway:
@@ -212,7 +228,7 @@ def _cause(hotel: Hotel, case: str, active: Gateway, stack: contextlib.ExitStack
     return at
 
 
-def _undo(hotel: Hotel, case: str, gateway: Gateway, run: Run) -> None:
+def undo(hotel: Hotel, case: str, gateway: Gateway, run: Run) -> None:
     if case == "poweroff":
         hotel.lab.faults.power_off(gateway)
         began = time.monotonic()
