@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
-import os
+import pickle
 import select
 import socket
+import subprocess
+import sys
 import threading
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection
 from contextlib import suppress
+from functools import partial
+from typing import TypeVar, cast
 
+from ..core.linux.interpreter import module_command
 from ..core.values import Address
 from . import conntrack_table as table
+from .subprocesses import start_process
 
 #: The kernel has finished deleting once it has reported nothing for this many seconds.
 _QUIET_S = 0.05
 #: At most this many events are read ahead.
 _MAX_EVENTS = 1 << 18
-#: Restoring a busy hotel's connections takes a second, so it gives up the agent's priority.
-_NICENESS = 10
+#: Handling this many connections takes as long as starting a process.
+_MANY_CONNECTIONS = 2000
+
+_Result = TypeVar("_Result")
 
 
 class MasqueradeKeeper:
@@ -53,18 +61,21 @@ class MasqueradeKeeper:
         return thread is None or not thread.is_alive()
 
     def _run(self, events: socket.socket) -> None:
-        os.nice(_NICENESS)  # on Linux, this affects only the calling thread
         with events:
             while True:
                 select.select([events], [], [], _QUIET_S)
-                deleted = table.parse_deletions_by_kernel(_read_waiting(events))
-                creations = (entry.build_creation() for entry in deleted if entry.is_open_and_translated())
-                if table.send_requests(creations):
+                waiting = _read_waiting(events)
+                if _work(partial(_restore, waiting), len(waiting)):
                     continue
                 with self._lock:
                     if self._finishing:
                         self._thread = None
                         return
+
+
+def _restore(events: list[bytes]) -> bool:
+    deleted = table.parse_deletions_by_kernel(events)
+    return table.send_requests(entry.build_creation() for entry in deleted if entry.is_open_and_translated())
 
 
 def _read_waiting(events: socket.socket) -> list[bytes]:
@@ -85,7 +96,9 @@ class Expiry:
 
     def begin(self, timeout_s: int, own: Collection[Address]) -> None:
         """Shorten the timeouts of all connections but those of the ``own`` addresses, which the peer never sends."""
-        table.send_requests(self._shorten(timeout_s, {address.packed for address in own}))
+        undo = _work(partial(_plan_expiry, timeout_s, {address.packed for address in own}), table.count_connections())
+        self._undo |= undo
+        table.send_requests(undo)
 
     def confirm(self) -> None:
         """Note that the peer's table has arrived."""
@@ -97,9 +110,25 @@ class Expiry:
             table.send_requests(self._undo.values())
             self._undo = {}
 
-    def _shorten(self, timeout_s: int, own: set[bytes]) -> Iterator[bytearray]:
-        for entry in table.list_connections():
-            if entry.timeout_s > timeout_s and own.isdisjoint(entry.list_ends()):
-                request = entry.build_timeout_change(timeout_s)
-                self._undo[bytes(request)] = entry.build_timeout_change(entry.timeout_s)
-                yield request
+
+def _plan_expiry(timeout_s: int, own: set[bytes]) -> dict[bytes, bytearray]:
+    return {
+        bytes(entry.build_timeout_change(timeout_s)): entry.build_timeout_change(entry.timeout_s)
+        for entry in table.list_connections()
+        if entry.timeout_s > timeout_s and own.isdisjoint(entry.list_ends())
+    }
+
+
+def _work(task: Callable[[], _Result], connections: int) -> _Result:
+    """Run a task. A long one gets a process with its own session, because the agent's session has a high priority."""
+    if connections >= _MANY_CONNECTIONS:
+        command = ["nice", *module_command(__name__)]
+        with suppress(OSError), start_process(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+            result, _ = child.communicate(pickle.dumps(task))
+            if result and child.returncode == 0:
+                return cast(_Result, pickle.loads(result))
+    return task()
+
+
+if __name__ == "__main__":
+    pickle.dump(pickle.load(sys.stdin.buffer)(), sys.stdout.buffer)

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
+from pathlib import Path
 
 from ..core.linux.netlink import (
     NLM_F_DUMP,
@@ -138,6 +139,10 @@ def _swap(attributes: Mapping[int, bytes], one: int, other: int) -> dict[int, by
     return {{one: other, other: one}.get(kind, kind): value for kind, value in attributes.items()}
 
 
+def count_connections() -> int:
+    return int(Path("/proc/sys/net/netfilter/nf_conntrack_count").read_text())
+
+
 def list_connections(is_wanted: Callable[[bytes | memoryview], bool] = bool) -> Iterator[Connection]:
     """Yield the table's entries.
 
@@ -168,7 +173,7 @@ def _may_end_dump(datagram: bytes) -> bool:
     return first != _CT_NEW or last == NLMSG_DONE
 
 
-def send_requests(requests: Iterable[bytearray]) -> bool:
+def send_requests(requests: Iterable[bytes | bytearray]) -> bool:
     """Change the table, and return whether there was a request. Refusals are ignored: entries come and go.
 
     :raises NetworkError: the kernel did not take the requests.
