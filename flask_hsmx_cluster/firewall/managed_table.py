@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 
 from ..core.linux import nftables
-from ..core.linux.nftables import ToolFailed
+from ..core.linux.nftables import ToolFailed, ToolTimedOut
 
 
 class ManagedTable:
@@ -40,9 +39,11 @@ class ManagedTable:
 
     def _remove(self) -> None:
         if self._body != "":
-            with suppress(ToolFailed):  # if nft or this table family is unavailable, there is no table to remove
-                nftables.run("nft", "-f", "-", stdin=nftables.build_replace_script(self._name, "", self._family))
             self._body = ""
+            try:
+                nftables.run("nft", "-f", "-", stdin=nftables.build_replace_script(self._name, "", self._family))
+            except ToolFailed as error:  # if nft or this table family is unavailable, there is no table to remove
+                self._body = None if isinstance(error, ToolTimedOut) else ""
 
     def _list_table(self) -> str | None:
         """Return the table's listing, or None if that is unknown."""

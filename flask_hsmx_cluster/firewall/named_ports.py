@@ -11,13 +11,13 @@ from enum import Enum, auto
 from fnmatch import fnmatchcase
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
 
 from ..core.i18n.sentence import replace_unprintable
 from ..core.linux import nftables
 from ..core.linux.nftables import ToolFailed, ToolTimedOut
+from ..errors import NetworkError
 from . import dnsmasq
-from .rules import OWN_TABLES
+from .kernel_rules import read_port_matches
 
 #: The firewall mark (fwmark) that the agent's own routing rules match.
 PROXY_MARK = 0x48534D58
@@ -52,16 +52,9 @@ class RuleOrServiceNamingPort:
         return any(fnmatchcase(port, name) for name in self.names)
 
 
-_KEYS = {
-    "iif": PortRequirement.INCOMING,
-    "iifname": PortRequirement.INCOMING,
-    "oif": PortRequirement.OUTGOING,
-    "oifname": PortRequirement.OUTGOING,
-}
 _OPTIONS = {"-i": PortRequirement.INCOMING, "-o": PortRequirement.OUTGOING}
-#: The IP versions of each nftables family. Other families are omitted, because a virtual MAC does not affect them.
+#: The IP versions of each nftables family.
 _VERSIONS = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
-_WITHOUT_EFFECT = {"match", "counter", "log", "limit"}
 _DHCP_CLIENT_PORTS = ("68", "546")
 #: The last result of each listing, by its function and arguments.
 _last_read: dict[tuple[object, ...], list[RuleOrServiceNamingPort]] = {}
@@ -72,7 +65,7 @@ def read_references() -> list[RuleOrServiceNamingPort]:
 
     A listing that fails keeps its last result. One that has never worked is skipped, as for a missing program.
 
-    :raises ToolTimedOut: a first listing took too long.
+    :raises ClusterError: a first listing got no answer.
     """
     references = [*_read_dnsmasq_port_references(), *_read_or_recall(_read_nftables), *_read_or_recall(_read_sockets)]
     for version, program in ((4, "iptables"), (6, "ip6tables")):
@@ -90,14 +83,17 @@ def _read_or_recall(
     key = read, *arguments
     try:
         _last_read[key] = list(read(*arguments))
-    except ToolFailed as error:
-        if isinstance(error, ToolTimedOut) and key not in _last_read:
+    except (ToolFailed, NetworkError, OSError) as error:
+        if isinstance(error, ToolTimedOut | NetworkError) and key not in _last_read:
             raise
     return _last_read.get(key, [])
 
 
 def _read_nftables() -> Iterator[RuleOrServiceNamingPort]:
-    return parse_nftables_port_references(nftables.ruleset())
+    for match in read_port_matches():
+        place = _format_location(f"nft list chain {match.family} {match.table} {match.chain}")
+        need = PortRequirement.INCOMING if match.selector.startswith("iif") else PortRequirement.OUTGOING
+        yield RuleOrServiceNamingPort(place, need, match.names, match.action, _VERSIONS[match.family])
 
 
 def _read_sockets() -> Iterator[RuleOrServiceNamingPort]:
@@ -134,66 +130,9 @@ def find_broken_references(
     ]
 
 
-def parse_nftables_port_references(ruleset: Any) -> Iterator[RuleOrServiceNamingPort]:
-    """Yield the references in the output of ``nft -j list ruleset``, which includes those of iptables-nft."""
-    tables: dict[tuple[str, str], list[tuple[str, Any]]] = {}
-    for entry in ruleset.get("nftables", ()):
-        for kind, item in entry.items():
-            if item.get("family") in _VERSIONS and "table" in item and item["table"] not in OWN_TABLES:
-                tables.setdefault((item["family"], item["table"]), []).append((kind, item))
-    for (family, table), items in tables.items():
-        sets = {f"@{item['name']}": item.get("elem", []) for kind, item in items if kind in ("set", "map")}
-        rules = [item for kind, item in items if kind == "rule"]
-        drops = any(item.get("policy") == "drop" for _kind, item in items)
-        if not drops and all(_describe_action(rule) in ("", "accept") for rule in rules):
-            continue
-        for rule in filter(_describe_action, rules):
-            place = _format_location(f"nft list chain {family} {table} {rule['chain']}")
-            for need, names in _find_port_names_in_nft_matches(rule["expr"], sets):
-                yield RuleOrServiceNamingPort(place, need, names, _describe_action(rule), _VERSIONS[family])
-
-
-def _describe_action(rule: Any) -> str:
-    return " ".join(sorted({key for statement in rule["expr"] for key in statement} - _WITHOUT_EFFECT))
-
-
-def _find_port_names_in_nft_matches(
-    node: Any, sets: dict[str, list[Any]]
-) -> Iterator[tuple[PortRequirement, frozenset[str]]]:
-    """Yield the port names in each match, map and verdict map inside a part of the nftables JSON."""
-    if isinstance(node, list):
-        for child in node:
-            yield from _find_port_names_in_nft_matches(child, sets)
-    elif isinstance(node, dict):
-        selector = node.get("left", node.get("key"))
-        if isinstance(selector, dict):
-            for column, part in enumerate(_split_nft_concatenation(selector)):
-                if isinstance(part, dict) and (need := _KEYS.get(part.get("meta", {}).get("key"))):
-                    rows = map(
-                        _split_nft_concatenation, _expand_nft_set_or_map_keys(node.get("right", node.get("data")), sets)
-                    )
-                    yield need, frozenset(str(row[column]) for row in rows if column < len(row))
-        yield from _find_port_names_in_nft_matches(list(node.values()), sets)
-
-
-def _expand_nft_set_or_map_keys(value: Any, sets: dict[str, list[Any]]) -> Iterator[Any]:
-    """Yield a single value, or the keys of a set or map."""
-    if isinstance(value, dict) and "set" in value:
-        elements = value["set"] if isinstance(value["set"], list) else [value["set"]]
-    else:
-        elements = sets.get(value, [value]) if isinstance(value, str) else [value]
-    for element in elements:
-        key = element[0] if isinstance(element, list) and element else element
-        yield key["elem"]["val"] if isinstance(key, dict) and "elem" in key else key
-
-
-def _split_nft_concatenation(value: Any) -> list[Any]:
-    return list(value["concat"]) if isinstance(value, dict) and "concat" in value else [value]
-
-
 def parse_iptables_port_references(listing: str, command: str, version: int) -> Iterator[RuleOrServiceNamingPort]:
     """Yield the references in the output of ``iptables-save``."""
-    for line in listing.splitlines():
+    for line in (line for line in listing.splitlines() if " -i " in line or " -o " in line):  # shlex is slow
         try:
             arguments = shlex.split(line)
         except ValueError:

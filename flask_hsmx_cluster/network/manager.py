@@ -11,7 +11,6 @@ from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
-from ..core.linux.nftables import ToolTimedOut
 from ..core.linux.ports import exists
 from ..core.linux.virtual_mac import device_name
 from ..core.node.manager import Manager
@@ -194,7 +193,7 @@ class NetworksManager(AgentPart, Manager):
         ):
             try:
                 self._steering = self._plan_virtual_mac_redirection(part.port for part in self._sysctls)
-            except ToolTimedOut:  # the table of an earlier agent stays until the rules are known
+            except ClusterError:  # the table of an earlier agent stays until the rules are known
                 return
             self._firmware_read_at = boot_time_s()
         plans = self._steering

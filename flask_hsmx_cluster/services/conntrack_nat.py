@@ -12,7 +12,7 @@ from contextlib import closing
 from ipaddress import ip_address
 
 from ..core.linux.netlink import RequestSocket
-from ..core.linux.routes import list_default_routes
+from ..core.linux.routes import read_default_routes
 from ..core.values import Address
 from .conntrack_table import delete_connections_answered_at
 
@@ -31,8 +31,7 @@ def read_local_addresses() -> dict[Address, str]:
 
 
 def has_default_route() -> bool:
-    with closing(RequestSocket()) as requests:
-        return any(not route.is_dead for route in list_default_routes(requests))
+    return any(not route.is_dead for routes in read_default_routes() for route in routes or ())
 
 
 class StaleTranslations:

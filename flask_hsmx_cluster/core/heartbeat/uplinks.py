@@ -9,7 +9,7 @@ from ..decision import events
 from ..decision.model import Role
 from ..health.alarms import Alarm
 from ..linux.netlink import KernelLink
-from ..linux.routes import DefaultRoute, list_default_routes
+from ..linux.routes import DefaultRoute, read_default_routes
 from ..linux.virtual_mac import device_name
 from ..settings.model import find_router_network
 from .reachability import SETTLE_DELAY_S, build_carrier_alarm
@@ -31,6 +31,8 @@ class Uplinks:
     def __init__(self) -> None:
         self._runtime: NodeRuntime | None = None
         self._due_at = 0.0
+        #: A long routing table is read over several ticks, so that it delays no heartbeat.
+        self._reading: Iterator[list[DefaultRoute] | None] | None = None
         #: When each port last had an own default route. A route may vanish together with the carrier.
         self._routed_at: dict[str, float] = {}
         #: The ports among these that only take over when a route of lower metric is gone.
@@ -50,9 +52,7 @@ class Uplinks:
             self._runtime = runtime
         elif now < self._due_at:
             return
-        if routes := list(_select_own_routes(runtime, self._links)):
-            self._remember(routes, now)
-        self._due_at = now + INTERVAL_S
+        self._read_routes(runtime, now)
         if self._shared:  # an own default route then serves the gateway itself
             self._ports = frozenset(
                 port for port, via in self._shared.items() if not _carries_guests(runtime, port, via)
@@ -68,6 +68,7 @@ class Uplinks:
         is_switched_off = self._has_carrier(link.name) and not link.is_up
         self._links[link.name] = link
         self._due_at = 0.0
+        self._reading = None
         if is_switched_off and link.name not in self._shared and _may_be_retiring(runtime):
             self._routed_at.pop(link.name, None)  # it is an uplink of the active role only
             self._ports -= {link.name}
@@ -82,6 +83,15 @@ class Uplinks:
         for port in (*self._shared, *self._routed_at):
             if not self._has_carrier(port) and port not in plan.ports + plan.further_ports:
                 yield build_carrier_alarm(port, "critical" if is_cut_off and port in self._ports else "warning")
+
+    def _read_routes(self, runtime: NodeRuntime, now: float) -> None:
+        reading, self._reading = self._reading or read_default_routes(), None  # one that fails cannot go on
+        if (routes := next(reading)) is None:
+            self._reading = reading
+            return
+        if own := list(_select_own_routes(runtime, self._links, routes)):
+            self._remember(own, now)
+        self._due_at = now + INTERVAL_S
 
     def _has_carrier(self, port: str) -> bool:
         return port in self._links and self._links[port].carrier
@@ -127,7 +137,9 @@ def _find_shared_uplinks(membership: Membership) -> Routers:
     return routers
 
 
-def _select_own_routes(runtime: NodeRuntime, links: Mapping[str, KernelLink]) -> Iterator[tuple[str, DefaultRoute]]:
+def _select_own_routes(
+    runtime: NodeRuntime, links: Mapping[str, KernelLink], routes: list[DefaultRoute]
+) -> Iterator[tuple[str, DefaultRoute]]:
     """Yield the default routes that lead to a provider, each with its port."""
     plan = runtime.core.plan
     settings = runtime.membership.settings
@@ -136,7 +148,7 @@ def _select_own_routes(runtime: NodeRuntime, links: Mapping[str, KernelLink]) ->
     below = {device_name(port): port for port in plan.ports + plan.further_ports}
     cables = {path.port for path in plan.paths if path.direct}
     peers = {address.ip for entry in settings.interfaces for address in entry.addresses.get(plan.peer, ())}
-    for route in list_default_routes(runtime.requests):
+    for route in routes:
         name = ports.get(route.device, "")
         port = below.get(name, name)
         via_peer = port in cables or route.via in peers or str(route.via) in runtime.reconciler.shared

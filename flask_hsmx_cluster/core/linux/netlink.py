@@ -10,6 +10,8 @@ This module does not import pyroute2, so that a worker need not load it.
 from __future__ import annotations
 
 import contextlib
+import errno
+import os
 import socket
 import struct
 import sys
@@ -33,6 +35,9 @@ _GROUPS = 0x1 | 0x10 | 0x100
 _CHUNK = 128
 _SOL_NETLINK = 270
 _NETLINK_CAP_ACK = 10
+_NETLINK_GET_STRICT_CHK = 12
+#: These errors say nothing about whether the requested thing exists.
+_PASSING_ERRORS = (errno.ENOMEM, errno.ENOBUFS, errno.EBUSY, errno.EAGAIN, errno.EINTR)
 _SO_DETACH_FILTER = 27
 # From linux/netlink.h, linux/rtnetlink.h, linux/if_link.h and linux/if_addr.h.
 _ATTRIBUTE = struct.Struct("=HH")
@@ -61,6 +66,9 @@ NLMSG_DONE = 3
 _RTM_GETLINK = 18
 _RTM_NEWADDR = 20
 _RTM_GETADDR = 22
+
+#: The values of a message's attributes, by their type.
+Attributes = dict[int, bytes]
 
 
 class KernelAddress(NamedTuple):
@@ -171,6 +179,10 @@ class RequestSocket:
     def close(self) -> None:
         self._socket.close()
 
+    def enable_filters(self) -> None:
+        """Let the kernel filter each dump by the fields of its request."""
+        self._socket.setsockopt(_SOL_NETLINK, _NETLINK_GET_STRICT_CHK, 1)
+
     def transact(self, batch: Sequence[bytearray], tolerate: frozenset[int] = frozenset()) -> int:
         """Send prebuilt messages in one batch and wait until the kernel has processed them.
 
@@ -234,14 +246,17 @@ class RequestSocket:
         return list(filter(None, map(parse_address, bodies)))
 
     def query(self, request: bytearray, may_refuse: bool = True) -> list[memoryview]:
-        """Return the bodies of the replies to a request; none if the kernel refuses it.
+        """Return all of :meth:`stream` at once."""
+        return list(self.stream(request, may_refuse))
 
-        :raises NetworkError: the kernel did not answer, or refused although it may not.
+    def stream(self, request: bytearray, may_refuse: bool = True) -> Iterator[memoryview]:
+        """Yield the bodies of the replies to a request; none if the kernel refuses it.
+
+        :raises NetworkError: the kernel could not answer, or refused although it may not.
         """
         self._sequence = (self._sequence + 1) & 0x7FFFFFFF
         _SEQUENCE.pack_into(request, 8, self._sequence)
         is_dump = _HEADER.unpack_from(request)[2] & NLM_F_DUMP
-        replies: list[memoryview] = []
         with report_silent_kernel():
             self._socket.send(request)
             while True:
@@ -251,10 +266,12 @@ class RequestSocket:
                     if kind == NLMSG_ERROR and not may_refuse:
                         raise NetworkError(Sentence("The kernel refused to list its interfaces or addresses."))
                     if kind in (NLMSG_ERROR, NLMSG_DONE):
-                        return replies
+                        if (number := -_ERROR.unpack_from(body)[0]) in _PASSING_ERRORS:
+                            raise OSError(number, os.strerror(number))
+                        return
+                    yield body
                     if not is_dump:
-                        return [body]
-                    replies.append(body)
+                        return
 
 
 def parse_link(body: memoryview) -> KernelLink | None:
@@ -294,12 +311,17 @@ def parse_address(body: memoryview) -> KernelAddress | None:
     return KernelAddress(index, text, prefixlen, None if valid == _FOREVER else valid, peer)
 
 
-def parse_attributes(body: memoryview) -> dict[int, bytes]:
+def parse_list(data: bytes) -> Iterator[Attributes]:
+    """Yield the attributes of each item in a nested list."""
+    return (parse_attributes(item) for _kind, item in split_attributes(data))
+
+
+def parse_attributes(body: bytes | memoryview) -> dict[int, bytes]:
     """Return a message's attributes by type. Nested attributes stay unparsed."""
     return dict(split_attributes(body))
 
 
-def split_attributes(body: memoryview) -> Iterator[tuple[int, bytes]]:
+def split_attributes(body: bytes | memoryview) -> Iterator[tuple[int, bytes]]:
     """Yield each attribute's type and value. The entries of a list all have the same type."""
     offset = 0
     while offset + 4 <= len(body):

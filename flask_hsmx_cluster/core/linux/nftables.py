@@ -1,4 +1,4 @@
-"""Runs ``nft``: replaces and removes our own tables, and lists the rule set."""
+"""Replaces and removes our own nftables tables, and reads the rule set."""
 
 from __future__ import annotations
 
@@ -9,17 +9,22 @@ from collections.abc import Iterator
 from functools import cached_property
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from ...errors import ClusterError, cause_of
 from ..i18n.sentence import Sentence
 from ..values import Address
+from .netlink import NLM_F_DUMP, Attributes, RequestSocket, pack_attribute, pack_request, parse_attributes, parse_list
 
 #: Timeout of ``nft`` and ``ip``, which normally take milliseconds.
 _TIMEOUT_S = 5.0
 #: The Debian package of each program.
 _PACKAGES = {"nft": "nftables", "ip": "iproute2"}
 _PORT = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
+# From linux/netfilter/nf_tables.h.
+GET_CHAINS, GET_RULES, GET_ELEMENTS, GET_OBJECTS = 0xA04, 0xA07, 0xA0D, 0xA13
+HEADER_BYTES = 4
+_ELEMENTS = 3
 
 
 class ToolFailed(ClusterError):
@@ -88,21 +93,39 @@ def list_table(name: str, family: str = "inet", *options: str) -> str:
         raise
 
 
-class _Elements:
-    """The elements of a named set or map, which are listed at their first use."""
+class KernelTable(NamedTuple):
+    """Reads a table over netlink. What does not exist is empty. A read that fails raises ``NetworkError``."""
 
-    def __init__(self, kind: str, item: dict[str, Any]) -> None:
-        self._kind = kind
+    requests: RequestSocket
+    family: int
+    name: str
+
+    def dump(self, kind: int, *within: str) -> list[Attributes]:
+        """Return the things of one kind in the table, or within one of its chains or sets."""
+        names = (f"{name}\0".encode(errors="surrogateescape") for name in (self.name, *within))
+        body = bytes((self.family, 0, 0, 0)) + b"".join(pack_attribute(*name) for name in enumerate(names, 1))
+        replies = self.requests.stream(pack_request(kind, NLM_F_DUMP, body))
+        return [parse_attributes(reply[HEADER_BYTES:]) for reply in replies]
+
+    def list_elements(self, name: str) -> Iterator[Attributes]:
+        replies = self.dump(GET_ELEMENTS, name)
+        return (element for reply in replies for element in parse_list(reply.get(_ELEMENTS, b"")))
+
+
+class _Elements:
+    """The elements of a named set, which are listed at their first use."""
+
+    def __init__(self, item: dict[str, Any]) -> None:
         self._name = {key: item[key] for key in ("family", "table", "name")}
 
     @cached_property
     def _listing(self) -> Any:
         # The command is JSON, because a name may be a keyword of nft's own syntax.
-        return _read_json(json.dumps({"nftables": [{"list": {self._kind: self._name}}]}))
+        return _read_json(json.dumps({"nftables": [{"list": {"set": self._name}}]}))
 
     def __iter__(self) -> Iterator[Any]:
         for entry in self._listing.get("nftables", ()):
-            yield from entry.get(self._kind, {}).get("elem", ())
+            yield from entry.get("set", {}).get("elem", ())
 
 
 def ruleset() -> Any:
@@ -112,8 +135,8 @@ def ruleset() -> Any:
     """
     listing = _read_json("--terse", "list", "ruleset")
     for entry in listing.get("nftables", ()):
-        for kind in entry.keys() & {"set", "map"}:
-            entry[kind]["elem"] = _Elements(kind, entry[kind])
+        if "set" in entry:
+            entry["set"]["elem"] = _Elements(entry["set"])
     return listing
 
 

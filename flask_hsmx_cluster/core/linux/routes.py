@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import socket
 from collections.abc import Iterator, Mapping
+from contextlib import closing
 from ipaddress import IPv4Address, ip_address
 from typing import Any, NamedTuple
 
@@ -12,11 +14,15 @@ from pyroute2.netlink.rtnl import RTM_GETROUTE, RTM_NEWROUTE, rt_scope, rt_type
 from pyroute2.netlink.rtnl.rtmsg import RTNH_F_DEAD, rtmsg
 
 from ..values import AnyNetwork
-from .netlink import RequestSocket, decode, encode, get_address_family
+from .netlink import RequestSocket, decode, encode, get_address_family, parse_attributes
 
 MAIN_TABLE = 254
-#: It has a route for each address of this machine.
-_LOCAL_TABLE = 255
+#: Reading this many routes takes about ten milliseconds.
+_ROUTES_PER_STEP = 4000
+# From linux/rtnetlink.h. The first three are offsets in a route's message.
+_DST_LEN, _TABLE, _ATTRIBUTES = 1, 4, 12
+_RTA_DST = 1
+_RTM_F_LOOKUP_TABLE, _RTM_F_FIB_MATCH = 0x1000, 0x2000
 
 
 class KernelRoute(NamedTuple):
@@ -90,21 +96,45 @@ def look_up_route(requests: RequestSocket, address: bytes, source: bytes = b"", 
     return KernelRoute(0)
 
 
-def list_routes(requests: RequestSocket, family: int, prefixlens: range) -> list[Any]:
-    """Return the routes of the given lengths as pyroute2's ``rtmsg``, from all tables but the local one."""
-    bodies = requests.query(encode(rtmsg, RTM_GETROUTE, NLM_F_DUMP, {}, family=family))
-    return [decode(rtmsg, body) for body in bodies if body[1] in prefixlens and body[4] != _LOCAL_TABLE]
+def list_routes_to(requests: RequestSocket, address: bytes) -> list[Any]:
+    """Return routes of the main table to a packed address, among them its best one, as pyroute2's ``rtmsg``.
+
+    The table may hold a block list. It is read only if a lookup ends in another table, or at a route that discards.
+    """
+    family = get_address_family(address)
+    fields = {"family": family, "dst_len": 8 * len(address), "flags": _RTM_F_LOOKUP_TABLE | _RTM_F_FIB_MATCH}
+    lookup = encode(rtmsg, RTM_GETROUTE, 0, {"RTA_DST": str(ip_address(address))}, **fields)
+    bodies = [body for body in requests.query(lookup) if body[_TABLE] == MAIN_TABLE]
+    if not bodies and errno.ENETUNREACH not in requests.attempt([lookup]).values():
+        dump = requests.stream(encode(rtmsg, RTM_GETROUTE, NLM_F_DUMP, {}, family=family))
+        bodies = [body for body in dump if body[_TABLE] == MAIN_TABLE and _leads_to(body, address)]
+    return [decode(rtmsg, body) for body in bodies]
 
 
-def list_default_routes(requests: RequestSocket) -> Iterator[DefaultRoute]:
-    """Yield the IPv4 default routes of all tables, one for each next hop."""
-    for route in list_routes(requests, socket.AF_INET, range(1)):
-        table, metric = (route.get_attr(name) or 0 for name in ("RTA_TABLE", "RTA_PRIORITY"))
-        hops = [
-            (route.get_attr("RTA_OIF"), route),
-            *((hop["oif"], hop) for hop in route.get_attr("RTA_MULTIPATH") or ()),
-        ]
-        for device, hop in hops:
-            if device and route["type"] == rt_type["unicast"]:
-                via = hop.get_attr("RTA_GATEWAY")
-                yield DefaultRoute(device, via and IPv4Address(via), table, metric, bool(hop["flags"] & RTNH_F_DEAD))
+def _leads_to(body: memoryview, address: bytes) -> bool:
+    destination = parse_attributes(body[_ATTRIBUTES:]).get(_RTA_DST, b"")
+    host_bits = 8 * len(address) - body[_DST_LEN]
+    return int.from_bytes(destination) >> host_bits == int.from_bytes(address) >> host_bits
+
+
+def read_default_routes() -> Iterator[list[DefaultRoute] | None]:
+    """Read the IPv4 default routes of all tables in short steps. The last step yields them, and the others None."""
+    request = encode(rtmsg, RTM_GETROUTE, NLM_F_DUMP, {}, family=socket.AF_INET, type=rt_type["unicast"])
+    routes: list[DefaultRoute] = []
+    with closing(RequestSocket()) as requests:
+        requests.enable_filters()
+        for count, body in enumerate(requests.stream(request), 1):
+            if body[_DST_LEN] == 0:
+                routes += _list_next_hops(decode(rtmsg, body))
+            if count % _ROUTES_PER_STEP == 0:
+                yield None
+    yield routes
+
+
+def _list_next_hops(route: Any) -> Iterator[DefaultRoute]:
+    table, metric = (route.get_attr(name) or 0 for name in ("RTA_TABLE", "RTA_PRIORITY"))
+    hops = [(route.get_attr("RTA_OIF"), route), *((hop["oif"], hop) for hop in route.get_attr("RTA_MULTIPATH") or ())]
+    for device, hop in hops:
+        if device:
+            via = hop.get_attr("RTA_GATEWAY")
+            yield DefaultRoute(device, via and IPv4Address(via), table, metric, bool(hop["flags"] & RTNH_F_DEAD))

@@ -10,6 +10,7 @@ import pytest
 
 from flask_hsmx_cluster.core.linux import nftables
 from flask_hsmx_cluster.core.linux.nftables import ToolFailed, ToolTimedOut
+from flask_hsmx_cluster.errors import NetworkError
 from flask_hsmx_cluster.firewall import named_ports
 from flask_hsmx_cluster.firewall.managed_table import ManagedTable
 from tests.support.marks import needs_a_kernel
@@ -17,20 +18,16 @@ from tests.support.marks import needs_a_kernel
 RULES = """table inet site {
     set blocked { type ipv4_addr; elements = { 192.0.2.66 }; }
     set admins { type ipv4_addr; elements = { 192.0.2.7 }; }
-    set lans { type ifname; elements = { "lan0" }; }
-    map zones { type ifname : verdict; elements = { "lan1" : accept }; }
     chain in { type filter hook input priority 0; ip saddr @blocked drop; ip saddr @admins tcp dport 22 accept; }
-    chain through { type filter hook forward priority 0; iifname @lans accept; iifname vmap @zones; }
 }"""
 READER = """
 import sys
 from flask_hsmx_cluster.core.linux import nftables
-from flask_hsmx_cluster.firewall import check, named_ports
+from flask_hsmx_cluster.firewall import check
 run, outputs = nftables.run, []
 run("nft", sys.argv[1])
 nftables.run = lambda *argv: outputs.append(run(*argv)) or outputs[-1]
 listing = nftables.ruleset()
-assert [each.names for each in named_ports.parse_nftables_port_references(listing)] == [{"lan0"}, {"lan1"}]
 assert [str(*each.sources) for each in check.allowed(listing)] == ["192.0.2.7/32"]
 assert nftables.list_table("absent") == ""
 assert "192.0.2.66" not in "".join(outputs)
@@ -38,7 +35,7 @@ assert "192.0.2.66" not in "".join(outputs)
 
 
 @needs_a_kernel
-def test_sets_of_ports_and_of_allowed_sources_are_read_but_no_block_list() -> None:
+def test_sets_of_allowed_sources_are_read_but_no_block_list() -> None:
     subprocess.run(["unshare", "--net", sys.executable, "-c", READER, RULES], check=True)
 
 
@@ -46,12 +43,13 @@ def test_sets_of_ports_and_of_allowed_sources_are_read_but_no_block_list() -> No
 def run(monkeypatch: pytest.MonkeyPatch) -> Mock:
     monkeypatch.setattr(named_ports, "_last_read", {})
     monkeypatch.setattr(named_ports, "_read_dnsmasq_port_references", list)
+    monkeypatch.setattr(named_ports, "read_port_matches", set)
     monkeypatch.setattr(nftables, "run", run := Mock(return_value=""))
     return run
 
 
-@pytest.mark.parametrize("failure", [ToolFailed, ToolTimedOut])
-def test_failed_listing_keeps_its_last_result(run: Mock, failure: type[ToolFailed]) -> None:
+@pytest.mark.parametrize("failure", [ToolFailed, ToolTimedOut, NetworkError])
+def test_failed_listing_keeps_its_last_result(run: Mock, failure: type[Exception]) -> None:
     run.side_effect = lambda *argv: "100: from all iif lan0 lookup 7" if "-4" in argv else ""
     [reference] = named_ports.read_references()
     run.side_effect = failure("It fails.")
@@ -66,6 +64,14 @@ def test_missing_program_has_no_rules_but_a_slow_one_has_unknown_rules(run: Mock
     run.side_effect = ToolTimedOut("It is slow.")
     with pytest.raises(ToolTimedOut):
         named_ports.read_references()
+
+
+def test_removal_that_took_too_long_is_repeated(run: Mock) -> None:
+    table = ManagedTable("inet", "own")
+    run.side_effect = [ToolTimedOut("It is slow."), ""]
+    for _ in range(3):
+        table.apply("")
+    assert run.call_count == 2
 
 
 def test_table_that_cannot_be_listed_is_left_alone(run: Mock) -> None:

@@ -2,45 +2,17 @@
 
 from pathlib import Path
 
-import pytest
-
 from flask_hsmx_cluster.firewall.dnsmasq import read_options
 from flask_hsmx_cluster.firewall.named_ports import (
     find_broken_references,
     parse_ip_rule_port_references,
     parse_iptables_port_references,
-    parse_nftables_port_references,
     parse_port_bound_sockets,
 )
-
-FROM_LAN = {"match": {"op": "==", "left": {"meta": {"key": "iifname"}}, "right": "lan0"}}
 
 
 def list_broken_places(references) -> list[str]:
     return [reference.place for reference in find_broken_references(list(references), "lan0", "vm-lan0")]
-
-
-@pytest.mark.parametrize(
-    ("family", "table", "policy", "statement", "matters"),
-    [
-        ("inet", "filter", "drop", "accept", True),
-        ("inet", "filter", "accept", "drop", True),
-        ("inet", "filter", "accept", "accept", False),
-        ("inet", "filter", "drop", "counter", False),
-        ("netdev", "filter", "drop", "accept", False),
-        ("inet", "hsmx_conntrack", "drop", "accept", False),
-    ],
-)
-def test_rules_naming_a_port_are_reported_only_if_they_affect_packets(
-    family, table, policy, statement, matters
-) -> None:
-    where = {"family": family, "table": table}
-    chain = {"chain": {**where, "name": "in", "policy": policy}}
-    rule = {"rule": {**where, "chain": "in", "expr": [FROM_LAN, {statement: None}]}}
-    assert (
-        bool(list_broken_places(parse_nftables_port_references({"nftables": [{"metainfo": {}}, chain, rule]})))
-        == matters
-    )
 
 
 def test_iptables_rules_that_name_the_port_but_not_its_macvlan_are_found() -> None:

@@ -55,7 +55,7 @@ def test_steering_table_of_an_earlier_agent_stays_while_the_rules_are_unknown(mo
     settings = replace(GOOD, virtual_ips=(replace(GOOD.virtual_ips[0], virtual_mac=True),))
     cluster = Mock(replaced=False, leased_port=None, settings=lambda: settings)
     apply = Mock(return_value=False)
-    monkeypatch.setattr(manager, "read_references", Mock(side_effect=[manager.ToolTimedOut("It is slow."), []]))
+    monkeypatch.setattr(manager, "read_references", Mock(side_effect=[manager.ClusterError("It is slow."), []]))
     monkeypatch.setattr(manager, "PortSysctls", lambda port: Mock(port=port, restore=list))
     monkeypatch.setattr(manager, "MachineSysctls", lambda *_: Mock(restore=list))
     monkeypatch.setattr(manager, "ProxyGuard", lambda: Mock(needed=False, apply=lambda _active: False))
