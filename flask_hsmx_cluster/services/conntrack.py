@@ -31,6 +31,7 @@ from .api import ConnectionRestoreResult
 from .conntrack_keeper import Expiry, MasqueradeKeeper
 from .conntrack_links import LinkTrafficTracker, send_probes
 from .conntrack_nat import StaleTranslations, read_local_addresses
+from .conntrack_table import count_connections
 from .conntrackd_config import (
     TABLE,
     Mode,
@@ -77,7 +78,6 @@ _MAX_LOG_BYTES = 1 << 20
 #: A new conntrackd sends its table, or asks for the peer's.
 _FIRST_COMMANDS = {Mode.ACTIVE: ["-B"], Mode.LISTENING: ["-n"], Mode.STANDBY: ["-f internal", "-n"]}
 _CONNTRACK_MAX = Path("/proc/sys/net/netfilter/nf_conntrack_max")
-_CONNTRACK_COUNT = Path("/proc/sys/net/netfilter/nf_conntrack_count")
 _EVENTS = Path("/proc/sys/net/netfilter/nf_conntrack_events")
 #: Matches the time, process id and level at the start of a line in conntrackd's log.
 _LOG_PREFIX = re.compile(r"\[[^]]*\] \(pid=\d+\) \[\w+\] ")
@@ -423,7 +423,7 @@ class ConnectionTracking(Participant):
         entries = parse_connection_counts(self._run_command_or_kill_daemon("-s"))
         with suppress(OSError):
             if "peer" not in entries:  # The peer's connections are in the kernel, beside a few of this gateway's.
-                entries["peer"] = int(_CONNTRACK_COUNT.read_text())
+                entries["peer"] = count_connections()
                 self._full = entries["peer"] >= _FULL_SHARE * int(_CONNTRACK_MAX.read_text())
             if setup.output_file.stat().st_size > _MAX_LOG_BYTES:
                 os.truncate(setup.output_file, 0)

@@ -463,9 +463,9 @@ def test_an_address_that_the_peer_has_lost_before_the_takeover_is_not_forgotten(
 
 
 def test_full_table_on_the_passive_gateway_raises_an_alarm(tmp_path, tracking, monkeypatch) -> None:
-    for name, value in (("_CONNTRACK_MAX", "4096"), ("_CONNTRACK_COUNT", "4095")):
-        (tmp_path / name).write_text(value)
-        monkeypatch.setattr(conntrack, name, tmp_path / name)
+    (tmp_path / "limit").write_text("4096")
+    monkeypatch.setattr(conntrack, "_CONNTRACK_MAX", tmp_path / "limit")
+    monkeypatch.setattr(conntrack, "count_connections", lambda: 4095)
     now_s = start(tracking, tmp_path)
     (tmp_path / "statistics").write_text(STATISTICS.replace("cache external", "external inject"))
     tracking.tick(now_s + 5)
