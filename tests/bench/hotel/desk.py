@@ -18,14 +18,13 @@ from sample_app.lab.namespace import Namespace
 
 SOLD = "sold"
 _INTERVAL_S = 0.02
-_FIND = "SELECT FROM voucher WHERE note = %s"
 
 
 class Request(NamedTuple):
     """A request for a voucher. Times are monotonic seconds.
 
     :param outcome: :data:`SOLD`, an HTTP status, or what became of the connection.
-    :param is_alone: one of the databases lacked the sale when the answer had arrived.
+    :param is_alone: one of the databases did not show the sale when the answer had arrived.
     """
 
     name: str
@@ -61,12 +60,19 @@ class _CheckedSales(sales.Sales):
 
     def _forget(self, sale: sales._Sale) -> None:
         super()._forget(sale)
-        self._reporter.submit(self._report, sale, time.monotonic()).add_done_callback(lambda done: done.result())
+        self._reporter.submit(self._report, sale, time.monotonic())
 
     def _report(self, sale: sales._Sale, ended: float) -> None:
         outcome = _describe_outcome(sale, ended)
-        is_alone = outcome == SOLD and not all(each.execute(_FIND, (sale.name,)).rowcount for each in self._databases)
+        is_alone = outcome == SOLD and not all(_has_sale(each, sale.name) for each in self._databases)
         print(json.dumps(Request(sale.name, sale.sent, ended, outcome, is_alone)), flush=True)
+
+
+def _has_sale(database: psycopg.Connection, name: str) -> bool:
+    try:
+        return bool(database.execute("SELECT 1 FROM voucher WHERE note = %s", (name,)).fetchone())
+    except psycopg.Error:
+        return False
 
 
 def _describe_outcome(sale: sales._Sale, ended: float) -> str:
