@@ -95,7 +95,11 @@ class _Reception:
         return at
 
     def wait_for_sale(self, after: float) -> None:
-        until(lambda: any(sale.sent > after for sale in self.desk.list_sales()), "no sale is accepted")
+        try:
+            until(lambda: any(sale.sent > after for sale in self.desk.list_sales()), "no sale is accepted")
+        except LabError as error:
+            outcomes = Counter(request.outcome for request in self.desk.list_requests())
+            raise LabError(f"{error} {'after' if after else 'before'} the fault; requests: {dict(outcomes)}") from None
 
     def record_sales(self, run: Run, active: Gateway, at: float, end: float) -> None:
         sales = self.desk.list_sales()
