@@ -74,6 +74,9 @@ MAX_TEST_WRITE_S = 0.1
 WARM_UP_TIMEOUT_S = 5.0
 TEST_WRITE_TIMEOUT_S = 1.0
 WARM_UP_INTERVAL_S = 0.1
+#: How long a handover waits for the reverse streams to be prepared, and how long before a failback that begins.
+TURNAROUND_TIMEOUT_S = 4.0
+FAILBACK_NOTICE_S = 3.0
 LINK_INTERVAL_S = 0.5
 _NOT_PREPARED = Sentence("This gateway's database has not been prepared.")
 
@@ -134,6 +137,11 @@ class DataLinkSelector:
 def database_is_prepared(state_dir: str) -> bool:
     """Return whether the database is prepared, and therefore shared."""
     return (Path(state_dir) / CREDENTIALS).exists()
+
+
+def _is_failback_near(snapshot: Snapshot) -> bool:
+    preference = snapshot.get("preference")
+    return preference is not None and preference["left_s"] is not None and preference["left_s"] <= FAILBACK_NOTICE_S
 
 
 class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
@@ -428,6 +436,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
                 self._worker.send(worker_api.PauseSubscriptions())  # the peer may come back with older data
             elif role == "active":
                 self._worker.send(worker_api.MaintainActive())
+                if _is_failback_near(snapshot):
+                    self._prepare_turnaround(patience_s=0.0)
             self._report = self._worker.send(worker_api.GetReport())
             if self._report.get("follows"):
                 self._heartbeat.report_complete_copy()
@@ -541,14 +551,17 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
         peer = self._applied_setup["peer"] if self._applied_setup else None
         if peer is None:
             return Sentence("no other gateway")
+        order = self._order_addresses(peer)
+        if self._cluster.role() == "passive" or self._heartbeat.may_fetch_peer_data():
+            self._worker.send(worker_api.OrderPeerAddresses(addresses=order))
+        return Sentence("via %(address)s", address=order[0])
+
+    def _order_addresses(self, peer: PeerDatabase) -> list[str]:
         paths = self._heartbeat.snapshot()["paths"]
         states = {path["remote"]: path["state"] for path in paths}
         avoided = {path["remote"] for path in paths if path["kind"] in self._cluster.avoided}
         addresses = sorted(peer.addresses, key=lambda address: address in avoided)
-        order = self._links.order(addresses, {address: states.get(address, "") for address in addresses}, boot_time_s())
-        if self._cluster.role() == "passive" or self._heartbeat.may_fetch_peer_data():
-            self._worker.send(worker_api.OrderPeerAddresses(addresses=order))
-        return Sentence("via %(address)s", address=order[0])
+        return self._links.order(addresses, {address: states.get(address, "") for address in addresses}, boot_time_s())
 
     def exchange_alarms_and_scope_with_peer(self) -> str:
         """Send this gateway's alarms to the peer, and fetch the peer's current list of shared tables."""
@@ -676,6 +689,14 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
 
     # -- before a requested failover -------------------------------------------------------------------------
 
+    def _prepare_turnaround(self, patience_s: float) -> None:
+        """Prepare the reverse streams, if the peer's first commits will wait for them."""
+        peer = self._applied_setup["peer"] if self._applied_setup else None
+        if peer is not None and self._heartbeat.read_standing().is_strict:
+            request = worker_api.PrepareTurnaround(addresses=self._order_addresses(peer), patience_s=patience_s)
+            with suppress(ClusterError):  # this gateway then rejoins as after a fault
+                self._worker.send(request)
+
     def prepare_handover(self) -> None:
         """Before a requested failover, wait on the active gateway until the peer confirms test writes quickly.
 
@@ -685,6 +706,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess], AgentPart):
         """
         if self._applied_setup is None or self._cluster.role() != "active":
             return
+        self._prepare_turnaround(TURNAROUND_TIMEOUT_S)
         deadline = time.monotonic() + WARM_UP_TIMEOUT_S
         while True:
             try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -47,7 +47,7 @@ from .postgres.connections import (
     fetch_first_value,
     translate_errors,
 )
-from .postgres.names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
+from .postgres.names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK, TURNAROUND
 from .prepare import access, table_checks
 from .prepare.prepare import move_certificate, upgrade_server_settings
 from .prepare.requirements import check_server_listens_on_links
@@ -57,11 +57,14 @@ from .resync import follow
 from .resync.follow import CopyOrRejoinTask, ReplicationSource
 from .scope.scope import Scope, build_mirror_trigger_sql
 from .storage import archived_copies, migration_state, quarantine_store, schema
+from .turnaround import Turnaround
 
 #: A demotion terminates sessions whose transactions are still open after this many seconds.
 DEMOTE_TIMEOUT_S = 0.0
 #: Seconds to wait for a background copy or resync to end after its sessions were terminated.
 STOP_FOLLOWING_TIMEOUT_S = 1.0
+#: After a planned handover, the slots are left to the peer's starting workers for this many seconds.
+PEER_START_S = 0.5
 
 
 class Replicator:
@@ -84,6 +87,7 @@ class Replicator:
         self._peer_dsn = self._peer_here = ""  #: the peer's DSN as PostgreSQL uses it, and as this process uses it
         self._stalls = ApplyStallDetector()
         self._stalled = False
+        self._peer_starts_until = 0.0
         self._read_only: list[Finding] = []  #: why the last promotion failed
         self.continuity = DatabaseReplacementDetector()
         self.commits = CommitControl(self._open)
@@ -115,6 +119,11 @@ class Replicator:
             self._on_replication_started,
             lambda took_s: self._stalls.record_failed_resync(took_s, boot_time_s()),
         )
+        self._turnaround = Turnaround(
+            lambda: self._open(TURNAROUND),
+            lambda: self._open_peer("hsmx_cluster follow", **FAST_KEEPALIVES),
+            self.following.record_turnaround,
+        )
         self.checking = CheckTask(lambda: self._open(FOLLOWING))
         self.migrator = Migrator(self, lambda: self._open_peer("hsmx_cluster migration"), self._stop_following)
         self.quarantine = QuarantineView(self.connection, lambda: self.setup)
@@ -131,6 +140,7 @@ class Replicator:
     def configure(self, setup: ReplicatorConfig, keep_lease: bool) -> None:
         """Set up the cluster's schema, publications, write fence, slots and peer access for a configuration."""
         self.audit.suspend()
+        self._turnaround.cancel()
         self.continuity.inspect(setup)
         self._setup = setup
         self._generation += 1
@@ -224,6 +234,7 @@ class Replicator:
     def _stop_following(self, connection: Connection) -> None:
         """Stop the background tasks that follow the peer. A task that has just started may have no session yet."""
         deadline = time.monotonic() + STOP_FOLLOWING_TIMEOUT_S
+        self._turnaround.cancel()
         promotion.terminate_resync_sessions(connection)
         while (self.following.under_way() or self.checking.under_way()) and time.monotonic() < deadline:
             time.sleep(STOP_FOLLOWING_TIMEOUT_S / 50)
@@ -329,21 +340,25 @@ class Replicator:
 
     @handles(failover_api.Promote)
     def promote(self, request: failover_api.Promote) -> failover_api.Promotion:
-        synchronous = commits_wait = False
+        synchronous = request.synchronous and not self.migrator.running
+        commits_wait = False
 
         def prepare_first_write() -> None:
             nonlocal commits_wait
+            if synchronous:  # Any earlier, ALTER SYSTEM would make psycopg discard the prepared statements.
+                self._peer_starts_until = boot_time_s() + PEER_START_S
+                self.commits.request(connection, True)
             self._assign_server_run_number(connection)
             commits_wait = synchronous and self.commits.await_waiting_commits()
 
         with self._promoter_lock:
             self._fenced_lsn = None
+            self._turnaround.cancel()
             connection = self._get_promotion_connection()
             sequences = self._sequences or SharedSequences(connection, self.setup.scope)
-            if synchronous := request.synchronous and not self.migrator.running:
-                self.commits.request(connection, True)
             try:
-                fork = promotion.promote(connection, sequences, request.term, request.until_s, prepare_first_write)
+                with promotion.hold_writes(connection) if synchronous else nullcontext():
+                    fork = promotion.promote(connection, sequences, request.term, request.until_s, prepare_first_write)
             except DatabaseFailure as error:
                 text = Sentence("Shared data is read-only on the active gateway. %(why)s", why=error.message)
                 self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
@@ -400,19 +415,26 @@ class Replicator:
             return {"orderly": self._writes_drained, "confirmed": True}
         if self._sequences is not None and not self._sequences.all_positions_derivable_from_rows:
             self._sequences.refreshed(self.connection()).publish_positions(self.connection())
-        return {
-            "orderly": self._writes_drained,
-            "confirmed": self._wait_for_confirmation(until - time.monotonic(), request.bulk),
-        }
+        with self._promoter_lock:
+            last_write = self._wait_for_confirmation(until - time.monotonic(), request.bulk)
+        self._turnaround.on_delivered(last_write if request.bulk else None)
+        return {"orderly": self._writes_drained, "confirmed": last_write is not None}
+
+    @handles(worker_api.PrepareTurnaround)
+    def prepare_turnaround(self, request: worker_api.PrepareTurnaround) -> None:
+        setup = self.setup
+        if not self.migrator.running and promotion.complete_promotion(self.connection(), setup.scope, setup.peer_id):
+            self.order_peer_addresses(worker_api.OrderPeerAddresses(addresses=request.addresses))
+            self._turnaround.prepare(setup, self._peer_dsn, request.patience_s)
 
     @handles(worker_api.ConfirmWrites)
     def confirm_writes(self, request: worker_api.ConfirmWrites) -> worker_api.WriteConfirmation:
         writable = schema.is_writable(self.connection())  # a test write before the promotion never reaches the peer
         began = time.monotonic()
-        confirmed = writable and self._wait_for_confirmation(request.patience_s, bulk=True)
+        confirmed = writable and self._wait_for_confirmation(request.patience_s, bulk=True) is not None
         return {"confirmed": confirmed, "took_s": time.monotonic() - began, "writable": writable}
 
-    def _wait_for_confirmation(self, patience_s: float, bulk: bool) -> bool:
+    def _wait_for_confirmation(self, patience_s: float, bulk: bool) -> int | None:
         slot = subscriptions.get_slot_name(SUBSCRIPTION, self.setup.peer_id)
         bulk_slot = None
         if bulk and subscriptions.has_bulk_tables(self.setup.scope):
@@ -422,6 +444,7 @@ class Replicator:
     @handles(failover_api.Demote)
     def demote(self) -> None:
         self.continuity.cancel_takeover_wait()
+        self._turnaround.on_demoted()
         self._demote(self.connection(), end_writes=not self._writes_drained)
 
     def _demote(self, connection: Connection, end_writes: bool) -> None:
@@ -458,12 +481,15 @@ class Replicator:
         connection = self.connection()
         setup = self.setup
         self._stalls.observe((), boot_time_s())
-        if not promotion.complete_promotion(connection, setup.scope, setup.peer_id):
+        is_early = boot_time_s() < self._peer_starts_until
+        if is_early or not promotion.complete_promotion(connection, setup.scope, setup.peer_id):
             return
         self._assign_server_run_number(connection)
         if self._sequences is not None:
             self._sequences = self._sequences.refreshed(connection)
-            self._sequences.publish_positions(connection)
+            with self._promoter_lock:  # nothing may follow the last write of a handover
+                if schema.is_writable(connection):
+                    self._sequences.publish_positions(connection)
         connection.execute(b"DELETE FROM hsmx_cluster.commit_check", prepare=True)
 
     @handles(worker_api.PauseSubscriptions)
@@ -478,6 +504,7 @@ class Replicator:
 
     @handles(worker_api.MaintainPassive)
     def maintain_passive(self) -> None:
+        self._turnaround.await_outcome()
         connection = self.connection()
         setup = self.setup
         timelines.record_start_lsn(connection)
@@ -541,6 +568,7 @@ class Replicator:
 
     @handles(worker_api.GetReceivedPositions)
     def get_received_positions(self) -> worker_api.OwnReceivedPositions:
+        is_delivered = self._turnaround.await_outcome()
         connection = self.connection()
         is_whole = not self.following.under_way() and own_writes.is_whole(connection, self._require_peer().system)
         has_served = own_writes.has_served(connection)
@@ -551,6 +579,7 @@ class Replicator:
             "has_served": has_served and copy != "none" and self.continuity.poll(connection) is DatabaseCondition.SOUND,
             "is_whole": is_whole and not migration_state.is_pending(connection),
             "copy": copy,
+            "is_delivered": is_delivered and not has_served,
         }
 
     @handles(worker_api.FindOwnWrites)
@@ -576,6 +605,9 @@ class Replicator:
         self._require_peer()
         self._require_read_only(self.connection())
         self.migrator.resume(cut_off=False)  # the other gateway has taken over
+        if self._turnaround.await_outcome() and self.get_report()["follows"]:  # the agent's report was older
+            return self.following.state()
+        self._turnaround.cancel()
         self.continuity.request_resync_if_ahead_of_peer(self.connection(), request.fork.get("system", ""))
         # A stalled stream is not resynced while the last copy or rejoin still reports an error.
         due = self._stalled and not self.following.state()["error"]

@@ -32,6 +32,8 @@ class RowComparison(AgentPart):
             return Rows.SAME
         try:
             own = self._worker.send(GetReceivedPositions())
+            if own.get("is_delivered"):
+                return Rows.DELIVERED
             is_original = own.get("copy") == "served alone" and self._was_here_first()
             if not (own["may_be_newest"] or is_original or own.get("has_served")):
                 return Rows.OUTDATED

@@ -185,6 +185,13 @@ class ConfirmWrites(WorkerRequest[WriteConfirmation], name="confirm", timeout_s=
     patience_s: float
 
 
+class PrepareTurnaround(WorkerRequest[None], name="prepare_turnaround", timeout_s=5.0):
+    """Before a planned handover: prepare to follow the peer, and wait at most ``patience_s`` for that."""
+
+    addresses: list[str]  #: the peer's, in the order in which they are tried
+    patience_s: float
+
+
 CopyState = Literal["none", "served alone", "joined"]
 
 
@@ -193,6 +200,7 @@ class OwnReceivedPositions(ReceivedPositions):
     may_be_newest: bool  #: it was the active database since it last followed, and could be that again
     has_served: NotRequired[bool]  #: the same, even if a resync is unfinished
     is_whole: NotRequired[bool]  #: no copy, resync or migration is unfinished
+    is_delivered: NotRequired[bool]  #: its handover delivered every row, and it follows already
 
 
 class GetReceivedPositions(WorkerRequest[OwnReceivedPositions], name="received"):

@@ -7,7 +7,7 @@ import itertools
 import os
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -151,7 +151,8 @@ class Writers:
     to catch up.
     """
 
-    def __init__(self, lab: Lab, count: int = 4) -> None:
+    def __init__(self, lab: Lab, count: int = 4, write: Callable[[psycopg.Connection[Any]], int] = sell) -> None:
+        self._write = write
         self.acknowledged: list[int] = []
         self.longest_s = 0.0
         self._lab = lab
@@ -175,7 +176,7 @@ class Writers:
                 try:
                     with connect(gateway) as connection:
                         while not self._ended.is_set():
-                            self.acknowledged.append(sell(connection))
+                            self.acknowledged.append(self._write(connection))
                             now = time.monotonic()
                             self.longest_s = max(self.longest_s, now - last)
                             last = now

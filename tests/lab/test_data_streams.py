@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
+import re
 from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
 
+import psycopg
 import pytest
 
 from flask_hsmx_cluster.replication.api import OutgoingStreamsStatus
@@ -14,7 +19,7 @@ from sample_app.lab.gateway import CommandFailed
 from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
-from .hotel import alarms, connect, hotel, in_order, needs_postgres, same, sell
+from .hotel import Writers, alarms, connect, hotel, in_order, needs_postgres, same, sell, vouchers
 
 pytestmark = needs_postgres
 _SESSIONS = itertools.count()
@@ -105,3 +110,40 @@ def test_table_lock_that_blocks_bulk_replication_raises_an_alarm_and_prevents_a_
     active.cli("failover")
     wait_for_roles(lab, active=passive)
     assert accounted(passive) == rows
+
+
+def read_memory_kb(gateway: Gateway) -> int:
+    """Return the heap size of a gateway's Python processes."""
+    total = 0
+    for pid in gateway.namespace.pids():
+        with contextlib.suppress(OSError):  # the process has ended
+            if Path(f"/proc/{pid}/exe").readlink().name.startswith("python"):
+                total += sum(map(int, re.findall(r"RssAnon:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())))
+    return total
+
+
+def count_replication_objects(gateway: Gateway) -> list[int]:
+    views = "pg_replication_slots", "pg_subscription", "pg_replication_origin_status"
+    with gateway.postgres_in_place().connect() as connection:
+        return [connection.execute(f"TABLE {view}").rowcount for view in views]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("count", [6, 100])
+def test_failovers_in_a_row_lose_nothing_and_leave_nothing(lab: Lab, active: Gateway, count: int) -> None:
+    def sell_and_account(connection: psycopg.Connection[Any]) -> int:
+        connection.execute(_ACCOUNT, (f"session {next(_SESSIONS)}", 1))
+        return sell(connection)
+
+    memory_kb = []
+    with Writers(lab, count=1, write=sell_and_account) as writers:
+        for _ in range(count):
+            active.call("failover")
+            active = wait_for_roles(lab, lab.other(active))
+            memory_kb.append(sum(map(read_memory_kb, lab.gateways)))
+    passive = lab.other(active)
+    assert len(writers.acknowledged) > count
+    assert set(writers.acknowledged) <= vouchers(active)
+    same(active, passive)
+    wait_until(lambda: [*map(count_replication_objects, (active, passive))] == [[2, 0, 0], [2, 2, 2]])
+    assert memory_kb[-1] < 1.05 * memory_kb[count // 2], memory_kb

@@ -27,6 +27,7 @@ class Rows(Enum):
     """How the passive gateway's rows compare with the active gateway's."""
 
     SAME = auto()
+    DELIVERED = auto()  #: the active gateway has them all, and the passive one follows it already
     NEWER = auto()
     NEWER_IN_BULK = auto()  #: only in bulk tables, for which no write waits
     OUTDATED = auto()  #: the active gateway has accepted writes, or the passive one has no complete copy of its own
@@ -109,7 +110,7 @@ class NewestDataManager(AgentPart, Manager):
 
     def _is_newer(self, rows: Rows) -> bool | None:
         has_files = self._has_delivered(rows) and self.offer_files()
-        if rows is Rows.OUTDATED:
+        if rows in (Rows.OUTDATED, Rows.DELIVERED):
             return False
         if rows is Rows.SAME and has_files and self._ask_intent()["keeps_role"]:
             return False

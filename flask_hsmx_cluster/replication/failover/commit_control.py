@@ -32,6 +32,8 @@ MAX_PROBES: Final = 20
 PROBE_TIMEOUT_S: Final = 1.0
 #: PostgreSQL usually applies a new synchronous standby name within this many seconds.
 RELOAD_TIMEOUT_S: Final = 0.05
+#: After a planned handover, the first write waits at most this many seconds for that.
+FIRST_WRITE_TIMEOUT_S: Final = 0.5
 #: Retry interval for setting a standby name that PostgreSQL does not apply, in seconds. The server logs each attempt.
 RESTORE_INTERVAL_S: Final = 5.0
 POLL_INTERVAL_S: Final = 0.01
@@ -60,6 +62,7 @@ class _CommitModeRequest:
     """
 
     synchronous: bool
+    made_at: float = field(default_factory=boot_time_s)
     set_at: float | None = None
     waited: bool | None = None
     observed_at: float | None = None
@@ -115,7 +118,7 @@ class CommitControl:
     def await_waiting_commits(self) -> bool:
         """Give PostgreSQL a moment to apply the synchronous mode, and return whether commits wait now."""
         request = self._request
-        return request is not None and request.in_force.wait(RELOAD_TIMEOUT_S)
+        return request is not None and request.in_force.wait(FIRST_WRITE_TIMEOUT_S)
 
     def adopt(self, connection: Connection) -> bool:
         """Return whether synchronous commits are requested.
@@ -261,7 +264,13 @@ class CommitControl:
                     request.in_force.set()
                 if request is not self._request or (probe.seen_waiting and boot_time_s() > deadline):
                     return False
-            if (waited := probe.waited()) is not None:
+            waited = probe.waited()
+            if waited:
+                request.in_force.set()
+            is_early = boot_time_s() < request.made_at + FIRST_WRITE_TIMEOUT_S and not request.in_force.is_set()
+            if is_early:  # the checkpointer may not have read the name yet
+                time.sleep(QUICK_POLL_INTERVAL_S)
+            elif waited is not None:
                 self._record_test_commit(request, waited)
                 return waited
         return False

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from weakref import WeakSet
 
@@ -13,9 +13,9 @@ import psycopg
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import wait_until
 from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
-from ..postgres.names import NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK
+from ..postgres.names import FOLLOWING, NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK, TURNAROUND
 from ..scope.scope import Scope
-from ..storage.schema import is_writable
+from ..storage.schema import PROMOTION_LOCK, is_writable
 from . import commit_mode, subscriptions, write_fence
 from .commit_probe import COMMIT_PROBE
 from .condition import FINDINGS, UNPROVEN
@@ -60,11 +60,12 @@ _APPLYING = b"""SELECT pid FROM pg_stat_subscription w JOIN pg_subscription s ON
 JOIN pg_database d ON d.oid = s.subdbid
 WHERE datname = current_database() AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')
 AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')"""
-_FOLLOWING = b"""SELECT pid FROM pg_stat_activity WHERE application_name = 'hsmx_cluster following'
-AND datname = current_database()"""
+_FOLLOWING = f"""SELECT pid FROM pg_stat_activity WHERE application_name IN ('{FOLLOWING}', '{TURNAROUND}')
+AND datname = current_database()""".encode()
 _OBSTACLES = b"SELECT bool_or(copying), min(joined_system), EXISTS (" + _FOLLOWING + b") FROM hsmx_cluster.node"
 _WRITERS = f"""SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND backend_xid IS NOT NULL
-AND datname = current_database() AND pid <> pg_backend_pid() AND application_name <> '{COMMIT_PROBE}'""".encode()
+AND datname = current_database() AND pid <> pg_backend_pid()
+AND application_name NOT IN ('{COMMIT_PROBE}', '{TURNAROUND}')""".encode()
 _MARK = b"""INSERT INTO hsmx_cluster.sequence_position AS mark VALUES ('confirmed', 1)
 ON CONFLICT (name) DO UPDATE SET last_value = mark.last_value + 1
 RETURNING (pg_current_wal_insert_lsn() - '0/0')::bigint"""
@@ -143,6 +144,17 @@ def promote(
         before_lease()
         write_fence.grant_lease(connection, term, until_s)
         return DivergencePoint(term, main, bulk, row[0] if row else ZERO_LSN)
+
+
+@contextmanager
+def hold_writes(connection: Connection) -> Iterator[None]:
+    """Make the write fence wait for a promotion, instead of refusing writes."""
+    connection.execute("SELECT pg_try_advisory_lock(%s)", (PROMOTION_LOCK,))
+    try:
+        yield
+    finally:
+        if not connection.closed:
+            connection.execute("SELECT pg_advisory_unlock(%s)", (PROMOTION_LOCK,))
 
 
 def read_applied_positions(connection: Connection) -> dict[str, str]:
@@ -257,8 +269,8 @@ def prepare_handover_statements(connection: Connection) -> None:
 
 def wait_until_peer_confirms_writes(
     connection: Connection, slot: str, timeout_s: float, bulk_slot: str | None = None
-) -> bool:
-    """Wait until the peer has confirmed all local writes; return False on timeout.
+) -> int | None:
+    """Wait until the peer has confirmed all local writes, and return their WAL position; None on timeout.
 
     :param bulk_slot: the slot of the bulk stream, if the peer must also have applied that stream.
     """
@@ -279,7 +291,7 @@ def wait_until_peer_confirms_writes(
         [(last,)] = connection.execute(_MARK, prepare=True).fetchall()
         return False
 
-    return wait_until(is_confirmed, timeout_s, POLL_INTERVAL_S)
+    return int(last) if wait_until(is_confirmed, timeout_s, POLL_INTERVAL_S) else None
 
 
 def _terminate_writers(connection: Connection) -> None:

@@ -426,6 +426,7 @@ _PEER_GRANTS = {
     "dirty_key": "SELECT, DELETE",
     "followed": "SELECT",
     "life": "SELECT, UPDATE (follower_lsn)",
+    "node": "SELECT (fork_lsn, own_lsn)",
     "quarantine": "SELECT",
     "redefined": "SELECT, DELETE",
 }

@@ -15,7 +15,7 @@ from psycopg import sql
 from ...core.i18n.sentence import Sentence
 from ...core.logs import FailureLog
 from ...errors import ClusterError, cause_of
-from ..api import CopyOrResyncStatus
+from ..api import CopyOrResyncStatus, ResyncSummary
 from ..failover import continuity, subscriptions, timelines
 from ..failover.promotion import DivergencePoint
 from ..peer_api import DivergencePositions
@@ -222,6 +222,14 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
             self._term = term
             self._start(lambda: self._start_replicating_from_peer(other, self._progress))
         return self.state()
+
+    def record_turnaround(self, took_s: float) -> None:
+        """Report streams that a handover has reversed as a rejoin that found nothing to do."""
+        ways = dict.fromkeys(subscriptions.list_subscription_names(self._scope()), "resume")
+        summary = ResyncSummary(ways=ways, reasons=[], kept=0, replaced=0, seconds=took_s)
+        self._progress = NOT_BEGUN | {"rejoined": summary}
+        self._state = self._idle
+        self._follows()
 
     def abandon(self) -> None:
         """Forget the last copy or rejoin, so that a cluster joined later does not report it.

@@ -175,6 +175,9 @@ _WAITS = "pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=
 _COMMITS = "ARRAY['COMMIT', 'COMMIT;', 'commit', 'commit;', 'END', 'END;', 'end', 'end;']"
 # Matches PREPARE TRANSACTION, even with comments between the words.
 _PREPARES = r"(^|;|\*/|\n)\s*prepare(\s|/\*.*\*/|--[^\n]*\n)+transaction\M"
+#: The key of the advisory lock that a promotion holds after a planned handover.
+PROMOTION_LOCK = int.from_bytes(b"hsmxprom")
+
 _FUNCTIONS = rf"""
 CREATE OR REPLACE FUNCTION hsmx_cluster.leased() RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER AS $$
@@ -235,6 +238,17 @@ BEGIN
 END
 $$;
 
+-- The addresses do not wait for a slow promotion, so the first writes do, for about a second at most.
+CREATE OR REPLACE FUNCTION hsmx_cluster.await_promotion() RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    FOR attempt IN 1..200 LOOP
+        EXIT WHEN {_GRANTED} OR pg_try_advisory_xact_lock_shared({PROMOTION_LOCK});
+        PERFORM pg_sleep(0.005);
+    END LOOP;
+END
+$$;
+
 -- The slow path: refuses a write without a lease, or throttles it. A transaction is throttled once, before its write
 -- locks any row. Throttling expires unless it is renewed.
 CREATE OR REPLACE FUNCTION hsmx_cluster.hinder(what text) RETURNS void
@@ -262,6 +276,7 @@ DECLARE
     noted pg_catalog.text;
 BEGIN
     IF ({_UNHINDERED}) IS NOT TRUE THEN
+        PERFORM hsmx_cluster.await_promotion();
         IF ({_GRANTED}) IS NOT TRUE AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' THEN
             IF hsmx_cluster.admit_seeding(TG_RELID, TG_TABLE_NAME) THEN
                 RETURN NEW;
@@ -291,6 +306,7 @@ BEGIN
         EXECUTE format('SELECT coalesce((%s), false) FROM (SELECT ($1).*) AS row', TG_ARGV[0]) INTO shared USING NEW;
     END IF;
     IF shared AND ({_UNHINDERED}) IS NOT TRUE THEN
+        PERFORM hsmx_cluster.await_promotion();
         PERFORM hsmx_cluster.hinder(TG_TABLE_NAME);
     END IF;
     IF shared AND ({_TO_BE_CHECKED}) IS NOT TRUE THEN

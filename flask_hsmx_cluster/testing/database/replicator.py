@@ -123,6 +123,7 @@ class Replicator:
     @handles(worker_api.RenewSecrets)
     @handles(worker_api.MaintainActive)
     @handles(worker_api.RetryNow)
+    @handles(worker_api.PrepareTurnaround)
     @handles(WorkerEndReapply)
     def do_nothing(self) -> None:
         """The model has no secrets, no sequences, no back-off and no cache."""

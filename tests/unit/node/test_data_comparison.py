@@ -29,6 +29,7 @@ HANDS_OVER = {"sells": False, "keeps_role": False}
         (ALONE, Rows.NEWER, WAITS, False, False),
         pytest.param(ALONE, Rows.OUTDATED, SELLS, True, False, id="its rows go to quarantine"),
         pytest.param(IN_STEP, Rows.OUTDATED, SELLS, True, True, id="only its files lagged"),
+        pytest.param(Standing(is_strict=True), Rows.DELIVERED, HANDS_OVER, True, True, id="it follows already"),
         pytest.param(Standing(), Rows.SAME, HANDS_OVER, False, False, id="writes never wait"),
     ],
 )

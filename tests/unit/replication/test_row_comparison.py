@@ -26,6 +26,7 @@ def build(facts, rpc=None):
     ("returning", "active", "rows"),
     [
         ({}, WAITS, Rows.SAME),
+        ({"is_delivered": True}, WROTE, Rows.DELIVERED),
         (WROTE, {}, Rows.NEWER),
         (WROTE, WROTE, Rows.OUTDATED),
         pytest.param(WROTE, WROTE | WAITS, Rows.NEWER, id="an earlier term's leftovers do not outweigh sales"),
