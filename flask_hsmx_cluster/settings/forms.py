@@ -14,6 +14,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
 from ..core.settings import interfaces as interfaces_config
 from ..core.settings import model as settings
+from ..core.settings.addressing import PORT_NAME
 from ..core.settings.json_form import (
     AdvancedSettingsJson,
     LinkEndJson,
@@ -180,7 +181,7 @@ class SettingsForm(BaseRevisionForm):
             if peer_ports is None:
                 link.other.form.port.suggest(ports)
             else:
-                link.other.form.port.offer(peer_ports)
+                link.other.form.port.offer([port for port in peer_ports if PORT_NAME.fullmatch(port["name"])])
 
     def swap_columns_if_rendered_by_peer(self, node_id: str) -> bool:
         """Swap the two gateways' columns if the other gateway rendered the form. Return whether they were swapped.

@@ -180,7 +180,7 @@ def _render_settings_page(
 ) -> tuple[str, int]:
     ports = web_page.ports()
     is_peer_reachable = any(path["remote"] and path["state"] == "up" for path in status["paths"])
-    if is_settings_tab() and is_peer_reachable:  # the status must never wait for the other gateway
+    if is_settings_tab() and is_peer_reachable and not form.expired():  # the status never waits for the other gateway
         form.offer(ports, fetch_peer_ports(send)[0], own_id=form.own_id, peer_id=form.peer_id)
     extra["peer_page"] = review.find_peer_page(current)
     extra |= interface_section.build_template_context(current, ports, compare=compare)
