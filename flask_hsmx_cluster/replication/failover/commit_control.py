@@ -73,6 +73,10 @@ class _CommitModeRequest:
     def name(self) -> str:
         return SUBSCRIPTION if self.synchronous else ""
 
+    def is_new(self) -> bool:
+        """Return whether a handover's first writes may still be waiting."""
+        return boot_time_s() < self.made_at + FIRST_WRITE_TIMEOUT_S
+
 
 class _ModeRequestSuperseded(Exception):
     """Raised to abort work on a commit mode when a different mode has been requested."""
@@ -267,8 +271,7 @@ class CommitControl:
             waited = probe.waited()
             if waited:
                 request.in_force.set()
-            is_early = boot_time_s() < request.made_at + FIRST_WRITE_TIMEOUT_S and not request.in_force.is_set()
-            if is_early:  # the checkpointer may not have read the name yet
+            if request.is_new() and not request.in_force.is_set():  # the checkpointer may not have read the name yet
                 time.sleep(QUICK_POLL_INTERVAL_S)
             elif waited is not None:
                 self._record_test_commit(request, waited)
@@ -287,7 +290,7 @@ class CommitControl:
             try:
                 with translate_errors(_FAILED):
                     probe.start()
-                    while not probe.poll(POLL_INTERVAL_S):
+                    while not probe.poll(POLL_INTERVAL_S, closely=not request.is_new()):
                         self._cancel_waiting_commits(connection, request)
             except DatabaseFailure:
                 self._keep_cancelling_waiting_commits(connection, request, CANCEL_INTERVAL_S)

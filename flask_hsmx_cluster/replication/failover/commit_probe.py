@@ -30,7 +30,8 @@ SELECT EXISTS (SELECT FROM pg_stat_replication
 # A commit may wait for only 0.2 ms, so this query polls for the wait inside the server.
 # The unused column n makes PostgreSQL call the function again for each row.
 _SEEN_WAITING: Final = b"""SELECT EXISTS (
-    SELECT FROM generate_series(1, 300) AS n, pg_stat_get_activity(%s + 0 * n) WHERE wait_event = 'SyncRep')"""
+    SELECT FROM generate_series(1, %s::int) AS n, pg_stat_get_activity(%s + 0 * n) WHERE wait_event = 'SyncRep')"""
+_SAMPLES: Final = 300
 _TERMINATE: Final = b"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = %s"
 
 
@@ -58,15 +59,18 @@ class CommitProbe:
         self.seen_waiting = False
         self._committer.pgconn.send_query(_COMMIT)
 
-    def poll(self, timeout_s: float) -> bool:
+    def poll(self, timeout_s: float, closely: bool = True) -> bool:
         """Return whether the test commit has ended.
 
+        :param closely: also notice a short wait. That costs processor time.
         :raises DatabaseFailure: the commit has failed.
         """
         assert self._committer is not None
         session = self._committer.pgconn
         if not self.seen_waiting:
-            rows = self._observer.execute(_SEEN_WAITING, (session.backend_pid,), prepare=True)
+            rows = self._observer.execute(
+                _SEEN_WAITING, (_SAMPLES if closely else 1, session.backend_pid), prepare=True
+            )
             [(self.seen_waiting,)] = rows.fetchall()
         select.select([session.socket], [], [], timeout_s)
         session.consume_input()
