@@ -120,7 +120,7 @@ class NewestData:
         if self.lacks_copy or (wait_s and self._can_peer_deliver()):
             return NEVER
         ends_at = max(self.core.passive.boot_until, self._awaited_at) + wait_s
-        return max(ends_at, self._peer_stopped_at + REBOOT_FACTOR * wait_s)
+        return max(ends_at, self._peer_stopped_at + REBOOT_FACTOR * wait_s) if wait_s < NEVER else NEVER
 
     def awaits_reboot(self) -> bool:
         """Return whether the peer was stopped cleanly with writes that this gateway may lack."""
