@@ -33,6 +33,7 @@ MAX_PAUSE_S = 300.0
 _RECENT_EVENTS = 200
 #: A network counts as idle if its last answer came more than this many seconds before the fault was noticed.
 MAX_SILENCE_S = 60.0
+_SUSPICION = Sentence("Guests seemed to get no answer from this gateway.")
 
 
 @dataclass
@@ -117,7 +118,7 @@ class OutageRecorder(Manager):
         """Wait for the guests who got no answer here. A trial can cure a silent fault before any verdict names it."""
         snapshot = self._heartbeat.snapshot()
         if snapshot["unanswered_s"] and (self._outage or reasons.get_code(snapshot["node"]["why"]) == reasons.FAULT):
-            outage = self._outage or self._begin(Sentence("Guests seemed to get no answer from this gateway."), 0.0)
+            outage = self._outage or self._begin(_SUSPICION, 0.0)
             outage.seen_at = boot_time_s()
             outage.awaited = set(snapshot["unanswered_s"])
 
@@ -130,7 +131,8 @@ class OutageRecorder(Manager):
         age_s = max(0.0, min(age_s, now - self._ended_at - OUTAGE_INTERVAL_S))
         self._outage = _Outage(now - age_s, now)
         evidence = Sentence("It began about %(seconds)s s earlier.", seconds=round(age_s))
-        self._store.record("guests_offline", "critical", text, [evidence], {"began_at": _to_wall_time(now - age_s)})
+        facts = EventFacts(began_at=_to_wall_time(now - age_s), suspected=text is _SUSPICION)
+        self._store.record("guests_offline", "critical", text, [evidence], facts)
         return self._outage
 
     def _end_if_over(self, outage: _Outage, status: Status, is_known: bool) -> None:

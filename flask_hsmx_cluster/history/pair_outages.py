@@ -24,7 +24,7 @@ _PEER_ENDS = ("peer_lost", "peer_stopped", "guests_served")
 class Outage:
     """A time in which guests were offline. Times are on this gateway's clock.
 
-    :param start: the event that reported it.
+    :param start: the first event that names its cause, or else a suspicion.
     :param ended_at: infinite while it lasts.
     :param witness: the name of the gateway that saw it last.
     :param is_served: whether that gateway saw its end.
@@ -60,8 +60,10 @@ def list_outages(events: Sequence[EventHeader], bodies: Mapping[EventHeader, Arc
     for record in sorted(records, key=attrgetter("began_at", "start")):
         if not outages or not _continues(outages[-1], record):
             outages.append(record)
-        elif record.ended_at > outages[-1].ended_at:
-            outages[-1] = replace(record, start=outages[-1].start, began_at=outages[-1].began_at)
+        else:
+            first = outages[-1]
+            start = record.start if get_facts(bodies[first.start]).get("suspected") else first.start
+            outages[-1] = replace(max(first, record, key=attrgetter("ended_at")), start=start, began_at=first.began_at)
     return outages
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import pairwise
@@ -203,7 +203,7 @@ class Incident:
     @property
     def lead(self) -> EventHeader:
         """The incident's main event: its takeover, its outage, or else the first of its most severe events."""
-        events = self.moves or self.events
+        events = self.moves or ([self.outage.start] if self.outage else self.events)
         leading = (event for event in events if event.kind in ("active", "guests_offline"))
         return next(leading, None) or max(events, key=_rank_severity)
 
@@ -303,7 +303,7 @@ def group_incidents(events: Sequence[EventHeader], outages: Sequence[Outage] = (
             grouped[-1].moves.append(event)
     _flag_rehearsal_incidents(grouped, events)
     _attach_outages(grouped, outages)
-    return grouped
+    return sorted((part for incident in grouped for part in _separate_outage(incident)), key=_AT)
 
 
 def _follows_outage(incident: Incident, event: EventHeader, outages: Sequence[Outage]) -> bool:
@@ -311,7 +311,8 @@ def _follows_outage(incident: Incident, event: EventHeader, outages: Sequence[Ou
     index = bisect_left(outages, incident.at, key=_ENDED_AT)
     if index == len(outages) or event.at <= outages[index].ended_at:
         return False
-    if event.kind in _OWN_ROLE and event.at > outages[index].ended_at + MAX_HANDOVER_S:
+    begins_failover = event.kind in _OWN_ROLE or (event.kind == "announced" and not incident.moves)
+    if begins_failover and event.at > outages[index].ended_at + MAX_HANDOVER_S:
         return True
     return index + 1 < len(outages) and event.at >= outages[index + 1].began_at - MAX_HANDOVER_S
 
@@ -325,6 +326,20 @@ def _attach_outages(grouped: Sequence[Incident], outages: Sequence[Outage]) -> N
             index = bisect_left(outages, incident.moves[0].at, key=_ENDED_AT)
             if index < len(outages) and outages[index].began_at <= incident.moves[0].at:
                 incident.outage = outages[index]
+
+
+def _separate_outage(incident: Incident) -> Iterator[Incident]:
+    """List an outage under its own cause. It stays with a failover only if a gateway reported it as it handed over."""
+    outage, moves = incident.outage, incident.moves
+    if outage and moves and outage.start in incident.events:
+        start, moved_at = outage.start, moves[0].at
+        has_handed_over = any(_is_handover(move) and move.node == start.node for move in moves)
+        if not has_handed_over or start.at < moved_at - MAX_HANDOVER_S:
+            same_side = (event for event in incident.events if (event.at < moved_at) == (start.at < moved_at))
+            events = [event for event in same_side if event not in moves]
+            incident.events = [event for event in incident.events if event not in events]
+            yield Incident(events, [], outage=outage)
+    yield incident
 
 
 def _find_failover_events(events: Sequence[EventHeader]) -> set[EventHeader]:
@@ -342,7 +357,8 @@ def _find_failover_events(events: Sequence[EventHeader]) -> set[EventHeader]:
             moves.add(event)
             last_active = "" if last_active in (None, event.node) else last_active
         elif event.kind == "announced":  # proves a takeover even if the other gateway's events are missing
-            moves |= {event, latest.pop(event.node, event)}
+            claim = latest.pop(event.node, event)  # a quick takeover records its announcement first
+            moves |= {event, claim} if event.at - claim.at < CONTEXT_MARGIN_S else {event}
     return moves
 
 
@@ -377,7 +393,8 @@ def _is_event_unrelated_to_incident(incident: Incident, event: EventHeader, move
     if event.kind == "announced":
         return any(move.kind == "announced" for move in incident.moves)
     # A failover changes each gateway's role once, and makes one of them active.
-    return moved and any(move.node == event.node or move.kind == event.kind for move in incident.moves)
+    changes = (move for move in incident.moves if move.kind in _OWN_ROLE)
+    return moved and any(change.node == event.node or change.kind == event.kind for change in changes)
 
 
 def _split_off_events_of_next_incident(incident: Incident, event: EventHeader) -> list[EventHeader]:

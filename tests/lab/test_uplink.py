@@ -66,8 +66,7 @@ def get_term(gateway: Gateway) -> int:
 
 
 def get_outage(gateway: Gateway) -> dict[str, Any]:
-    failover = gateway.call("history")["last_failover"]
-    return (failover and failover["outage"]) or {}
+    return next((incident["outage"] for incident in gateway.call("history")["incidents"] if incident["outage"]), {})
 
 
 def test_the_role_returns_from_a_gateway_that_drops_a_served_guest(own_wan: Lab) -> None:

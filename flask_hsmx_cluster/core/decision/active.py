@@ -29,6 +29,7 @@ RECLAIM_DELAY_S = 1.0
 REANNOUNCE_DELAYS_S = (1.1, 5.0)
 #: Minimum seconds between announcements on a port where the peer answers too (hard case ``announcements``).
 DUPLICATE_ANNOUNCE_INTERVAL_S = 10.0
+_REASONS_IN_DOUBT: dict[Move | None, Sentence] = {Move.TRIAL: reasons.TRIED, Move.RETURN: reasons.RETURNED}
 
 
 @dataclass
@@ -44,7 +45,7 @@ class Handover:
     confirmed: bool = False  #: the peer has answered that it is ready
 
     def describe(self) -> Sentence:
-        return reasons.RETURNED if self.move is Move.RETURN else reasons.GRANTED[self.motive]
+        return _REASONS_IN_DOUBT.get(self.move, reasons.GRANTED[self.motive])
 
 
 class Active:

@@ -34,6 +34,7 @@ ALONE = _plan("alone", Sentence("it was the only gateway in the cluster"))
 RESUMED = _plan("resumed", Sentence("its agent was restarted while its lease was still valid"))
 REQUESTED = _plan("request", Sentence("an operator requested a failover"))
 RETURNED = Sentence("guests got no answer from it after the failover")
+TRIED = Sentence("guests seemed to get no answer, so the role moved as a trial")
 #: Why a gateway handed its role over.
 GRANTED = {
     HandoverReason.REQUEST: REQUESTED,

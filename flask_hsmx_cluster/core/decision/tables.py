@@ -233,6 +233,10 @@ def describe_handover_reason(grant: Heartbeat, plan: Plan) -> str:
     """Return why the peer handed its role over. The reason is shown long after the event, on both gateways."""
     peer = plan.peer_name
     if grant.motive is HandoverReason.HEALTH and grant.causes:
+        # The provider or a switch may be to blame for these, unless only the peer has failed guests.
+        is_guess = any(cause.kind in (CauseKind.UNSEEN, CauseKind.UNREACHABLE) for cause in grant.causes)
+        if is_guess and not grant.failed_takeover:
+            return reasons.TRIED
         return Sentence(
             "%(peer)s had a fault (%(causes)s)", peer=peer, causes=describe_health_faults(grant.causes, plan)
         )

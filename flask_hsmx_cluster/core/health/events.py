@@ -17,7 +17,7 @@ class EventFacts(TypedDict, total=False):
 
     ``reason`` is a code for why the role changed. ``gap_ms`` is the time since the last sign that the other gateway was
     active. ``drained`` says whether that gateway went on forwarding. ``began_at`` and ``ended_at`` are the limits of an
-    outage, in seconds since the epoch.
+    outage, in seconds since the epoch. It is ``suspected`` if no verdict has named its cause.
     """
 
     reason: Annotated[str, max_length(32)]
@@ -25,6 +25,7 @@ class EventFacts(TypedDict, total=False):
     drained: bool
     began_at: _Time
     ended_at: _Time
+    suspected: bool
 
 
 @named("Event")

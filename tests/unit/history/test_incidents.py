@@ -181,19 +181,19 @@ OUTAGES = {
             *make_outage_events("B", 10, 601),
             *make_handover_events(20, "B", "A", "a fault"),
         ],
-        [601, None],
+        [601, None, None],
     ),
     "ended by a late failover": ([*make_outage_events("A", 0, 600), *make_handover_events(599, "A", "B")], [600, None]),
     "before a failover": ([*make_outage_events("A", 0, 60), *make_handover_events(70, "A", "B")], [60, 0.005]),
-    "ended by a death": ([*DEATH_IN_AN_OUTAGE, *make_outage_events("B", 500, 510)], [51, 10]),
-    "beyond a death": ([*DEATH_IN_AN_OUTAGE, *make_outage_events("B", 55, 100)], [100]),
+    "ended by a death": ([*DEATH_IN_AN_OUTAGE, *make_outage_events("B", 500, 510)], [51, None, 10]),
+    "beyond a death": ([*DEATH_IN_AN_OUTAGE, *make_outage_events("B", 55, 100)], [100, None]),
     "beyond a reboot": (
         [
             *DEATH_IN_AN_OUTAGE,
             *make_outage_events("B", 55, 100),
             (900, "A", "guests_unknown", "info", {"began_at": 0, "ended_at": 3}),
         ],
-        [100],
+        [100, None],
     ),
     "without its end": ([make_outage_events("A", 0, 0)[0], *make_outage_events("A", 60, 70)], [3, 10]),
     "of version 0.4": (
@@ -210,6 +210,36 @@ OUTAGES = {
 @pytest.mark.parametrize(("events", "seconds"), OUTAGES.values(), ids=OUTAGES)
 def test_each_outage_counts_once(events: list[Event], seconds: list[float | None]) -> None:
     assert [entry["outage"] and entry["outage"]["ms"] / 1000 for entry in summarize_incidents(*events)] == seconds
+
+
+SUSPICION = (10.5, "A", "guests_offline", "critical", {"began_at": 0, "suspected": True})
+TRIAL = make_handover_events(10, "A", "B", "a trial")
+OWNERS = {
+    "a trial in vain": ([*make_outage_events("A", 0, 40), *TRIAL], ("guests_offline", "A")),
+    "a trial that helps": ([*TRIAL, SUSPICION, make_outage_events("A", 0, 12)[1]], ("active", "B")),
+    "a cause after the trial": (
+        [*TRIAL, SUSPICION, make_outage_events("A", 0, 40)[1], *make_outage_events("B", 12, 40)],
+        ("guests_offline", "B"),
+    ),
+    "an earlier failover": ([*TRIAL, *make_outage_events("B", 20, 60)], ("guests_offline", "B")),
+    "a later failover, announced first": (
+        [*make_outage_events("A", 0, 40), (70, "B", "announced", "info", "5 ms"), (70.1, "B", "active", "info", "")],
+        ("guests_offline", "A"),
+    ),
+}
+
+
+@pytest.mark.parametrize(("events", "owner"), OWNERS.values(), ids=OWNERS)
+def test_an_outage_is_listed_under_its_own_cause(events: list[Event], owner: tuple[str, str]) -> None:
+    incidents = summarize_incidents(*events)
+    [outage] = (entry for entry in incidents if entry["outage"] and entry["outage"]["until"] == "served")
+    assert (outage["kind"], outage["node"]) == owner
+    assert [entry["kind"] for entry in incidents if entry["failover"]] == ["active"]
+
+
+def test_an_announcement_makes_no_failover_of_the_clusters_creation() -> None:
+    events = *TRIAL, (500, "A", "announced", "info", "5 ms"), (500.1, "A", "active", "info", "")
+    assert [entry["node"] for entry in summarize_incidents(*events)] == ["B", "A"]
 
 
 @pytest.mark.parametrize(("forwarded", "in_time"), [(True, True), (True, False), (False, True)])
