@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from itertools import islice
 
+from ..core.decision import reasons
 from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.events import EventJson
@@ -127,6 +128,12 @@ def collect_events(rows: Iterable[EventJson], gateway: str) -> list[Notice]:
     ]
 
 
+def _comes_with_restart(event: EventJson) -> bool:
+    """Return whether an event only says that a new agent has resumed its term, maybe before its workers ran."""
+    is_resumed = event.get("facts", {}).get("reason") == reasons.RESUMED.code
+    return is_resumed or event["kind"] in ("data_late", "services_late")
+
+
 def find_failover_readiness_alarm(status: Summary) -> Alarm | None:
     """Return an alarm if the cluster is not ready to fail over and no other alarm reports that."""
     explained = status["has_critical_alarm"] or status["node"]["maintenance_left_s"]
@@ -134,11 +141,11 @@ def find_failover_readiness_alarm(status: Summary) -> Alarm | None:
         return None
     if status["peer"].get("maintenance"):
         return None
-    reasons = join_sentences(status["readiness"]["reasons"])
+    obstacles = join_sentences(status["readiness"]["reasons"])
     return Alarm(
         "not_ready",
         "warning",
-        Sentence("A failover would not work now: %(reasons)s", reasons=reasons),
+        Sentence("A failover would not work now: %(reasons)s", reasons=obstacles),
         Sentence("See the cluster's status page."),
     )
 
@@ -203,7 +210,7 @@ class NotifyManager(AgentPart, Manager):
             return "no targets"
         status = self._get_summary()
         own = self._collect_own_alarms(status)
-        self._collect_new_events()
+        self._collect_new_events(status)
         if self._has_active_peer(status) and self._forward_notices_to_active_gateway(own):
             self.is_sender = False
             return "forwarded to the active gateway"
@@ -240,7 +247,7 @@ class NotifyManager(AgentPart, Manager):
         other = status["peer"]["id"] if status["peer"] else ""
         return collect_alarms(rows, self._cluster.node_id, other, self._config.node_name)
 
-    def _collect_new_events(self) -> None:
+    def _collect_new_events(self, status: Summary) -> None:
         state_file = self._state_file
         recorded = self._store.recorded
         if recorded == self._event_count:
@@ -250,6 +257,8 @@ class NotifyManager(AgentPart, Manager):
         newest = rows[0]["id"] if rows else 0
         if state_file.last_event_id is not None and newest > state_file.last_event_id:
             fresh = [row for row in reversed(rows) if row["id"] > (state_file.last_event_id or 0)]
+            if status["node"].get("recent_restart"):  # an agent that resumes after a crash is still news
+                fresh = [row for row in fresh if not _comes_with_restart(row)]
             self._events = [*self._events, *collect_events(fresh, self._config.node_name)][-MAX_EVENTS:]
         state_file.last_event_id = newest
 
@@ -274,7 +283,7 @@ class NotifyManager(AgentPart, Manager):
         alarms = {**reported, **own}
         critical = {alarm.key for alarm in alarms.values() if alarm.severity == "critical"}
         timestamp = wall_time()
-        grace = now - self._started_at < policy.STARTUP_GRACE_S
+        grace = now - self._started_at < policy.STARTUP_GRACE_S or status["node"].get("recent_restart", False)
         known = {self._cluster.node_id, *unseen, *([status["peer"]["id"]] if status["peer"] else [])}
         for name, target in targets.items():
             state = self._state_file.targets[name]

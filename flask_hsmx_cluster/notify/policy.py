@@ -134,7 +134,7 @@ class TargetState:
         :param timestamp: the present wall-clock time, in ISO format.
         :param unseen: the ids of gateways whose alarms are unknown at present. Their alarms do not count as cleared.
         :param gone: ids of gateways that have left; their alarms end without a notice.
-        :param grace: whether this gateway has just started. If so, no alarm counts as cleared yet.
+        :param grace: whether either agent has just started. If so, no alarm counts as cleared yet.
         """
         grace |= self.verdict.holds_good_news(now)
         current = {

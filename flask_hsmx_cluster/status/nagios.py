@@ -34,16 +34,17 @@ def evaluate_status(status: Status) -> tuple[Level, str]:
     headline = f"{status_text.describe_headline(status)}."
     if not problems:
         return Level.OK, f"{headline} {status_text.describe_roles(status)}. A failover would work now."
-    # Readiness is critical only if a check has failed, not during maintenance or while a check has no result.
+    # Readiness is critical only if a check has failed, not during planned work or while a check has no result.
     has_failed = any(proof["state"] == "failed" for proof in list_proofs_for_guests(status))
-    critical = (has_failed and not _in_maintenance(status)) or any(alarm["severity"] == "critical" for alarm in causes)
+    critical = (has_failed and not _is_planned(status)) or any(alarm["severity"] == "critical" for alarm in causes)
     critical |= bool(status["cluster"]) and get_verdict(status)["state"] in OUTAGES
     lines = (headline, status_text.describe_cause(status), *problems) if status["cluster"] else problems
     return Level.CRITICAL if critical else Level.WARNING, " ".join(dict.fromkeys(filter(None, lines)))
 
 
-def _in_maintenance(status: Status) -> bool:
-    return status["node"]["maintenance_left_s"] is not None or bool(status["peer"] and status["peer"]["maintenance"])
+def _is_planned(status: Status) -> bool:
+    node, peer = status["node"], status["peer"]
+    return node["maintenance_left_s"] is not None or bool(peer and (peer["maintenance"] or node.get("recent_restart")))
 
 
 def print_and_exit(level: Level, text: str) -> NoReturn:

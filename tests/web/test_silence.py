@@ -1,4 +1,4 @@
-"""A silence that began together with a fault is not a quiet night."""
+"""If traffic stops when a link fails, the verdict must not say that guests are online."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from flask import Flask
 
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.core.web.live import hash_status
+from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.status.nagios import Level, evaluate_status
 from flask_hsmx_cluster.status.text import describe_last_served
 from flask_hsmx_cluster.testing import SimulatedPair
@@ -45,16 +46,53 @@ def read_states(pair: SimulatedPair, after_s: float = 7) -> set[str]:
     return {gateway.status()["verdict"]["state"] for gateway in pair.gateways if gateway.is_on}
 
 
+def read_levels(pair: SimulatedPair) -> set[Level]:
+    return {evaluate_status(gateway.status())[0] for gateway in pair.gateways if gateway.is_on}
+
+
+def reload_agents(pair: SimulatedPair) -> None:
+    for gateway in pair.gateways:
+        gateway.call("restart")
+        read_states(pair, 9)
+
+
 def test_neither_gateway_can_tell_behind_a_hung_switch_until_a_guest_is_served(pair: SimulatedPair) -> None:
     read_states(pair, 0)
     pair.cut("lan")
-    for _ in range(12):
-        assert read_states(pair) == {"unknown"}
-    pair.active.call("restart")
-    assert read_states(pair, 20) == {"unknown"}
+    for level in [Level.WARNING] * 5 + [Level.CRITICAL]:
+        assert (read_states(pair), read_levels(pair)) == ({"unknown"}, {level})
+    reload_agents(pair)
+    assert (read_states(pair), read_levels(pair)) == ({"unknown"}, {Level.CRITICAL})
     assert "fallen silent" in pair.passive.status()["verdict"]["cause"]
     report_traffic(pair, served=True)
-    assert read_states(pair) <= {"protected", "unprotected"}
+    assert read_states(pair) == {"unprotected"}
+    with pytest.raises(RequestRefused, match="Heartbeats over lan0"):
+        pair.active.call("failover")
+
+    assert "reboot both" in pair.active.status()["verdict"]["remedy"]
+    for switch in (pair.b.power_off, pair.a.power_off, pair.a.power_on, pair.b.power_on):
+        switch()
+    assert read_states(pair) == {"protected"}
+
+
+def test_a_reload_is_never_critical_and_sends_nothing(
+    firmware: Flask, pair: SimulatedPair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    queued = []
+    monkeypatch.setattr(load("notify.policy").TargetState, "_enqueue", lambda _, notice, _now: queued.append(notice))
+    with pair.a.serve():
+        firmware.test_cli_runner().invoke(args=["cluster", "notify", "add", "syslog", "log", "--address", "127.0.0.1"])
+    read_states(pair)
+    for gateway in pair.gateways:
+        gateway.call("restart")
+        pair.wait(0.4)  # nobody answers there meanwhile
+        for _ in range(14):
+            pair.wait(0.4)
+            assert Level.CRITICAL not in read_levels(pair)
+    assert (read_states(pair), queued) == ({"protected"}, [])
+    pair.b.power_off()
+    assert read_levels(pair) == {Level.CRITICAL}
+    pair.wait_until(lambda: queued)
 
 
 def test_a_takeover_is_not_called_online_until_a_guest_is_served(pair: SimulatedPair) -> None:
@@ -71,8 +109,9 @@ def test_a_trial_is_not_called_online_until_a_guest_is_served(pair: SimulatedPai
         if pair.active is pair.b:
             break
     assert read_states(pair, 0) == read_states(pair) == {"unknown"}
+    assert all("trial" in gateway.status()["node"]["why"] for gateway in pair.gateways)
     report_traffic(pair, served=True)
-    assert read_states(pair) <= {"protected", "unprotected"}
+    assert read_states(pair) == {"protected"}
 
 
 def restart_modem(pair: SimulatedPair, seconds: float = 5, lag_of_a_s: float = 0) -> None:
@@ -91,16 +130,16 @@ def test_a_modems_carrier_is_not_called_online_until_a_guest_is_served(
     read_states(pair)
     restart_modem(pair, seconds, lag_of_a_s)
     for _ in range(15):
-        assert read_states(pair, 1) <= {"offline", "unknown"}
+        assert read_states(pair, 1) == {"unknown"}
     report_traffic(pair, served=True)
-    assert read_states(pair) <= {"protected", "unprotected"}
+    assert read_states(pair) == {"protected"}
 
 
 @pytest.mark.parametrize(("before_s", "after_s"), [(0, 70), (70, 7)])
 def test_an_empty_hotel_is_online_after_a_modems_restart(pair: SimulatedPair, before_s: float, after_s: float) -> None:
     pair.wait(before_s)
     restart_modem(pair)
-    assert read_states(pair, after_s) <= {"protected", "unprotected"}
+    assert read_states(pair, after_s) == {"protected"}
 
 
 def test_the_spares_cable_explains_no_silence(pair: SimulatedPair) -> None:
@@ -120,4 +159,5 @@ def test_an_empty_hotel_is_healthy_and_says_when_a_guest_was_last_served(firmwar
         with gateway.serve():
             assert "A guest was last served <span data-age=" in firmware.test_client().get(f"{PREFIX}/").text
     pair.cut("lan")
-    assert read_states(pair) == {"unprotected"}
+    reload_agents(pair)
+    assert (read_states(pair, 30), read_levels(pair)) == ({"unprotected"}, {Level.WARNING})

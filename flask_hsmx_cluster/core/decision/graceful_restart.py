@@ -26,6 +26,8 @@ OFFER_MARGIN_S = 2.0
 UNPROVEN = Sentence("The arbiter has not recently confirmed that this gateway may serve")
 #: The shutdown notice is sent this many times over every path.
 SHUTDOWN_NOTICES = 3
+#: A new agent has started its workers and renewed its proofs this many seconds after its start-up delay.
+SETTLE_S = 30.0
 
 
 def reported_lease_s(beat: Heartbeat) -> float:
@@ -50,8 +52,16 @@ class Restart:
         self._peer_left = False
         self._extending = False
         self.timeout_at = NEVER
+        self._settled_at = -NEVER
+
+    def is_recent(self) -> bool:
+        """Return whether either agent is being restarted on purpose, or may still be catching up after that."""
+        return self.over or self.is_peer_restarting() or self.core.now < self._settled_at
 
     # This gateway ---------------------------------------------------------------------------------------
+
+    def on_back_in_time(self) -> None:
+        self._settled_at = self.core.now + self.core.start.hold_s + SETTLE_S
 
     def begin(self, event: RestartRequested) -> None:
         core = self.core
@@ -148,6 +158,10 @@ class Restart:
     def on_heartbeat(self, beat: Heartbeat) -> bool:
         """Track the peer's restart from its message. Return True if the message is the peer's shutdown notice."""
         core = self.core
+        if self.is_peer_restarting() or (beat.listening and self.is_recent()):
+            self._settled_at = core.now + SETTLE_S
+            for path in core.paths.values():
+                path.beats.clear()  # the pause is no packet loss
         restarts = beat.motive is HandoverReason.RESTART
         if restarts and beat.kind in (MessageType.OFFER, MessageType.BYE):
             self.peer_until = core.now + reported_lease_s(beat)

@@ -97,7 +97,8 @@ declare_alarms(
     AlarmKind("carrier_*", Sentence("no carrier on %(name)s", name=""), caused_by=DEAD_PORT[:1], stops="port"),
     #: The other gateway doesn't reach the virtual IP, and no guest is served there. Fix: Check switch and VLAN.
     AlarmKind("unseen_*", Sentence("virtual IP on %(name)s", name=""), caused_by=DEAD_PORT[:3], is_doubt=True),
-    #: No guest has been served since a fault or a trial. Fix: Try a guest's device. Check the guest switch.
+    #: No guest has been served since a fault or a trial. It is critical 45 s after the gateways have lost each other
+    #: there. Fix: Try a guest's device. Check the guest switch.
     AlarmKind(
         "silence_*",
         Sentence("silent guests on %(name)s", name=""),

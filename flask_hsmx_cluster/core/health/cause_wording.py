@@ -9,6 +9,8 @@ from .alarm_kinds import identify
 from .alarms import attribute_to_gateway, is_relayed
 from .status import AlarmStatus, GuestPathStatus, list_idle_ports
 
+ACCEPT_ISOLATION = Sentence("If the switch now isolates the gateways on purpose, reboot both, one at a time.")
+
 
 class PortWords(NamedTuple):
     """The names of a port's cable and of the device behind it, and the advice to switch that on."""

@@ -43,6 +43,7 @@ class RoleStatus(TypedDict):
     phase_text: str
     maintenance_left_s: float | None
     health: list[HealthStatus]
+    recent_restart: NotRequired[bool]  #: either agent is being restarted on purpose, or was a moment ago
 
 
 class NodeStatus(RoleStatus):

@@ -54,6 +54,7 @@ from .devices import (
 )
 from .interface import Standing
 from .reachability import Reachability, report_port_faults
+from .restart_memory import RestartMemory
 from .router_advertiser import create_advertiser
 from .runtime import NodeRuntime, WatchedPort, create_udp_paths, run_loop_iteration
 from .selector import Selector
@@ -114,6 +115,7 @@ class HeartbeatLoop:
         self._readers = {client: partial(self._dispatch_worker_messages, client) for client in clients}
         self._freshness = FreshnessTracker(writer)
         self._absence = AbsenceTracker(term_memory.path.with_name("absence"))
+        self._restart_memory = RestartMemory(term_memory.path.with_name("restart"))
         self._udp_port = udp_port
         self._waits_when_behind = waits_when_behind
         self._clock_stepped = clock_stepped
@@ -393,6 +395,7 @@ class HeartbeatLoop:
             self._uplinks.tick(runtime, now)
         self._freshness.tick(runtime.core, degraded_since(runtime.core), now)
         self._absence.tick(runtime.core, now)
+        self._restart_memory.save(runtime.core)
         self._register_sockets_with_selector(runtime)
         if self._maintenance_until is not None and now >= self._maintenance_until:
             self._maintenance_until = None
@@ -487,6 +490,7 @@ class HeartbeatLoop:
             core.replan(core_plan, boot_time_s())
         else:
             core = Core(core_plan, self._build_start_conditions(membership, lease), boot_time_s())
+            self._restart_memory.restore(core)
         runtime = self._runtime = NodeRuntime(
             membership=membership,
             core=core,
@@ -628,8 +632,9 @@ class HeartbeatLoop:
     # Helpers of the verbs -------------------------------------------------------------------------------
 
     def prepare_restart(self, within_s: float) -> None:
-        if self.call(lambda: self._runtime is not None):
+        if runtime := self.call(lambda: self._runtime):
             self._request_role_change(events.RestartRequested(within_s))
+            self.call(lambda: self._restart_memory.save(runtime.core))
 
     def _hand_over(self, motive: HandoverReason, force: bool = False) -> FailoverResult:
         result = self._request_role_change(events.FailoverRequested(motive, force))

@@ -11,6 +11,7 @@ from ..decision.choice import Stay
 from ..decision.comparison import DEAD_PORT
 from ..decision.core import Core
 from ..decision.evidence import PathEvidence, PortEvidence
+from ..decision.graceful_restart import SETTLE_S
 from ..decision.model import (
     DATABASE_DOWN,
     NEVER,
@@ -24,6 +25,7 @@ from ..decision.model import (
     Role,
 )
 from ..health.alarms import Alarm, AlarmRegistry
+from ..health.cause_wording import ACCEPT_ISOLATION
 from ..health.snapshot import CommitStatus, Snapshot, StaleDataStatus
 from ..health.status import HealthStatus, PathStatus, PeerStatus, PreferenceStatus, RoleName, VirtualIPStatus
 from ..i18n.sentence import Sentence, join_sentences
@@ -107,9 +109,7 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
             Sentence("Failover is disabled: the term counter is exhausted."),
             Sentence("Leave the cluster on both gateways, then create it again."),
         )
-    peer_restarting = (
-        core.restart.is_peer_restarting() and core.phase in (Phase.HOLDING, Phase.LEADING) and not core.is_peer_fresh()
-    )
+    peer_restarting = core.restart.is_peer_restarting() and core.phase is not Phase.WAITING
     if peer_restarting:
         yield Alarm(
             "restart",
@@ -266,17 +266,11 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     for name in down:
         text = Sentence("No heartbeats arrive over %(link)s.", link=LINK_NAMES.get(name, name))
         is_critical = cuts_data and name == "sync"
-        port = core.paths[name].path.port
         yield Alarm(
             "path_*",
             "critical" if is_critical else "warning",
             join_sentences([text, Sentence("No link is left to replicate the data.")]) if is_critical else text,
-            Sentence(
-                "%(port)s has a carrier here. Check the cable at the other end, the switch, and both firewalls.",
-                port=port,
-            )
-            if port in runtime.with_carrier
-            else Sentence("Check the cable of interface %(port)s on both gateways.", port=port),
+            _advise_on_silent_path(runtime, core.paths[name]),
             subject=name,
         )
     for name, path in core.paths.items():
@@ -293,6 +287,17 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
                 Sentence("Check the cable and the switch port."),
                 subject=name,
             )
+
+
+def _advise_on_silent_path(runtime: NodeRuntime, path: PathEvidence) -> str:
+    port = path.path.port
+    if port not in runtime.with_carrier:
+        return Sentence("Check the cable of interface %(port)s on both gateways.", port=port)
+    check = Sentence(
+        "%(port)s has a carrier here. Check the cable at the other end, the switch, and both firewalls.", port=port
+    )
+    is_remembered = path.heard_at is not None and port in runtime.core.guest_ports.all()
+    return join_sentences([check, ACCEPT_ISOLATION]) if is_remembered else check
 
 
 def _list_peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
@@ -336,7 +341,8 @@ def _list_data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     heard = core.peer_at is not None and now - core.peer_at < DEGRADED_ALARM_DELAY_S
     follower = runtime.database.follower
     being_filled = heard and follower is not None and not follower["filled"]
-    if since is not None and now - since > DEGRADED_ALARM_DELAY_S and not being_filled:
+    delay_s = SETTLE_S if heard and core.restart.is_recent() else DEGRADED_ALARM_DELAY_S
+    if since is not None and now - since > delay_s and not being_filled:
         yield Alarm(
             "degraded",
             "critical",
@@ -420,7 +426,7 @@ def degraded_since(core: Core) -> float | None:
 
 
 def _get_path_state(core: Core, path: PathEvidence, now: float) -> str:
-    if path.heard_at is None:
+    if path.heard_at is None or path.heard_at < path.added_at:  # this agent has not heard it
         return "down" if now - path.added_at > 3 * core.plan.timing.path_down_s else "unknown"
     return "down" if path.silent_s(now) > core.plan.timing.path_down_s else "up"
 
@@ -479,6 +485,7 @@ def snapshot(
             "phase_text": _describe_phase(core),
             "maintenance_left_s": maintenance_left_s,
             "health": _build_health_status(frozenset(core.health.causes), core),
+            "recent_restart": core.restart.is_recent(),
         },
         "peer": _build_peer_status(core, now),
         "paths": [_build_path_status(runtime, path, now) for path in core.paths.values()],
@@ -548,7 +555,9 @@ def _build_peer_status(core: Core, now: float) -> PeerStatus | None:
     if not core.plan.peer:
         return None
     beat = core.peer
-    fresh = core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
+    # A takeover is faster than a path's timeout. Only a heartbeat after it shows a split-brain.
+    superseded_at = core.since if beat and beat.role is core.role is Role.ACTIVE else -NEVER
+    fresh = core.peer_at is not None and core.peer_at > max(superseded_at, now - core.plan.timing.path_down_s)
     return {
         "id": core.plan.peer,
         "name": core.plan.peer_name,

@@ -8,9 +8,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 
+from ..decision import reasons
 from ..health.alarm_kinds import identify
 from ..health.alarms import Alarm
-from ..health.last_served import LastServed
+from ..health.last_served import JUST_NOW_S, LastServed
 from ..health.snapshot import Snapshot
 from ..health.status import GuestPathStatus
 from ..health.verdict import OBSERVATION_LAG_S, find_trouble
@@ -24,6 +25,8 @@ from .peer_maintenance import PeerMaintenance
 TOGETHER_S = 60.0
 #: Busy guests show within this many seconds that a fault has not cut them off.
 MIN_SILENCE_S = 4.0
+#: A silence of this many seconds is critical.
+CRITICAL_SILENCE_S = 45.0
 #: A trial, a return or a repair leaves a doubt for this many seconds. Guests who still try raise another alarm by then.
 DOUBT_S = 60.0
 _CHECK_LINE = Sentence("Try a guest's device. If it is offline, check the modem, and ask the provider.")
@@ -55,14 +58,18 @@ class SilenceMonitor(AgentPart, Manager):
         if path["served_s"] is None:  # the passive gateway only takes note, because a repair may give it the role
             return
         on_trial = snapshot["unanswered_by_peer"] if snapshot["node"]["since_s"] < DOUBT_S else []
+        # A restarted agent continues its term, but only the peer remembers whom it has served.
+        is_resumed = reasons.get_code(snapshot["node"]["why"]) == reasons.RESUMED.code
+        served_in_term_s = last_served_s if is_resumed else path["served_s"]
         for port in path["ports"]:
-            served_s = path["served_s"].get(port, math.inf)
+            served_s = served_in_term_s.get(port, math.inf)
             parted_s = _measure_parting(snapshot, port)
             was_in_use = last_served_s.get(port, math.inf) < parted_s + TOGETHER_S
             is_silent = parted_s >= MIN_SILENCE_S and served_s >= parted_s - OBSERVATION_LAG_S
-            is_proven = port in path["served_s"]
+            is_proven = port in served_in_term_s
             if was_in_use and is_silent and not (is_proven and self._is_due_to_spare(snapshot, port)):
-                yield _build_parting_alarm(port)
+                is_lasting = CRITICAL_SILENCE_S <= parted_s < last_served_s[port] + JUST_NOW_S
+                yield _build_parting_alarm(port, "critical" if is_lasting else "warning")
             elif port in on_trial and not is_proven:
                 yield _build_trial_alarm(port)
             elif port in repaired:
@@ -83,7 +90,7 @@ class SilenceMonitor(AgentPart, Manager):
         """Return whether the passive gateway is unheard for a known reason, which costs guests nothing."""
         peer = self._peer_maintenance.amend_peer_status(snapshot["peer"])
         is_away = peer is not None and peer["maintenance"] and peer["role"] == "unknown"
-        return is_away or any(alarm["key"] in ("restart", f"peer_carrier_{port}") for alarm in snapshot["alarms"])
+        return is_away or any(alarm["key"] == f"peer_carrier_{port}" for alarm in snapshot["alarms"])
 
 
 def _measure_outage(snapshot: Snapshot, path: GuestPathStatus) -> float | None:
@@ -96,19 +103,21 @@ def _measure_outage(snapshot: Snapshot, path: GuestPathStatus) -> float | None:
 
 
 def _measure_parting(snapshot: Snapshot, port: str) -> float:
-    """Return for how many seconds the other gateway has been lost on a port; 0 if it is not."""
+    """Return for how many seconds the other gateway has been lost on a port; 0 if it is not, or only restarts."""
     links = [link for link in snapshot["paths"] if link["port"] == port]
     if {link["state"] for link in links} != {"down"}:
         return 0.0
-    return min((link["heard_ms"] or math.inf) / 1000 for link in links)
+    parted_s = min((link["heard_ms"] or math.inf) / 1000 for link in links)
+    restart_s = next((alarm["since_s"] for alarm in snapshot["alarms"] if alarm["key"] == "restart"), -math.inf)
+    return parted_s if parted_s > restart_s + MIN_SILENCE_S else 0.0
 
 
-def _build_parting_alarm(port: str) -> Alarm:
+def _build_parting_alarm(port: str, severity: str) -> Alarm:
     text = Sentence(
         "The gateways have lost each other on %(port)s, and the guests there have fallen silent.", port=port
     )
     remedy = Sentence("Try a guest's device. If it is offline, check the guest switch and its VLANs, or restart it.")
-    return Alarm("silence_*", "warning", text, remedy, subject=port)
+    return Alarm("silence_*", severity, text, remedy, subject=port)
 
 
 def _build_repair_alarm(port: str) -> Alarm:
