@@ -6,6 +6,7 @@ from typing import NotRequired, TypedDict
 
 from ..core.health.alarm_kinds import (
     DEAD_PORT,
+    NO_CABLE,
     PEER_ABSENT,
     AlarmKind,
     declare_alarms,
@@ -148,7 +149,9 @@ declare_alarms(
     AlarmKind("conntrack_full", Sentence("guests' connections")),
     # Starting conntrackd, or switching its link, takes less time than this delay.
     #: No connections arrive from the other gateway. Fix: Open 3780/udp both ways. Run conntrackd on both gateways.
-    AlarmKind("conntrack_sync", Sentence("guests' connections"), delay_s=15, caused_by=(*PEER_ABSENT, "conntrack")),
+    AlarmKind(
+        "conntrack_sync", Sentence("guests' connections"), delay_s=15, caused_by=(*PEER_ABSENT, "conntrack", NO_CABLE)
+    ),
     #: conntrackd's messages are blocked on one link. Fix: Open 3780/udp there, both ways.
     AlarmKind("conntrack_link", Sentence("guests' connections"), delay_s=15, caused_by=PEER_ABSENT),
 )

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ..core.health.alarm_kinds import (
+    NO_CABLE,
     PEER_ABSENT,
     AlarmKind,
     declare_alarms,
@@ -301,7 +302,7 @@ declare_alarms(
     #: The settings don't fit one of the gateways. Fix: Mend the named cause, or change the settings.
     AlarmKind("settings_unfit", Sentence("settings differ"), is_shared=True),
     #: The other gateway is heard, but hasn't received the settings for 15 s. Fix: Check both web apps and port 80.
-    AlarmKind("settings_undelivered", Sentence("settings differ"), caused_by=PEER_ABSENT, is_shared=True),
+    AlarmKind("settings_undelivered", Sentence("settings differ"), caused_by=(*PEER_ABSENT, NO_CABLE), is_shared=True),
     #: Unconfirmed settings are due to be undone, but that failed, for example on a full disk. Fix: Follow the alarm's
     #: remedy. The agent retries every minute.
     AlarmKind("settings_not_reverted", Sentence("settings not reverted")),

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ..core.health.alarm_kinds import identify
-from ..core.health.alarms import select_root_causes
+from ..core.health.alarm_kinds import NO_CABLE, identify
+from ..core.health.alarms import PLANNED, select_root_causes
 from ..core.health.status import PeerStatus, Status
 from ..core.health.verdict import OUTAGES, get_verdict, is_cause_upstream, is_on_both_gateways, list_root_causes
 from ..renewal import api as renewal_api
@@ -18,39 +18,31 @@ _PEER_MAY_HAVE_MORE = frozenset({"stale", "stale_wait", "data_differs", "databas
 
 
 def next_step(status: Status) -> str:
-    """Return the action or alarm topic that the operator should attend to next."""
+    """Return the action or alarm topic that belongs to the verdict's cause."""
     node = status["node"]
     peer = status["peer"]
-    causes = list_root_causes(status)
-    topics = [_find_topic(alarm["key"]) for alarm in causes]
-    critical = [_find_topic(alarm["key"]) for alarm in causes if alarm["severity"] == "critical"]
     if status["cluster"] is None:
         return "create"
     if node["role"] == "standalone":
-        return next(iter(topics), "settings")
+        return next((_find_topic(alarm["key"]) for alarm in list_root_causes(status)), "settings")
     if peer is None:
         return "pair"
     verdict = get_verdict(status)
-    cause = "repair" if find_repair(status) else _find_topic(verdict["alarm"] or "")
+    alarm = verdict["alarm"] or ""
+    cause = "repair" if find_repair(status) else _find_topic(alarm)
     if peer["role"] == "unknown":
         is_urgent = verdict["state"] in OUTAGES and cause == "repair"
         return cause if is_urgent else _advise_step_for_unreachable_peer(status, peer)
-    is_fault_of_the_site = is_on_both_gateways(status, verdict["alarm"] or "") or is_cause_upstream(verdict)
-    needs_repair = is_fault_of_the_site or (cause == "repair" and verdict["state"] not in OUTAGES)
+    is_fault_of_the_site = is_on_both_gateways(status, alarm) or is_cause_upstream(verdict)
+    needs_repair = is_fault_of_the_site or (alarm not in ("", *PLANNED) and verdict["state"] not in OUTAGES)
     if (node["maintenance_left_s"] is not None or peer["maintenance"]) and not needs_repair:
         return "end_maintenance"
-    if verdict["state"] in OUTAGES or cause == "repair":
-        return cause
-    steps = {
-        "conflict": status["cluster"]["conflict"],
-        "reconnect": any(path["kind"] == "sync" and path["state"] == "down" for path in status["paths"]),
-        **dict.fromkeys(critical, True),
-    }
-    if step := next((name for name, needed in steps.items() if needed), None):
-        return step
-    if _list_nodes_with_quarantine(status):
-        return "quarantine"
-    return next(iter(topics), "failover" if status["readiness"]["ready"] else "events")
+    is_sync_down = any(path["kind"] == "sync" and path["state"] == "down" for path in status["paths"])
+    if alarm == NO_CABLE or (is_sync_down and alarm in ("", "stale_wait")):
+        return "reconnect"
+    if status["cluster"]["conflict"] and not alarm:
+        return "conflict"
+    return cause if alarm or verdict["cause"] else "failover"
 
 
 def _advise_step_for_unreachable_peer(status: Status, peer: PeerStatus) -> str:

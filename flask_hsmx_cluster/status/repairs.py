@@ -6,10 +6,17 @@ from typing import NamedTuple
 
 from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import WEB_APP
-from ..core.health.cause_wording import name_port
+from ..core.health.cause_wording import ACCEPT_ISOLATION, name_port
 from ..core.health.status import Status
-from ..core.health.verdict import OUTAGES, get_gateway_name, get_verdict, is_on_both_gateways
+from ..core.health.verdict import OUTAGES, get_gateway_name, get_guest_path, get_verdict, is_on_both_gateways
 from ..core.i18n.sentence import Sentence
+
+#: The kinds of alarm whose own remedy is the only step.
+_TITLES = {
+    "disk": Sentence("Free disk space on %(name)s", name=""),
+    "database_disk": Sentence("Free disk space on %(name)s", name=""),
+    "sysctl_*": Sentence("Correct the kernel settings of %(name)s", name=""),
+}
 
 
 class Repair(NamedTuple):
@@ -31,9 +38,33 @@ def find_repair(status: Status) -> Repair | None:
         return _plan_database(Sentence("both gateways") if has_both else name)
     if kind.name == WEB_APP:
         return _plan_web_app(name)
+    if kind.name in _TITLES:
+        return Repair(Sentence(_TITLES[kind.name].key, name=name), [verdict["remedy"]])
     if verdict["state"] in OUTAGES and alarm not in ("", "peer", "stale_wait"):
         return _plan_internet(name) if kind.name in ("uplink_*", "dhcp_lease") else None
-    return _plan_gateway(peer["name"]) if peer and peer["role"] == "unknown" else None
+    if peer and peer["role"] == "unknown":
+        return _plan_gateway(peer["name"])
+    if kind.name in ("path_*", "unseen_*", "silence_*") and (parted := _find_parted_guest_port(status, port)):
+        return _plan_guest_switch(parted)
+    return _plan_internet(name) if kind.name == "silence_*" else None
+
+
+def _find_parted_guest_port(status: Status, port_or_path: str) -> str | None:
+    silent = (path for path in status["paths"] if path["state"] == "down")
+    ports = (path["port"] for path in silent if port_or_path in (path["port"], path["name"]))
+    return next((port for port in ports if port in get_guest_path(status)["ports"]), None)
+
+
+def _plan_guest_switch(port: str) -> Repair:
+    return Repair(
+        Sentence("Check the guest switch"),
+        [
+            Sentence("Follow the cables from interface %(port)s of both gateways to the device.", port=port),
+            Sentence("If a guest's device is offline, restart that switch."),
+            Sentence("Give both switch ports the same VLANs. Neither spanning tree nor a firewall may block them."),
+            ACCEPT_ISOLATION,
+        ],
+    )
 
 
 def _plan_cable(name: str, port: str) -> Repair:

@@ -25,7 +25,7 @@ from .hotel import alarms, hotel, in_order, needs_postgres, start_postgres_if_st
 
 pytestmark = needs_postgres
 ROWS = read_rows()
-RECORDED_KEYS = ("node", "peer", "active", "paths", "virtual_ips", "guest_path", "alarms")
+RECORDED_KEYS = ("node", "peer", "active", "paths", "virtual_ips", "guest_path", "readiness", "alarms")
 
 
 def pull(lab: Lab, undo: ExitStack, gateway: Gateway, *cables: str) -> None:

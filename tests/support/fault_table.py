@@ -33,8 +33,8 @@ class Row:
 
     def find_differences(self, status: Json) -> list[str]:
         """Return how a status differs from this row."""
-        causes = {alarm["key"] for alarm in alarms.select_root_causes(status["alarms"])}
-        folded = {alarm["key"] for alarm in status["alarms"]} - causes
+        causes = {alarm["key"].removeprefix("peer_") for alarm in alarms.select_root_causes(status["alarms"])}
+        folded = {alarm["key"].removeprefix("peer_") for alarm in status["alarms"] if alarm["cause"]}
         button = words.describe_next_step(status["next_step"], status).removesuffix(" …")
         find_differences = [f"shows {key}" for key in causes if not any(fnmatchcase(key, glob) for glob in self.alarms)]
         find_differences += [
@@ -50,12 +50,15 @@ class Row:
 
 def read_rows() -> list[Row]:
     table = PAGE.read_text().partition("| fault |")[2].partition("\n\n")[0]
-    return [_read_row(line) for line in table.splitlines()[2:]]
+    return [row for line in table.splitlines()[2:] for row in _read_line(line)]
 
 
-def _read_row(line: str) -> Row:
-    fault, gateway, verdict, button, causes, folded = (cell.strip() for cell in line.split("|")[1:-1])
-    return Row(fault, gateway.lower(), verdict.strip("`"), button, _keys(causes), _keys(folded))
+def _read_line(line: str) -> list[Row]:
+    fault, gateways, verdict, button, causes, folded = (cell.strip() for cell in line.split("|")[1:-1])
+    return [
+        Row(fault, gateway, verdict.strip("`"), button, _keys(causes), _keys(folded))
+        for gateway in gateways.lower().split(", ")
+    ]
 
 
 def _keys(cell: str) -> tuple[str, ...]:

@@ -20,17 +20,31 @@ from .real_agent import RealAgent
 STATUSES = {status.pop("row"): status for status in map(json.loads, RECORDINGS.read_text().splitlines())}
 
 
+def replay(base: Any, row: Row) -> Any:
+    status = base | {"readiness": {"ready": False, "reasons": []}} | STATUSES[str(row)]  # older recordings lack it
+    status["alarms"] = assign_root_causes(status["alarms"], status)
+    status["verdict"] = judge(status)
+    status["next_step"] = next_step(status)
+    return status
+
+
+def test_gateways_that_hear_each_other_name_the_same_cause(paired: RealAgent) -> None:
+    base = paired.status()
+    causes: dict[str, list[str]] = {}
+    for row in read_rows():
+        status = replay(base, row)
+        if status["peer"]["role"] != "unknown":
+            # Each gateway measures its own loss.
+            causes.setdefault(row.fault, []).append(re.sub(r"\d+ %", "", status["verdict"]["cause"]))
+    assert causes
+    assert [fault for fault, (on_a, on_b) in causes.items() if on_a != on_b] == []
+
+
 @pytest.mark.parametrize("row", read_rows(), ids=str)
 def test_status_texts_for_each_fault_match_the_table_of_expected_texts(
     client: Any, paired: RealAgent, row: Row
 ) -> None:
-    status = paired.status() | STATUSES[str(row)]
-    status["readiness"]["ready"] = row.verdict == "protected"  # the recordings have no proofs
-    status["alarms"] = assign_root_causes(
-        [alarm for alarm in status["alarms"] if alarm["key"] != "maintenance"], status
-    )
-    status["verdict"] = judge(status)
-    status["next_step"] = next_step(status)
+    status = replay(paired.status(), row)
     assert not row.find_differences(status)
 
     paired.dictate(status=status)
@@ -40,4 +54,4 @@ def test_status_texts_for_each_fault_match_the_table_of_expected_texts(
     alarm_keys = set(re.findall(r'class="hsmx-alarm [^>]*data-key="(.*?)"', page))
     folded = set(re.findall(r'<li data-key="(.*?)"', page))
     assert alarm_keys == {alarm["key"] for alarm in status["alarms"]} - folded
-    assert folded >= set(row.folded)
+    assert {key.removeprefix("peer_") for key in folded} >= set(row.folded)

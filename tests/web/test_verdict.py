@@ -149,6 +149,24 @@ def test_a_switch_without_power_is_one_alarm_and_is_marked_in_the_picture(firmwa
         assert "answers on 10.0.0.100" not in read_page(firmware, gateway)
 
 
+def test_a_loose_sync_cable_is_never_blamed_on_a_web_app(pair: SimulatedPair) -> None:
+    pair.cut("sync")
+    for _ in range(3):
+        pair.wait(6)
+        for status in (gateway.status() for gateway in pair.gateways):
+            assert (status["verdict"]["alarm"], status["next_step"]) == ("path_sync", "reconnect")
+            assert "web app" not in evaluate_status(status)[1]
+
+
+def test_a_survivor_never_reports_a_split_brain(pair: SimulatedPair) -> None:
+    with pair.act(settle_s=0):
+        pair.a.power_off()
+    for _ in range(15):
+        pair.wait(0.1)
+        assert "split-brain" not in pair.b.status()["verdict"]["cause"]
+    assert pair.b.role == "active"
+
+
 def test_a_gateway_that_is_cut_off_says_that_the_other_may_be_active(pair: SimulatedPair) -> None:
     pair.a.cut()
     pair.wait(20)
@@ -181,7 +199,9 @@ def test_the_history_counts_an_outage_from_the_fault(pair: SimulatedPair, first_
     getattr(pair, first_repaired).restore("lan")
     pair.wait(5)
     history = pair.a.call("history", span="hour")
-    outage = history["incidents"][0]["outage"]
+    incident = next(each for each in history["incidents"] if each["outage"])
+    outage = incident["outage"]
+    assert "The guest switch seems to be off" in incident["text"]
     assert outage["until"] == "served"
     assert 30_000 <= outage["ms"] <= 40_000
 
@@ -309,6 +329,12 @@ def test_a_missing_spare_gets_only_the_remedy_of_the_part_that_fails(
     status["alarms"] = [alarm(key, "warning", "It fails.", "Mend it.")]
     verdict = judge(status)
     assert (verdict["cause"], verdict["remedy"]) == ("It fails." if remedy else "DNS cannot start.", remedy)
+
+
+@pytest.mark.parametrize(("key", "step"), [("silence_lan0", "repair"), ("peer_service_dns", "services")])
+def test_an_old_quarantine_does_not_take_the_button(formed_pair: SimulatedPair, key: str, step: str) -> None:
+    status = build_status(formed_pair, ("quarantine_a", "warning"), (key, "warning"), served_s={}) | {"verdict": None}
+    assert (judge(status)["alarm"], next_step(status)) == (key, step)
 
 
 def test_a_port_is_not_called_a_guest_port_if_the_agent_is_too_old_to_say(formed_pair: SimulatedPair) -> None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from ..i18n.sentence import Sentence
-from .alarm_kinds import PEER_PREFIX, identify
+from ..settings.model import DIRECT_LINKS
+from .alarm_kinds import NO_CABLE, PEER_ABSENT, PEER_PREFIX, identify
 from .alarms import WEB_APP, select_root_causes
 from .cause_wording import describe_cause
 from .status import AlarmStatus, GuestPathStatus, Status, VerdictState, VerdictStatus, list_idle_ports
@@ -26,6 +27,12 @@ _NO_SPARE = (WEB_APP, "data_unshared")
 OBSERVATION_LAG_S = 2.0
 #: An answer outranks an alarm for this many seconds.
 _MAX_ANSWER_AGE_S = 20.0
+#: Among equally severe alarms, a broken part comes first, and the remains of an earlier fault last. The others have 0.
+_RANKS = {"database": -3, "carrier_*": -3, **dict.fromkeys(PEER_ABSENT, -2), "path_*": -1, "quarantine_*": 1}
+#: These proofs fail without a direct cable, and while the replication moves to the other one.
+_PROOFS_OVER_CABLES = ("report", "confirmed_writes", "database_commits")
+#: These warnings spoil the proof of the spare's health.
+_HEALTH_WARNINGS = ("disk", "reference", "routing_*", "check_*")
 
 
 def get_verdict(status: Status) -> VerdictStatus:
@@ -123,7 +130,10 @@ def _judge_without_active_gateway(status: Status) -> VerdictStatus:
     ports = get_guest_path(status)["ports"]
     readings = {vip["reading"] for vip in status["virtual_ips"] if vip["port"] in ports}
     state: VerdictState = "unknown"
-    if node["role"] == "passive" and (peer is None or peer["role"] == "passive" or readings == {"silent"}):
+    is_resuming = node.get("recent_restart") and ("answered" in readings or node["phase"] == "listening")
+    if is_resuming and (peer is None or peer["role"] == "passive"):  # the kernel serves while the new agent listens
+        state = "unprotected"
+    elif node["role"] == "passive" and (peer is None or peer["role"] == "passive" or readings == {"silent"}):
         state = "offline"
     elif "answered" in readings and "restart" in list_alarms_of(status, own=True):
         state = "unprotected"
@@ -161,25 +171,38 @@ def _find_alarm_of_failing_proof(status: Status) -> AlarmStatus | None:
     proofs = [proof for proof in status["readiness"].get("proofs", ()) if proof["state"] in ("failed", "unknown")]
     failing = {(proof["gateway"], proof["key"]) for proof in proofs}
     links = {f"path_{path['name']}" for path in status["paths"] if ("", f"guest_link_{path['port']}") in failing}
-    for alarm in status["alarms"]:
+    if any(key in _PROOFS_OVER_CABLES for _, key in failing):
+        links |= {f"path_{name}" for name in DIRECT_LINKS}
+    idle = list_idle_ports(status.get("guest_path"))
+    spare = list_alarms_of(status, own=status["node"]["role"] != "active").values()
+
+    def explains_proof(alarm: AlarmStatus) -> bool:
         key = alarm["key"]
-        if key in links or (get_gateway_name(status, key), key.removeprefix(PEER_PREFIX)) in failing:
-            return alarm
-    # An idle port's fault is only a warning, but it still spoils the spare's health.
-    idle = list_idle_ports(status.get("guest_path")) if ("", "health") in failing else set()
-    spare = list_alarms_of(status, own=status["node"]["role"] != "active")
-    return next((alarm for key, alarm in spare.items() if identify(key).subject in idle), None)
+        kind, subject, _ = identify(key)
+        feature = kind.name.partition("_")[0]
+        parts = key.removeprefix(PEER_PREFIX), feature, f"{feature}_{subject}"
+        if ("", "health") in failing and alarm in spare and (subject in idle or kind.name in _HEALTH_WARNINGS):
+            return True
+        return key in links or any((get_gateway_name(status, key), part) in failing for part in parts)
+
+    return next(filter(explains_proof, _sort_alarms(status)), None)
 
 
 def list_root_causes(status: Status) -> list[AlarmStatus]:
-    """Return the root causes in one order on both gateways: by severity, a broken part first, then the active's."""
+    return select_root_causes(_sort_alarms(status))
+
+
+def _sort_alarms(status: Status) -> list[AlarmStatus]:
+    """Return the alarms in one order on both gateways: by rank, and then the pair's, the active's and the spare's."""
     is_active = status["node"]["role"] == "active"
 
-    def rank(alarm: AlarmStatus) -> tuple[bool, bool]:
+    def rank(alarm: AlarmStatus) -> tuple[int, bool, bool, str]:
         kind, _, of_peer = identify(alarm["key"])
-        return kind.name not in ("database", "carrier_*"), of_peer == is_active
+        if kind.is_shared:
+            return _RANKS.get(kind.name, 0), False, alarm["key"] != NO_CABLE, alarm["key"]
+        return _RANKS.get(kind.name, 0), True, of_peer == is_active, ""
 
-    return select_root_causes(sorted(status["alarms"], key=rank))
+    return sorted(status["alarms"], key=rank)
 
 
 def _find_worst_alarm(status: Status) -> AlarmStatus | None:

@@ -20,6 +20,7 @@ from ..heartbeat.proofs import HEALTH, PEER, ROLES
 from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import UnknownRequest, handles
+from ..settings.model import DIRECT_LINKS
 from ..store.sqlite import StoreError
 from . import api
 from .manager import Manager, sort_for_listing
@@ -41,6 +42,7 @@ ROLES_TIMEOUT_S = 1.0
 REPORT_TIMEOUT_S = 0.25
 #: Requests must fail for this many seconds to raise an alarm. A web app restarts faster.
 FAILURE_ALARM_DELAY_S = 10.0
+_NO_CABLE = Sentence("Requests do not reach the other gateway, because the sync link is down.")
 
 
 class _PeerReport(NamedTuple):
@@ -216,10 +218,14 @@ class ReadinessManager(AgentPart, Manager):
         except UnknownRequest:
             report = None
         except ClusterError as error:
-            if not self._failure:
+            # Without a cable, the failure says nothing about the web app. That need not listen on other links.
+            lacks_cable = {path["state"] for path in snapshot["paths"] if path["kind"] in DIRECT_LINKS} == {"down"}
+            if lacks_cable or not self._failure:
                 self._failing_since = requested_at
-            self._failure = error.message
-            return error.message
+            if lacks_cable:
+                self._answer = None
+            self._failure = _NO_CABLE if lacks_cable else error.message
+            return self._failure
         self._failure = ""
         term = report.active_term if report else None
         if term is None and snapshot["peer"]["role"] == "active":  # a report before version 0.4 has no term
