@@ -98,6 +98,8 @@ def test_migration_runs_in_the_apps_directory_unless_the_caller_is_in_a_release(
 ) -> None:
     monkeypatch.setattr(host_app, "get_web_app", lambda: WebApp(directory="/usr"))
     monkeypatch.chdir(tmp_path)
+    assert migrate(app, f'[ "$(pwd)" = {tmp_path} ]').exit_code == 0
+    monkeypatch.setenv("HOME", str(tmp_path))
     assert migrate(app, '[ "$(pwd)" = /usr ]').exit_code == 0
     (tmp_path / "migrations").mkdir()
     assert migrate(app, f'[ "$(pwd)" = {tmp_path} ]').exit_code == 0
@@ -107,6 +109,18 @@ def test_missing_program_pauses_no_writes(app: Flask, steps: Agent) -> None:
     result = run(app, "migrate", "--user", APP_USER.pw_name, "--", "./missing")
     assert "./missing was not found" in result.output
     assert (result.exit_code, steps.calls) == (1, [])
+
+
+@pytest.mark.parametrize("arguments", [["app.py"], ["-m", "flask", "routes"]])
+def test_script_or_app_is_sought_in_both_directories(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arguments: list[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (release := tmp_path / "release").mkdir()
+    with pytest.raises(RequestRefused, match="cannot work in"):
+        choose_directory([sys.executable, *arguments], {"env": {}}, "")
+    (release / "app.py").write_text("raise SystemExit('no such column')")
+    assert choose_directory([sys.executable, *arguments], {"env": {}}, str(release)) == str(release)
 
 
 def test_alembic_is_asked_whether_it_finds_its_migrations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

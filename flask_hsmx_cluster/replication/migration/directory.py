@@ -21,6 +21,7 @@ _NOT_FOUND: Final = re.compile(
     r"|No 'script_location').*?(?=\.?$|\. )",
     re.MULTILINE,
 )
+_INTERPRETER: Final = re.compile(r"python[\d.]*|sh|bash|dash")
 #: An app may migrate as it starts. If it overrides the options, the second variable keeps it out of the database.
 _READ_ONLY: Final = {"PGOPTIONS": "-c default_transaction_read_only=on", "PGTARGETSESSIONATTRS": "read-only"}
 
@@ -36,13 +37,12 @@ class PopenArguments(TypedDict, total=False):
 
 
 def choose_directory(program: Sequence[str], account: PopenArguments, app_directory: str) -> str | None:
-    """Return the app's directory, or None to stay in the caller's. That comes first if it seems to hold the release.
+    """Return the app's directory, or None to stay in the caller's. That comes first, as it may hold a new release.
 
     :raises RequestRefused: the program would fail in both.
     """
-    named = [word for word in program if re.search("[./]", word) and not os.path.isabs(word)]
-    directories = [app_directory or None, None]
-    if any(map(os.path.exists, ("migrations", "alembic.ini", *named))):
+    directories = [None, app_directory or None]
+    if not _may_be_in_release(program):
         directories.reverse()
     failures = []
     for directory in dict.fromkeys(directories):
@@ -54,10 +54,21 @@ def choose_directory(program: Sequence[str], account: PopenArguments, app_direct
     )
 
 
+def _may_be_in_release(program: Sequence[str]) -> bool:
+    """Return False if the caller is in ``/`` or a home, and that shows no sign of a release."""
+    is_home = os.getcwd() in ("/", os.path.expanduser("~")) or os.path.dirname(os.getcwd()) == "/home"
+    named = [word for word in program if re.search("[./]", word) and not os.path.isabs(word)]
+    return not is_home or any(map(os.path.exists, ("migrations", "alembic.ini", "Makefile", *named)))
+
+
 def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | None:
     executable = os.path.join(account["cwd"] or "", program[0]) if "/" in program[0] else program[0]
     if not shutil.which(executable, path=account["env"].get("PATH")):
         return f"{program[0]} was not found"
+    if _INTERPRETER.fullmatch(os.path.basename(program[0])) and program[1:] and not program[1].startswith(("-", "+")):
+        is_on_path = "/" not in program[1] and shutil.which(program[1], os.F_OK, account["env"].get("PATH"))  # for bash
+        if not is_on_path and not os.path.exists(os.path.join(account["cwd"] or "", program[1])):
+            return f"{program[1]} was not found"
     if not (listing := _build_listing_command(program)):
         return None
     account = {**account, "env": account["env"] | _READ_ONLY}
@@ -72,8 +83,10 @@ def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | Non
 
 
 def _build_listing_command(program: Sequence[str]) -> list[str] | None:
-    """Return the command of Flask-Migrate or Alembic that only lists a program's migrations. Others have none."""
+    """Return the command of Flask or Alembic that only lists a program's migrations or routes. Others have none."""
     for place, word in enumerate(program):
+        if word == "routes" and "flask" in map(os.path.basename, program[:place]):
+            return list(program)
         if word in ("upgrade", "downgrade") and {"flask", "alembic"} & set(map(os.path.basename, program[:place])):
             folder = [
                 each
