@@ -12,6 +12,7 @@ from contextlib import suppress
 from flask import Flask
 
 from . import seats
+from .core.linux.clock import boot_time_s
 from .core.node.api import MAX_SEATS, ReportSeats, WatchSeats
 from .core.rpc.client import ControlClient
 from .core.web.state import EXTENSION_KEY
@@ -23,6 +24,7 @@ log = logging.getLogger(__name__)
 guarded: set[str] = set()
 _logged: set[str] = set()
 _released: set[str] = set()
+_loaded_at = boot_time_s()
 _is_command = False
 _logs_skips = False
 
@@ -58,7 +60,8 @@ def resign() -> None:
 
 def list_won_seats() -> tuple[str, ...]:
     """Return the seats that this command has or had. A web server that asked meanwhile has lost the election."""
-    return tuple(sorted({*_released, *seats.list_own().values()})[:MAX_SEATS]) if _is_command else ()
+    held = {*_released, *seats.list_own().values()} if _is_command else set()
+    return tuple(sorted(seat for seat in held if not seat.startswith("shared:"))[:MAX_SEATS])
 
 
 def report_won_seats(app: Flask) -> bool:
@@ -78,4 +81,4 @@ def report_vacancy(client: ControlClient) -> None:
             held = set(map(seats.generalise, seats.list_own().values()))
             own = [seat for seat in watched if seats.generalise(seat) in held]
             has_vacancy = any(seats.is_vacant(seat) for seat in watched if seat not in own)
-            client.send(ReportSeats(own=own, has_vacancy=has_vacancy))
+            client.send(ReportSeats(own=own, has_vacancy=has_vacancy, loaded_at=_loaded_at))

@@ -1,6 +1,6 @@
 """Seats: the file locks and addresses by which an app elects one of its processes, such as its scheduler.
 
-A seat is written ``lock:PATH``, ``unix:ADDRESS`` or ``tcp:HOST:PORT``.
+A seat is written ``lock:PATH``, ``unix:ADDRESS`` or ``tcp:HOST:PORT``. A shared lock, ``shared:PATH``, elects nobody.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ def list_own() -> dict[int, str]:
                 continue
             if link.is_socket() and (seat := _read_socket(descriptor)):
                 seats[descriptor] = seat
-            elif _has_lock(descriptor):
-                seats[descriptor] = f"lock:{link.readlink()}"
+            elif lock := _find_lock(descriptor):
+                seats[descriptor] = f"{'lock' if 'WRITE' in lock[0] else 'shared'}:{link.readlink()}"
     return seats
 
 
-def _has_lock(descriptor: int) -> bool:
-    return bool(_WHOLE_FILE_LOCK.search(Path(f"/proc/self/fdinfo/{descriptor}").read_text()))
+def _find_lock(descriptor: int) -> re.Match[str] | None:
+    return _WHOLE_FILE_LOCK.search(Path(f"/proc/self/fdinfo/{descriptor}").read_text())
 
 
 def _read_socket(descriptor: int) -> str | None:
@@ -55,9 +55,9 @@ def release(descriptor: int, seat: str) -> None:
     """Give a seat up. Its descriptor stays open, because the app still has it."""
     import fcntl  # Windows lacks it, and loads this module
 
-    if seat.startswith("lock:"):
+    if seat.startswith(("lock:", "shared:")):
         fcntl.flock(descriptor, fcntl.LOCK_UN)
-        if _has_lock(descriptor):
+        if _find_lock(descriptor):
             fcntl.lockf(descriptor, fcntl.LOCK_UN)
     else:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as idle:
@@ -85,8 +85,8 @@ def is_vacant(seat: str) -> bool:
 
 
 def generalise(seat: str) -> str:
-    """Leave out what differs if each process takes a seat of its own: directory, process id and ephemeral port."""
+    """Leave out what differs if each process takes a seat of its own: directory, process id, random name or port."""
     if seat.startswith("tcp:"):
         host, _, port = seat.rpartition(":")
         return host if port.isdecimal() and int(port) >= _FIRST_EPHEMERAL_PORT else seat
-    return re.sub(r"/.*/|\d+", "", seat)
+    return re.sub(r"/.*/|tmp\w{8}|[\da-f-]{8,}|\d+", "", seat)

@@ -8,6 +8,7 @@ import pytest
 
 from flask_hsmx_cluster import jobs, seats
 from flask_hsmx_cluster.core.agent_config import AgentConfig
+from flask_hsmx_cluster.core.node import election
 from flask_hsmx_cluster.installation import checks
 from flask_hsmx_cluster.installation.footprint import Footprint
 from flask_hsmx_cluster.installation.web_app import WebApp
@@ -23,6 +24,7 @@ def win(tmp_path, monkeypatch):
     monkeypatch.setattr(seats, "list_own", lambda: dict(list_own().items() - pytests.items()))
     monkeypatch.setattr(jobs, "_is_command", True)
     monkeypatch.setattr(jobs, "_released", set())
+    monkeypatch.setattr(jobs, "_loaded_at", 0.0)
     monkeypatch.chdir(tmp_path)
 
     def win(kind, name="jobs"):
@@ -48,6 +50,19 @@ def test_a_seat_is_vacant_once_its_holder_has_resigned(win, kind):
     assert jobs.list_won_seats() == (seat,)
 
 
+def test_a_shared_lock_is_released_but_is_no_election(win, tmp_path):
+    with (tmp_path / "cache").open("w") as file:
+        fcntl.flock(file, fcntl.LOCK_SH)
+        jobs.resign()
+        assert seats.is_vacant(f"lock:{file.name}")
+        assert not jobs.list_won_seats()
+
+
+@pytest.mark.parametrize("names", [("tmpk_3xw9qz", "tmp0hhu2mna"), ("job-3fa85f64-57ab", "job-c9bf9e57-1685")])
+def test_random_names_are_the_same_seat(names):
+    assert len({seats.generalise(f"lock:/run/{name}") for name in names}) == 1
+
+
 def test_the_installation_check_gives_the_line_only_if_its_copy_has_won(app, win):
     def list_remedies():
         host = checks.Machine(AgentConfig("/none", "/none", "1"), web=WebApp(footprint=Footprint.take(app)))
@@ -59,7 +74,7 @@ def test_the_installation_check_gives_the_line_only_if_its_copy_has_won(app, win
     assert "FLASK_RUN_FROM_CLI" in list_remedies()[0]
 
 
-def test_the_alarm_stands_while_the_app_answers_and_nobody_is_elected(make_app, win, tmp_path):
+def test_the_alarm_stands_while_the_app_answers_and_nobody_is_elected(make_app, win, tmp_path, monkeypatch):
     app = make_app()
 
     def list_alarms(reports):
@@ -81,3 +96,9 @@ def test_the_alarm_stands_while_the_app_answers_and_nobody_is_elected(make_app, 
         win("flock", "worker-200")
         win("port")
         assert not list_alarms(reports=2), "what each process takes for itself is no election"
+
+        pair.a.call("watch_seats", won=[f"lock:{tmp_path}/start-up"])
+        assert list_alarms(reports=2)
+        monkeypatch.setattr(jobs, "_loaded_at", election.boot_time_s())
+        assert not list_alarms(reports=1), "the restarted app does not want the lock"
+        assert not pair.a.call("watch_seats", won=[f"lock:{tmp_path}/start-up"])["seats"]

@@ -195,6 +195,8 @@ class ReportSeats(ControlRequest[None], name="report_seats", relayed=True):
 
     own: _Seats
     has_vacancy: bool
+    #: When the worker loaded the app, by the boot clock.
+    loaded_at: float = 0.0
 
 
 # -- from the other gateway -----------------------------------------------------------------------------------

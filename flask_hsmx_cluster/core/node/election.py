@@ -21,6 +21,8 @@ from .web_app import INTERVAL_S, Probe
 
 JOB = "check the app's election"
 IDLE_INTERVAL_S = 86400.0
+#: While nothing is vacant, the interval is this share of the time since a copy has won.
+BACKOFF = 0.1
 #: The reports of a vacancy must span this many seconds, because the web server may be replacing a worker.
 VACANT_AFTER_S = 9.0
 MAX_REPORT_AGE_S = 30.0
@@ -33,16 +35,25 @@ class ElectionMonitor(AgentPart, Manager):
         super().__init__(core)
         self._probe = probe
         self._seats: Sequence[str] = ()
+        #: Seats that a restarted web app has left vacant, such as a start-up job's lock. They elect nobody.
+        self._unwanted: set[str] = set()
+        self._won_at = -math.inf
         self._vacant_since = math.inf
         self._reported_at = -math.inf
 
     def periodic_jobs(self) -> Periodic:
-        return {JOB: (lambda: INTERVAL_S if self._seats else IDLE_INTERVAL_S, self.ask_web_app)}
+        return {JOB: (self._choose_interval_s, self.ask_web_app)}
+
+    def _choose_interval_s(self) -> float:
+        if not self._seats:
+            return IDLE_INTERVAL_S
+        quiet_s = boot_time_s() - self._won_at if self._vacant_since == math.inf else 0.0
+        return max(INTERVAL_S, BACKOFF * quiet_s)
 
     def watch(self, seats: Sequence[str]) -> None:
         """The newest winner's seats replace the former ones, because it has won all that were vacant."""
-        if seats:
-            self._seats = seats
+        if wanted := [seat for seat in seats if seat not in self._unwanted]:
+            self._seats, self._won_at = wanted, boot_time_s()
             self._wake(JOB)
 
     def ask_web_app(self) -> str:
@@ -63,6 +74,9 @@ class ElectionMonitor(AgentPart, Manager):
         self._seats = [seat for seat in self._seats if seat not in request.own]
         self._reported_at = boot_time_s()
         self._vacant_since = min(self._vacant_since, self._reported_at) if request.has_vacancy else math.inf
+        if request.loaded_at > max(self._won_at, self._vacant_since + VACANT_AFTER_S):
+            self._unwanted.update(self._seats)
+            self._seats, self._vacant_since = (), math.inf
 
     def alarms(self) -> Iterator[Alarm]:
         if self._reported_at >= max(self._vacant_since + VACANT_AFTER_S, boot_time_s() - MAX_REPORT_AGE_S):
