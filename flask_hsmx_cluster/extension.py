@@ -154,6 +154,7 @@ class HSMXCluster:
         """Set up an app that registers the blueprint without having called :meth:`init_app`."""
         if EXTENSION_KEY in app.extensions or not self._register_blueprint:
             return
+        is_renamed = bool(options.keys() & {"name", "name_prefix"})
         try:
             if self._db is None and ("sqlalchemy" in app.extensions or "SQLALCHEMY_DATABASE_URI" in app.config):
                 raise ConfigError(
@@ -162,13 +163,13 @@ class HSMXCluster:
                 )
             app_state = self._build_state(app)
         except ConfigError as error:
-            if not options.keys() & {"name", "name_prefix"}:
+            if not is_renamed:
                 raise
             # A renamed or nested blueprint may come before an init_app that brings what is missing.
             log.warning("The cluster's pages wait for init_app. %s %s", error.message, error.remedy)
             return
         self._attach(app, replace(app_state, is_implicit=True))
-        if options.get("url_prefix") is None:
+        if options.get("url_prefix") is None and not is_renamed:
             options["url_prefix"] = app_state.config.url_prefix
 
     def _build_state(

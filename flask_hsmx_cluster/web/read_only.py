@@ -248,10 +248,9 @@ def _build_http_url(address: str) -> str:
 
 
 def _render_refused_write_page(refused: NotActive) -> str:
-    is_stranger = _is_stranger()
-    context = {"error": refused, "_": _, "hsmx_stranger": is_stranger, "hsmx_language": language()}
-    stylesheet = "" if is_stranger else _find_stylesheet_url()
-    for layout in [_OWN_LAYOUT] if is_stranger else [get_config().base_template, _OWN_LAYOUT]:
+    context = {"error": refused, "_": _, "hsmx_stranger": _is_stranger(), "hsmx_language": language()}
+    stylesheet = _find_stylesheet_url()
+    for layout in (get_config().base_template, _OWN_LAYOUT):
         try:
             return render_page("not_active", hsmx_base=layout, stylesheet=stylesheet, **context)
         except Exception:  # the host's layout and context processors may fail in any way, and may themselves write

@@ -235,6 +235,10 @@ def test_a_stranger_gets_a_plain_page_with_the_link(
 
 
 def test_a_stranger_gets_the_hosts_own_page(make_app: Callable[..., Flask], passive: RealAgent) -> None:
-    app = make_app(permission=lambda _: False)
-    app.jinja_loader = DictLoader({"hsmx_cluster/not_active.html": "Sorry: {{ error.active[0] }}"})
-    assert host(app, refused()).post("/voucher").text == "Sorry: http://10.0.0.100/"
+    app = make_app(permission=lambda _: False, HSMX_CLUSTER_BASE_TEMPLATE="portal.html")
+    own = "{% extends hsmx_base %}{% block content %}{{ error.active[0] }} {{ stylesheet }}{% endblock %}"
+    layout = "Sorry: {% block content %}{% endblock %}"
+    app.jinja_loader = DictLoader({"hsmx_cluster/not_active.html": own, "portal.html": layout})
+    text = host(app, refused()).post("/voucher").text
+    assert text.startswith("Sorry: http://10.0.0.100/")
+    assert "cluster.css" in text
