@@ -165,7 +165,7 @@ def act_as_owners(connection: Connection, connect_as_superuser: Callable[[], Con
     may_stage = fetch_first_value(connection, "SELECT has_database_privilege(current_database(), 'TEMP')")
     with ExitStack() as cleanup:
         if connect_as_superuser:
-            remedy = "Grant that right to the table's owner."
+            remedy = f"Grant that right to the app's role, {connection.info.user}, and to any other owner of the table."
             try:
                 if others or not may_stage:
                     owners.borrow(cleanup.enter_context(connect_as_superuser()), others, cleanup)
