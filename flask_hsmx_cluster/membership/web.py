@@ -166,8 +166,10 @@ def _find_joined_peer(form: JoinForm) -> str:
     """Return the other gateway's name if an earlier click has done what this form asks for."""
     if not (current := get_settings_if_clustered(send(GetSettings()))):
         return ""
+    if (peer_ports := fetch_peer_ports(send)[0]) is None:  # it may have been replaced, or have left
+        return ""
     joined = current["settings"]
-    addresses = {str(address.ip) for address in list_peer_addresses(current, fetch_peer_ports(send)[0] or ())}
+    addresses = {str(address.ip) for address in list_peer_addresses(current, peer_ports)}
     addresses |= {strip_prefix_length(vip["address"]) for vip in joined["virtual_ips"]}
     typed = fields.parse_peer_address(form.address.data)
     is_same = urlsplit(f"//{typed}").hostname in addresses  # it may have a port

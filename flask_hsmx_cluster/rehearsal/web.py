@@ -122,6 +122,8 @@ def rehearsal_begin() -> PageResponse:
     try:
         sheet = send(BeginRehearsal(fail_back="fail_back" in request.form))
     except ChecksFailed as error:
+        if running := send(GetRehearsals()).running:  # as after a double click
+            return redirect(url_for(".rehearsal_sheet", sheet_id=running), 303)
         show_message(_(error.message), "bad")
         return redirect(url_for(".rehearsal"), 303)
     return redirect(url_for(".rehearsal_sheet", sheet_id=sheet.id), 303)

@@ -23,6 +23,11 @@ def click_twice(app: Flask, path: str, form: dict[str, Any]) -> str:
     return " ".join(find_texts(r"data-flash>(.*?)</p>", second.text))
 
 
+def test_a_member_has_not_joined_a_peer_that_does_not_answer(client: Any, paired: RealAgent) -> None:
+    paired.pair.b.power_off()
+    assert "in a cluster already" in client.post(PREFIX + "/join", data=JOIN).text
+
+
 def test_join_and_leave(app: Flask, client: Any, invited: RealAgent) -> None:
     form = JOIN | {"backup-port": "back0", "backup-address": "172.31.0.1/30"}
     form["code"] = invited.pair.b.call("pairing_code")["code"]

@@ -52,6 +52,7 @@ def test_starting_a_failover_rehearsal_produces_a_report_on_both_gateways(pair, 
     assert "Fail over to B and measure the outage" in visible_text(client.get(PAGE))
     pair.go.clear()
     sheet = client.post(f"{PAGE}/begin", data={"fail_back": "on"}).location
+    assert client.post(f"{PAGE}/begin", data={"fail_back": "on"}).location == sheet, "a double click"
     other = app_of("B").test_client()
     under_way = other.get(sheet)
     assert "data-running" in under_way.text
