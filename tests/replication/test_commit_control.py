@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
+from unittest.mock import Mock
 
 import psycopg
 import pytest
@@ -209,3 +210,21 @@ def test_commit_waits_for_the_peer_even_if_the_host_turns_synchronous_commit_off
         sale.wait_until_waiting()
         site.control.request(connection, False)
     assert sale.acknowledged()
+
+
+def test_late_reload_confirms_no_commit_without_the_peer(site: CommitTestPair, monkeypatch: pytest.MonkeyPatch) -> None:
+    polls = Mock(wraps=site.control._cancel_waiting_commits)
+    site.stop_following()
+    commit_mode.set_standby_name(site.active.connection, SUBSCRIPTION)
+    wait_until(lambda: commit_mode.read_standby_names(site.active.connection)[1])
+    site.active.connection.execute("CHECKPOINT")  # the checkpointer has read the name by its end
+    monkeypatch.setattr(commit_control, "FIRST_WRITE_TIMEOUT_S", 0)
+    monkeypatch.setattr(site.control, "_restore_standby_name", lambda *_: False)
+    monkeypatch.setattr(site.control, "_cancel_waiting_commits", polls)
+    commit = BackgroundCommit(site.active, 1)
+    commit.wait_until_waiting()
+    site.request(True)
+    wait_until(lambda: polls.call_count > 5)
+    assert commit.is_alive()
+    site.request(False)
+    assert commit.acknowledged()

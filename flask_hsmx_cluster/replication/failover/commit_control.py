@@ -213,6 +213,8 @@ class CommitControl:
                 continue
             with suppress(_ModeRequestSuperseded):
                 in_force = self._restore_standby_name(connection, request)
+                if request.synchronous and request.is_new() and not in_force:
+                    continue  # a busy server reloads late
                 reloaded_at = fetch_first_value(connection, _RELOADED_AT)
                 is_idle = proven == (request, reloaded_at, fetch_first_value(connection, _NEXT_TRANSACTION))
                 if in_force and is_idle and run_test_on_server(connection, _TEST_WRITE):
@@ -320,6 +322,8 @@ class CommitControl:
         Newer commits are left alone, because the cancellation might hit the session's next statement instead.
         """
         with self._lock_unless_superseded(request):
+            if request.synchronous and commit_mode.read_standby_names(connection)[1] == request.name:
+                return  # the name has taken effect meanwhile, so these commits must wait
             rows = connection.execute(_CANCEL, (self._waiting,), prepare=True).fetchall()
         self._waiting = [transaction for transaction, cancelled in rows if not cancelled]
 
