@@ -35,7 +35,8 @@ def evaluate_status(status: Status) -> tuple[Level, str]:
     if not problems:
         return Level.OK, f"{headline} {status_text.describe_roles(status)}. A failover would work now."
     # Readiness is critical only if a check has failed, not during planned work or while a check has no result.
-    has_failed = any(proof["state"] == "failed" for proof in list_proofs_for_guests(status))
+    failed = {proof["key"] for proof in list_proofs_for_guests(status) if proof["state"] == "failed"}
+    has_failed = "health" in failed if status["peer"] and status["node"].get("recent_restart") else bool(failed)
     critical = (has_failed and not _is_planned(status)) or any(alarm["severity"] == "critical" for alarm in causes)
     critical |= bool(status["cluster"]) and get_verdict(status)["state"] in OUTAGES
     lines = (headline, status_text.describe_cause(status), *problems) if status["cluster"] else problems
@@ -44,7 +45,7 @@ def evaluate_status(status: Status) -> tuple[Level, str]:
 
 def _is_planned(status: Status) -> bool:
     node, peer = status["node"], status["peer"]
-    return node["maintenance_left_s"] is not None or bool(peer and (peer["maintenance"] or node.get("recent_restart")))
+    return node["maintenance_left_s"] is not None or bool(peer and peer["maintenance"])
 
 
 def print_and_exit(level: Level, text: str) -> NoReturn:

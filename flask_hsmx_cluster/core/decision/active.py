@@ -10,7 +10,7 @@ from . import reasons, tables
 from .choice import Move
 from .events import AddressLeaseRenewed, Announce, FailoverRequested, HandoverEnded, Refused, Renew, Send
 from .evidence import PortEvidence
-from .model import NEVER, REFUSED, HandoverReason, Heartbeat, MessageType, Phase, Role
+from .model import NEVER, REFUSED, URGENT, HandoverReason, Heartbeat, MessageType, Phase, Role
 from .tables import TieBreakInfo
 
 if TYPE_CHECKING:
@@ -211,7 +211,7 @@ class Active:
         if handover is None or handover.granted:
             return
         is_repaired = handover.move is Move.FACT and not self.core.health.causes
-        is_urgent = handover.motive in (HandoverReason.STOP, HandoverReason.HEALTH) and not is_repaired
+        is_urgent = handover.motive in URGENT and not is_repaired
         if ok or handover.forced or is_urgent:
             self.core.newest.on_role_granted(delivered)
             self._release_and_grant_role(handover)
@@ -253,7 +253,7 @@ class Active:
                 self._failure_logged_at = core.now
                 core.log_event("handover_failed", "warning", text)
             self.handover = None
-            core.restart.end()
+            core.restart.reset()
             if before.motive is HandoverReason.PREFERRED and not ok and not before.granted:
                 core.preference.on_failback_refused()
             if core.role is Role.ACTIVE and not ok:

@@ -208,14 +208,11 @@ class Arbiter:
         )
 
     def _seconds_since_role_confirmed(self) -> float:
-        return self.core.now - self._role_last_confirmed_at()
-
-    def _role_last_confirmed_at(self) -> float:
-        return max(self.echoed_at, self.granted_at)
+        return self.core.now - max(self.echoed_at, self.granted_at)
 
     def _role_confirmation_expires_at(self) -> float:
         return (
-            self._role_last_confirmed_at()
+            max(self.echoed_at, self.granted_at)
             + self.core.plan.timing.role_confirmation_validity_s
             + self.core.plan.timing.lease_s / 2
         )

@@ -148,8 +148,7 @@ class PortMonitor:
     def step(self) -> None:
         """Report the address conflicts that the peer has had time to explain."""
         for port in self.core.ports.values():
-            if port.unsigned:
-                self._report_conflicts(port)
+            self._report_conflicts(port)
 
     def ports_without_peer(self) -> set[str]:
         """Return the guest ports on which the peer used to be heard, and now does not reach the virtual IP.
@@ -221,23 +220,21 @@ class StallTracker:
         self._silent_s = 0.0
         still_active = core.peer is not None and beat.role is Role.ACTIVE and beat.term == core.peer.term
         if still_active and core.plan.timing.suspect_s < silent_s < core.plan.timing.lease_s:
-            self._record_stall(silent_s)
-
-    def _record_stall(self, silent_s: float) -> None:
-        core = self.core
-        self.at = core.now
-        if silent_s > self.longest_s:
-            self.longest_s = silent_s
-            core.log_event(
-                "stall",
-                "warning",
-                Sentence(
-                    "%(peer)s's machine stalled for %(ms)s ms", peer=core.plan.peer_name, ms=f"{silent_s * 1000:.0f}"
-                ),
-                (
+            self.at = core.now
+            if silent_s > self.longest_s:
+                self.longest_s = silent_s
+                core.log_event(
+                    "stall",
+                    "warning",
                     Sentence(
-                        "a takeover now requires %(ms)s ms without heartbeats",
-                        ms=f"{self.required_silence_before_takeover_s() * 1000:.0f}",
+                        "%(peer)s's machine stalled for %(ms)s ms",
+                        peer=core.plan.peer_name,
+                        ms=f"{silent_s * 1000:.0f}",
                     ),
-                ),
-            )
+                    (
+                        Sentence(
+                            "a takeover now requires %(ms)s ms without heartbeats",
+                            ms=f"{self.required_silence_before_takeover_s() * 1000:.0f}",
+                        ),
+                    ),
+                )

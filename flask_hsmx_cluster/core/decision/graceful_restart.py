@@ -40,19 +40,22 @@ class Restart:
 
     def __init__(self, core: Core) -> None:
         self.core = core
-        #: how long the new process may take, in seconds; 0 if no restart is under way here
-        self.within_s = 0.0
-        #: the peer has confirmed that it waits for the restart
-        self.agreed = False
         #: the shutdown notice is sent; this process does nothing more
         self.over = False
         #: until when the peer's agent may be away, in seconds on the boot clock
         self.peer_until = -NEVER
         self._peer_announced_at = -NEVER
         self._peer_left = False
-        self._extending = False
-        self.timeout_at = NEVER
         self._settled_at = -NEVER
+        self.reset()
+
+    def reset(self) -> None:
+        """Note that no restart is under way here, unless the shutdown notice is sent."""
+        if not self.over:
+            self.within_s = 0.0  #: how long the new process may take, in seconds
+            self.agreed = False  #: the peer has confirmed that it waits for the restart
+            self._extending = False
+            self.timeout_at = NEVER
 
     def is_recent(self) -> bool:
         """Return whether either agent is being restarted on purpose, or may still be catching up after that."""
@@ -144,14 +147,6 @@ class Restart:
         elif self.over:
             lease_s = self.within_s
         return max(0.0, renewed_at + lease_s - self.core.now)
-
-    def end(self) -> None:
-        """Reset the restart state after a failed attempt."""
-        if not self.over:
-            self.within_s = 0.0
-            self.agreed = False
-            self._extending = False
-            self.timeout_at = NEVER
 
     # The peer -------------------------------------------------------------------------------------------
 

@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING
 from ..i18n.sentence import Sentence
 from .comparison import would_peer_sell
 from .evidence import QUIET_S
-from .model import DATABASE_DOWN, NEVER, HandoverReason, Heartbeat, MessageType, Phase, Position, Role
+from .model import DATABASE_DOWN, NEVER, URGENT, HandoverReason, Heartbeat, MessageType, Phase, Position, Role
 
 if TYPE_CHECKING:
     from .core import Core
@@ -44,8 +44,6 @@ COMPARISON_TIMEOUT_S = 35.0
 DELIVERY_TIMEOUT_S = 5.0
 #: After the peer's clean stop, writes wait so many times as long, to outlast its reboot.
 REBOOT_FACTOR = 10
-#: With any other reason, an operator or the peer's own comparison has chosen this gateway's data.
-_URGENT = (HandoverReason.STOP, HandoverReason.HEALTH)
 
 
 class Lack(Enum):
@@ -289,7 +287,7 @@ class NewestData:
         if not self.is_strict():
             if self._has_followed and not core.faults.began_in_doubt():
                 self._set_lack(Lack.NOTHING)
-        elif grant and grant.motive not in _URGENT:
+        elif grant and grant.motive not in URGENT:  # an operator or a comparison has chosen this gateway's data
             self._set_lack(Lack.NOTHING)
             self.behind &= grant.motive is not HandoverReason.DATA
         elif core.peer is not None:

@@ -11,6 +11,7 @@ from . import reasons
 from .evidence import Reading
 from .model import (
     DISK_FULL,
+    FACTS,
     NOT_FORWARDING,
     REFUSED,
     UPLINK_DOWN,
@@ -229,15 +230,14 @@ def describe_health_faults(causes: Collection[Cause], plan: Plan | None = None) 
     return join_sentences(map(describe, sorted(causes)), ", ") or Sentence("no faults")
 
 
-def describe_handover_reason(grant: Heartbeat, plan: Plan) -> str:
+def describe_handover_reason(grant: Heartbeat, plan: Plan, mine: Collection[Cause] = ()) -> str:
     """Return why the peer handed its role over. The reason is shown long after the event, on both gateways."""
-    peer = plan.peer_name
-    if grant.motive is HandoverReason.HEALTH and grant.causes:
-        # The provider or a switch may be to blame for these, unless only the peer has failed guests.
-        is_guess = any(cause.kind in (CauseKind.UNSEEN, CauseKind.UNREACHABLE) for cause in grant.causes)
-        if is_guess and not grant.failed_takeover:
-            return reasons.TRIED
-        return Sentence(
-            "%(peer)s had a fault (%(causes)s)", peer=peer, causes=describe_health_faults(grant.causes, plan)
-        )
-    return reasons.received(peer)[grant.motive]
+    if grant.motive is not HandoverReason.HEALTH or not grant.causes:
+        return reasons.received(plan.peer_name)[grant.motive]
+    kinds = {cause.kind for cause in grant.causes if cause.kind not in FACTS or cause not in mine}
+    # The provider or a switch may be to blame for these, unless only the peer has failed guests.
+    if kinds & {CauseKind.UNSEEN, CauseKind.UNREACHABLE} and not (kinds & FACTS or grant.failed_takeover):
+        return reasons.TRIED
+    return Sentence(
+        "%(peer)s had a fault (%(causes)s)", peer=plan.peer_name, causes=describe_health_faults(grant.causes, plan)
+    )

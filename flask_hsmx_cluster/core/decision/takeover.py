@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from . import events
-from .model import DATABASE_DOWN, MAX_TERM, NEVER, HandoverReason, Term
+from .model import DATABASE_DOWN, MAX_TERM, NEVER, URGENT, HandoverReason, Term
 
 if TYPE_CHECKING:
     from .core import Core
@@ -139,8 +139,7 @@ class Takeover:
     def _is_planned_handover(self) -> bool:
         """Return whether this is a planned handover, which is aborted if the peer lacks a write."""
         handover = self.core.active.handover
-        urgent = (HandoverReason.STOP, HandoverReason.HEALTH)
-        return handover is not None and not handover.forced and handover.motive not in urgent
+        return handover is not None and not handover.forced and handover.motive not in URGENT
 
     def _searches_wal(self) -> bool:
         """Return whether the role goes to newer data, although a write may have come since the peer compared."""

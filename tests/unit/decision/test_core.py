@@ -249,3 +249,12 @@ def test_repeated_database_crashes_cause_a_failover(up_s: int, down_s: int) -> N
             moves.append(second)
     assert moves
     assert DATABASE_GRACE_S <= moves[0] < DATABASE_GRACE_S + RECOVERY_PERIOD_S
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_a_handover_in_doubt_is_called_a_trial_unless_only_the_peer_has_a_fact(is_shared: bool) -> None:
+    cable = Cause(CauseKind.NO_CARRIER)
+    causes = frozenset({cable, Cause(CauseKind.UNREACHABLE)})
+    grant = Heartbeat(MessageType.GRANT, Role.PASSIVE, motive=HandoverReason.HEALTH, causes=causes)
+    reason = tables.describe_handover_reason(grant, create_active_core().plan, [cable] * is_shared)
+    assert ("as a trial" in reason) is is_shared
