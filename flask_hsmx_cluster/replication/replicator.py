@@ -362,6 +362,8 @@ class Replicator:
             except DatabaseFailure as error:
                 text = Sentence("Shared data is read-only on the active gateway. %(why)s", why=error.message)
                 self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
+                if synchronous and not connection.closed:  # the next renewal promotes again, and keeps this mode
+                    self.commits.request(connection, True)
                 raise
             self._writes_drained = False
             self._read_only = []

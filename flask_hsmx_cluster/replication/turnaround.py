@@ -9,8 +9,10 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final
+
+import psycopg
 
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s, wait_until
@@ -125,7 +127,7 @@ class Turnaround:
         began = boot_time_s()
         names = subscriptions.list_subscription_names(setup.scope)
         slots = [subscriptions.get_slot_name(name, setup.node_id) for name in names]
-        is_promoted = wait_until(
+        is_promoted = not publication_checks.find_altered_publications(own) and wait_until(
             lambda: fetch_first_value(peer, _IS_PROMOTED, self._last_write),
             PROMOTION_TIMEOUT_S,
             PROMOTION_POLL_INTERVAL_S,
@@ -140,7 +142,10 @@ class Turnaround:
         own.commit()
         self._has_reversed = True
         took_s = boot_time_s() - began
-        wait_until(lambda: fetch_first_value(peer, _HAS_STARTED, start, slots), START_TIMEOUT_S, START_POLL_INTERVAL_S)
+        with suppress(psycopg.Error):
+            wait_until(
+                lambda: fetch_first_value(peer, _HAS_STARTED, start, slots), START_TIMEOUT_S, START_POLL_INTERVAL_S
+            )
         if self._has_reversed:  # no promotion has come between
             self._on_reversed(took_s)
 

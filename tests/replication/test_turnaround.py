@@ -89,6 +89,11 @@ def hand_over_to_peer_without_slots(gateway: Gateway) -> None:
     gateway.pair.fail_over()
 
 
+def hand_over_with_unpublished_rows(gateway: Gateway) -> None:
+    gateway.sql("ALTER PUBLICATION hsmx_cluster_bulk SET (publish = '')", user="postgres")
+    gateway.pair.fail_over()
+
+
 def crash(gateway: Gateway) -> None:
     gateway.pair.power_cycle(gateway)
 
@@ -99,7 +104,15 @@ def leave(gateway: Gateway) -> None:
 
 @pytest.mark.parametrize(
     "interrupt",
-    first_and_thorough(call_off, truncate, hand_over_without_bulk_rows, hand_over_to_peer_without_slots, crash, leave),
+    first_and_thorough(
+        call_off,
+        truncate,
+        hand_over_without_bulk_rows,
+        hand_over_to_peer_without_slots,
+        hand_over_with_unpublished_rows,
+        crash,
+        leave,
+    ),
 )
 def test_interrupted_attempt_leaves_nothing(gateways: MigratingPair, interrupt: Callable[[Gateway], None]) -> None:
     assert prepare(gateways.a)

@@ -306,7 +306,7 @@ BEGIN
         EXECUTE format('SELECT coalesce((%s), false) FROM (SELECT ($1).*) AS row', TG_ARGV[0]) INTO shared USING NEW;
     END IF;
     IF shared AND ({_UNHINDERED}) IS NOT TRUE THEN
-        PERFORM hsmx_cluster.await_promotion();
+        -- The row awaits no promotion: its number was drawn before the sequences moved.
         PERFORM hsmx_cluster.hinder(TG_TABLE_NAME);
     END IF;
     IF shared AND ({_TO_BE_CHECKED}) IS NOT TRUE THEN
