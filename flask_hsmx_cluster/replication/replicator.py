@@ -63,7 +63,7 @@ from .turnaround import Turnaround
 DEMOTE_TIMEOUT_S = 0.0
 #: Seconds to wait for a background copy or resync to end after its sessions were terminated.
 STOP_FOLLOWING_TIMEOUT_S = 1.0
-#: After a planned handover, the slots are left to the peer's starting workers for this many seconds.
+#: After a planned handover, the slots and the processors are left to the peer's starting workers for this many seconds.
 PEER_START_S = 0.5
 
 
@@ -643,7 +643,8 @@ class Replicator:
             )
         self._stalls.pace_workers(connection, retry_ms, boot_time_s())
         self.commits.notice_name(standby_name)
-        self.audit.audit_if_config_reloaded(reloaded_at)
+        if boot_time_s() >= self._peer_starts_until:
+            self.audit.audit_if_config_reloaded(reloaded_at)
         self.migrator.expire(active=writable)
         # The state is read first, or a copy or rejoin that ends meanwhile would be restarted.
         following = self.following.state()
