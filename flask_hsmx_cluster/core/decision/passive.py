@@ -166,7 +166,7 @@ class Passive:
     def _accept_grant(self, grant: Heartbeat) -> None:
         core = self.core
         core.claim(
-            tables.describe_handover_reason(grant, core.plan, core.health.causes),
+            tables.describe_handover_reason(grant, core.plan, core.health.causes, core.why is reasons.TRIED),
             (
                 Sentence(
                     "%(peer)s released the virtual IPs and ended term %(term)s",

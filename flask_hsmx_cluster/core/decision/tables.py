@@ -230,14 +230,18 @@ def describe_health_faults(causes: Collection[Cause], plan: Plan | None = None) 
     return join_sentences(map(describe, sorted(causes)), ", ") or Sentence("no faults")
 
 
-def describe_handover_reason(grant: Heartbeat, plan: Plan, mine: Collection[Cause] = ()) -> str:
+def describe_handover_reason(grant: Heartbeat, plan: Plan, mine: Collection[Cause], follows_trial: bool) -> str:
     """Return why the peer handed its role over. The reason is shown long after the event, on both gateways."""
     if grant.motive is not HandoverReason.HEALTH or not grant.causes:
         return reasons.received(plan.peer_name)[grant.motive]
     kinds = {cause.kind for cause in grant.causes if cause.kind not in FACTS or cause not in mine}
     # The provider or a switch may be to blame for these, unless only the peer has failed guests.
-    if kinds & {CauseKind.UNSEEN, CauseKind.UNREACHABLE} and not (kinds & FACTS or grant.failed_takeover):
-        return reasons.TRIED
+    if (
+        kinds & {CauseKind.UNSEEN, CauseKind.UNREACHABLE}
+        and not kinds & FACTS
+        and (follows_trial or not grant.failed_takeover)
+    ):
+        return Sentence("the trial of the other gateway did not help") if grant.failed_takeover else reasons.TRIED
     return Sentence(
         "%(peer)s had a fault (%(causes)s)", peer=plan.peer_name, causes=describe_health_faults(grant.causes, plan)
     )

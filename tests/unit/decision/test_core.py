@@ -251,10 +251,25 @@ def test_repeated_database_crashes_cause_a_failover(up_s: int, down_s: int) -> N
     assert DATABASE_GRACE_S <= moves[0] < DATABASE_GRACE_S + RECOVERY_PERIOD_S
 
 
-@pytest.mark.parametrize("is_shared", [False, True])
-def test_a_handover_in_doubt_is_called_a_trial_unless_only_the_peer_has_a_fact(is_shared: bool) -> None:
-    cable = Cause(CauseKind.NO_CARRIER)
-    causes = frozenset({cable, Cause(CauseKind.UNREACHABLE)})
-    grant = Heartbeat(MessageType.GRANT, Role.PASSIVE, motive=HandoverReason.HEALTH, causes=causes)
-    reason = tables.describe_handover_reason(grant, create_active_core().plan, [cable] * is_shared)
-    assert ("as a trial" in reason) is is_shared
+@pytest.mark.parametrize(
+    ("situation", "reason"),
+    [
+        ("", "moved as a trial"),
+        ("peers_cable", "had a fault"),
+        ("peers_cable own_cable", "moved as a trial"),
+        ("returned", "had a fault"),
+        ("returned after_trial", "did not help"),
+    ],
+)
+def test_a_handover_in_doubt_blames_the_peer_only_for_what_it_alone_has(situation: str, reason: str) -> None:
+    cable = [Cause(CauseKind.NO_CARRIER)]
+    causes = frozenset([Cause(CauseKind.UNREACHABLE), *cable * ("peers_cable" in situation)])
+    grant = Heartbeat(
+        MessageType.GRANT,
+        Role.PASSIVE,
+        motive=HandoverReason.HEALTH,
+        causes=causes,
+        failed_takeover="returned" in situation,
+    )
+    mine = cable * ("own_cable" in situation)
+    assert reason in tables.describe_handover_reason(grant, create_active_core().plan, mine, "after_trial" in situation)
