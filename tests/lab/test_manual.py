@@ -548,7 +548,7 @@ def test_a_page_lists_how_each_table_is_replicated(pair: Pair) -> None:
         rows = connection.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'public'").fetchall()
     for gateway in (active, passive):
         page = pair.open(gateway, f"{CLUSTER}quarantine").follow("What is shared")
-        assert {f"public.{table}" for (table,) in rows} <= {each.text for each in page.all("h2")}
+        assert {table for (table,) in rows} <= {each.text for each in page.all("h2")}
 
 
 def test_a_table_is_replicated_unless_it_is_local(pair: Pair) -> None:
