@@ -21,7 +21,7 @@ from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.installation import host_app
 from flask_hsmx_cluster.installation.web_app import WebApp
 from flask_hsmx_cluster.replication.migration import cli
-from flask_hsmx_cluster.replication.migration.directory import choose_directory
+from flask_hsmx_cluster.replication.migration.cli_directory import choose_directory
 
 from .calls import run
 

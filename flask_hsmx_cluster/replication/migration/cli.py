@@ -23,7 +23,7 @@ from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
 from ..api import STATUS, CopyOrResyncStatus
 from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 from .api import RunMigrationStep, Step, StepResult
-from .directory import PopenArguments, choose_directory
+from .cli_directory import PopenArguments, choose_directory
 
 #: How long a refused failover is retried, in seconds. The restarted web app may need a while.
 FAILOVER_TIMEOUT_S: Final = 60.0

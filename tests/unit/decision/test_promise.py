@@ -86,7 +86,7 @@ def test_cases_with_the_same_outcome_share_a_decision_table_row() -> None:
     table = Table("And", "", columns, lambda a, b, c: str(a and b), ("True", "False"))
     assert table.to_markdown().splitlines() == [
         "| a | b | it |",
-        "| --- | --- | --- |",
+        "|---|---|---|",
         "| yes | yes | True |",
         "| yes | no | False |",
         "| no | – | False |",
