@@ -170,7 +170,7 @@ class SettingsEntryPage(ABC, Generic[Form]):
 
     def _find_earlier_result(self, action: str, name: str = "", kind: str = "") -> SaveResult | None:
         """Return the result of this very request, if an earlier click has made the revision in force with it."""
-        if not any(
+        if "preview" in request.form or not any(
             key.endswith("base_revision") and base == str(self.revision - 1) for key, base in request.form.items()
         ):
             return None
