@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 from collections.abc import Iterator
 from typing import Any
 
@@ -12,7 +13,6 @@ from flask_hsmx_cluster.core.rpc import user
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.machines import APP, Machines
 
-from ..support.chromium import CHROMIUM
 from ..support.waiting import within
 
 FORMER = Lab.virtual_ip
@@ -86,11 +86,11 @@ def test_unconfirmed_settings_are_still_reverted_after_a_failover_and_agent_rest
 def page(firmwares: Lab) -> Iterator[Any]:
     """A browser on the client, logged in at the virtual IP."""
     playwright = pytest.importorskip("playwright.sync_api")
-    if CHROMIUM is None:
+    if not (chromium := shutil.which("chromium")):
         pytest.skip("chromium is not installed")
     wait_for_roles(firmwares)
     with firmwares.client.entered(), playwright.sync_playwright() as runner:
-        browser = runner.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox", "--disable-gpu"])
+        browser = runner.chromium.launch(executable_path=chromium, args=["--no-sandbox", "--disable-gpu"])
         page = browser.new_page()
         page.set_default_timeout(120_000)
         page.goto(f"http://{FORMER}{CLUSTER}?tab=settings")

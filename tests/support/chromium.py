@@ -8,8 +8,7 @@ import socket
 from collections.abc import Iterator
 from typing import Any
 
-#: The headless shell comes first. The whole browser builds a window for each context, which takes seconds.
-CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium") or shutil.which("chromium-browser")
+CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
 
 
 @contextlib.contextmanager
