@@ -37,6 +37,7 @@ _SAMPLES: dict[str, Any] = {
     "won": ["lock:/run/jobs"],
     "own": [],
     "has_vacancy": True,
+    "loaded_at": 1.0,
     "step": "end",
     "ticket": "ab" * 16,
     "in_place": False,
