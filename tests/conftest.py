@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import gc
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any
 
@@ -25,17 +24,6 @@ QUICK = (
     "tests/simulation/broken/test_broken_cores.py::test_each_deliberate_bug_applies",
     "tests/lab/test_data.py::test_power_off_under_load",
 )
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_collection() -> Generator[None, object, object]:
-    """Keep the modules and the collected tests out of garbage collections, because they stay to the end."""
-    gc.disable()
-    try:
-        return (yield)
-    finally:
-        gc.freeze()
-        gc.enable()
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects
