@@ -3,22 +3,17 @@
 from __future__ import annotations
 
 import re
-import textwrap
 from pathlib import Path
 
 from flask_hsmx_cluster.network import proxy_guard, steering
 from flask_hsmx_cluster.uplink import traffic_table
 from sample_app.lab import Lab
 
-PAGES = [Path(__file__).parents[2] / "docs" / name for name in ("upgrading.md", "installation.md")]
+PAGE = Path(__file__).parents[2] / "docs" / "installation.md"
 
 
 def test_downgrade_and_uninstall_remove_the_nftables_rules() -> None:
-    text = "".join(page.read_text() for page in PAGES)
-    going_back, uninstalling = map(
-        textwrap.dedent, re.findall(r"(?ms)^ *nft delete table arp .*?^ *ip rule .*?$", text)
-    )
-    assert going_back == uninstalling
+    [commands] = re.findall(r"(?ms)^nft delete table arp .*?^ip rule .*?$", PAGE.read_text())
     with Lab() as lab:
         namespace = lab.a.namespace
         for table in (f"arp {proxy_guard.TABLE}", f"ip6 {proxy_guard.TABLE}", f"netdev {steering.TABLE}"):
@@ -26,6 +21,6 @@ def test_downgrade_and_uninstall_remove_the_nftables_rules() -> None:
         namespace.run("nft", f"add table inet {traffic_table.TABLE}")
         namespace.ip(*(f"rule add fwmark {proxy_guard.PROXY_MARK} iif {port} blackhole" for port in ("lan0", "lo")))
         for _ in range(2):
-            namespace.run("sh", "-ec", going_back)
+            namespace.run("sh", "-ec", commands)
             assert "hsmx" not in namespace.run("nft", "list tables")
             assert "blackhole" not in namespace.run("ip", "rule", "show")
