@@ -125,13 +125,13 @@ class Bench:
         self._log_action(f"{_title(name)} powered off")
         self._off.add(name)
         self._frozen.discard(name)
-        self.rig.power_off(name)
+        self.rig.gateways[name].power_off()
 
     def _power_on(self, name: str) -> None:
         if name not in self._off:
             raise Refused(f"{_title(name)} is on already.")
         self._log_action(f"{_title(name)} powered on")
-        self.rig.power_on(name)
+        self.rig.gateways[name].power_on()
         self._off.discard(name)
 
     def _reboot(self, name: str) -> None:
@@ -141,30 +141,30 @@ class Bench:
 
     def _freeze(self, name: str) -> None:
         self._log_action(f"Agent of {_title(name)} frozen")
-        self.rig.freeze_agent(name)
+        self.rig.gateways[name].freeze_agent()
         self._frozen.add(name)
 
     def _thaw(self, name: str) -> None:
         self._log_action(f"Agent of {_title(name)} thawed")
-        self.rig.thaw_agent(name)
+        self.rig.gateways[name].thaw_agent()
         self._frozen.discard(name)
 
     def _kill(self, name: str) -> None:
         self._log_action(f"Agent of {_title(name)} killed (kill -9)")
-        self.rig.kill_agent(name)
+        self.rig.gateways[name].kill_agent()
         self._frozen.discard(name)
 
     def _start(self, name: str) -> None:
-        if self.rig.has_agent(name):
+        if self.rig.gateways[name].agent_runs:
             raise Refused("The agent is running already.")
         self._log_action(f"Agent of {_title(name)} started")
-        self.rig.start_agent(name)
+        self.rig.gateways[name].start_agent()
 
     def _failover(self, name: str) -> None:
         if name in self._frozen:
             raise Refused("A frozen agent cannot be asked for anything.")
         self._log_action("Failover requested")
-        self.rig.call(name, "failover")
+        self.rig.gateways[name].call("failover")
 
     def _split(self) -> None:
         """Pull every cable of the active gateway. The other one cannot tell that from a power loss."""
@@ -183,13 +183,13 @@ class Bench:
         for name, cable in sorted(self._pulled):
             self.rig.plug(name, cable)
         self._pulled.clear()
-        for name in GATEWAYS:
+        for name, gateway in self.rig.gateways.items():
             if name in self._off:
-                self.rig.power_on(name)
+                gateway.power_on()
             elif name in self._frozen:
-                self.rig.thaw_agent(name)
-            elif not self.rig.has_agent(name):
-                self.rig.start_agent(name)
+                gateway.thaw_agent()
+            elif not gateway.agent_runs:
+                gateway.start_agent()
         self._off.clear()
         self._frozen.clear()
 
@@ -216,8 +216,8 @@ class Bench:
         """Make both gateways standalone, so that the user can form the pair on their pages."""
         self._mend()
         for name in sorted(GATEWAYS, key=self._list_active().__contains__):
-            if self.rig.call(name, "status")["cluster"]:
-                self.rig.call(name, "leave", force=True)
+            if self.rig.gateways[name].call("status")["cluster"]:
+                self.rig.gateways[name].call("leave", force=True)
         self._add_log_entry("Both gateways have left the cluster")
 
     def _check_in(self) -> None:
@@ -267,7 +267,7 @@ class Bench:
         return leave_out_measured_times(text) if self.rig.simulated else text
 
     def _describe_agent(self, name: str) -> Agent:
-        if not self.rig.has_agent(name):
+        if not self.rig.gateways[name].agent_runs:
             return "dead"
         return "frozen" if name in self._frozen else "running"
 
@@ -324,7 +324,7 @@ class Bench:
         if name in self._off or self._describe_agent(name) != "running":
             return None
         try:
-            return self.rig.call(name, "status")
+            return self.rig.gateways[name].call("status")
         except ClusterError:
             return None
 

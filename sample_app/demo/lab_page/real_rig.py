@@ -7,9 +7,44 @@ from typing import Any
 
 from flask_hsmx_cluster.testing.lab_page.rig import Client
 
-from ...lab import LabError, form
+from ...lab import Gateway, LabError, form
 from ...machines import Machines
 from .client import LiveClient
+
+
+class RealGateway:
+    """A ``RigGateway`` of the lab."""
+
+    def __init__(self, machines: Machines, machine: Gateway) -> None:
+        self.machine = machine
+        self._machines = machines
+        self._faults = machines.lab.faults
+
+    @property
+    def agent_runs(self) -> bool:
+        agent = self.machine.agent
+        return agent is not None and agent.poll() is None
+
+    def call(self, verb: str, **arguments: object) -> dict[str, Any]:
+        return self.machine.call(verb, **arguments)
+
+    def power_off(self) -> None:
+        self._faults.power_off(self.machine)
+
+    def power_on(self) -> None:
+        self._machines.power_on(self.machine)
+
+    def start_agent(self) -> None:
+        self.machine.start_agent()
+
+    def kill_agent(self) -> None:
+        self._faults.kill_agent(self.machine)
+
+    def freeze_agent(self) -> None:
+        self._faults.freeze_agent(self.machine)
+
+    def thaw_agent(self) -> None:
+        self._faults.thaw_agent(self.machine)
 
 
 class RealRig:
@@ -21,7 +56,7 @@ class RealRig:
     def __init__(self, machines: Machines) -> None:
         self._machines = machines
         self._lab = machines.lab
-        self._gateways = {gateway.name: gateway for gateway in self._lab.gateways}
+        self.gateways = {gateway.name: RealGateway(machines, gateway) for gateway in self._lab.gateways}
         self._probes = LiveClient(machines)
         self.client: Client | None = self._probes
         self.virtual_ip = self._lab.virtual_ip
@@ -34,40 +69,15 @@ class RealRig:
         # A pair has two virtual IPs at most.
         form(self._lab, ipv6=not self._lab.wan, uplink=self._machines.internet is not None)
 
-    def call(self, name: str, verb: str, **arguments: object) -> dict[str, Any]:
-        return self._gateways[name].call(verb, **arguments)
-
     def holds(self, name: str, address: str) -> bool:
-        return self._probes.holds(self._gateways[name].namespace.name, address)
+        return self._probes.holds(self.gateways[name].machine.namespace.name, address)
 
     def pull(self, name: str, *cables: str) -> None:
         for cable in cables:
-            self._lab.faults.pull(self._gateways[name], cable)
+            self._lab.faults.pull(self.gateways[name].machine, cable)
 
     def plug(self, name: str, cable: str) -> None:
-        self._lab.faults.plug(self._gateways[name], cable)
-
-    def power_off(self, name: str) -> None:
-        self._lab.faults.power_off(self._gateways[name])
-
-    def power_on(self, name: str) -> None:
-        self._machines.power_on(self._gateways[name])
+        self._lab.faults.plug(self.gateways[name].machine, cable)
 
     def reboot(self, name: str) -> None:
-        self._machines.reboot(self._gateways[name])
-
-    def has_agent(self, name: str) -> bool:
-        agent = self._gateways[name].agent
-        return agent is not None and agent.poll() is None
-
-    def start_agent(self, name: str) -> None:
-        self._gateways[name].start_agent()
-
-    def kill_agent(self, name: str) -> None:
-        self._lab.faults.kill_agent(self._gateways[name])
-
-    def freeze_agent(self, name: str) -> None:
-        self._lab.faults.freeze_agent(self._gateways[name])
-
-    def thaw_agent(self, name: str) -> None:
-        self._lab.faults.thaw_agent(self._gateways[name])
+        self._machines.reboot(self.gateways[name].machine)
