@@ -184,6 +184,15 @@ def is_watching() -> bool:
     return _get_writer() is not None
 
 
+def is_database_writable() -> bool:
+    """Return False if the database says that it refuses shared writes."""
+    database = host_database().db
+    try:
+        return database is None or may_write(database.engine)
+    except (SQLAlchemyError, KeyError):  # KeyError: Flask-SQLAlchemy has no default bind
+        return True
+
+
 def _find_refusal(connection: Connection, write: Callable[[], object]) -> DBAPIError | None:
     """Return the error with which the write fence would refuse a write, or the commit after it. Nothing is changed."""
     with raise_refusals(), ExitStack() as undo:

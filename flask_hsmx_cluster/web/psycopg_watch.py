@@ -18,7 +18,6 @@ from ..core.web.expiring import Expiring
 from ..core.web.state import change_requested, state
 from ..errors import ClusterError, RequestRefused
 from ..replication.api import STATUS
-from ..replication.may_write import may_write
 from ..replication.scope.host_app import host_database
 from ..role_cache import HUNG_RETRY_INTERVAL_S, MAX_AGE_S
 from . import dropped_writes
@@ -48,7 +47,7 @@ def _check_before_request(_app: Flask, **_extra: object) -> None:
     cache: Expiring[bool | None] = current_app.extensions.setdefault(_CACHE_KEY, Expiring())
     is_read_only = _ask_agent()[0] if state().client.is_simulated else cache.get(_ask_agent)
     if is_read_only is None and is_own_view():
-        is_read_only = _ask_database()
+        is_read_only = not dropped_writes.is_database_writable()
     if is_read_only:
         dropped_writes.patch_psycopg()
 
@@ -84,11 +83,3 @@ def _ask_agent() -> tuple[bool | None, float]:
     data = STATUS.of(status)
     is_writable = status["node"]["role"] == "active" and (data is None or data.get("writable", True))
     return status["cluster"] is not None and not is_writable, MAX_AGE_S
-
-
-def _ask_database() -> bool:
-    """Return whether the database is read-only."""
-    database = host_database().db
-    with suppress(SQLAlchemyError, KeyError):  # KeyError: Flask-SQLAlchemy has no default bind
-        return database is not None and not may_write(database.engine)
-    return False

@@ -14,14 +14,11 @@ from typing import TYPE_CHECKING, Any
 from flask import Flask, Request, Response, appcontext_pushed, request
 from flask.json.tag import TaggedJSONSerializer
 from flask.sessions import SecureCookieSessionInterface, SessionInterface, SessionMixin
-from sqlalchemy.exc import SQLAlchemyError
 from werkzeug.local import LocalProxy
 
 from ..core.web.access import is_monitoring_request, is_peer_request
-from ..replication.may_write import may_write
-from ..replication.scope.host_app import host_database
 from ..services.config import GUEST_CHECK_AGENT
-from .dropped_writes import raise_refusals
+from .dropped_writes import is_database_writable, raise_refusals
 from .read_only import is_refused_write, roll_back
 
 if TYPE_CHECKING:
@@ -102,7 +99,7 @@ class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
         opened: _SessionOrigin | None = request.environ.get(_ORIGIN_KEY)
         if opened is not None and opened.ended:
             response.delete_cookie(host.get_cookie_name(app), **_get_cookie_options(app, host))
-        if self._refused and not _is_database_writable() and _store_changes_in_cookie(app, host, session, response):
+        if self._refused and not is_database_writable() and _store_changes_in_cookie(app, host, session, response):
             return
         try:
             host.save_session(app, session, response)
@@ -197,12 +194,3 @@ def _get_cookie_options(app: Flask, host: SessionInterface) -> dict[str, Any]:
 
 def _copy_without_cookies(app: Flask, request: Request) -> Request:
     return app.request_class({**request.environ, "HTTP_COOKIE": ""}, populate_request=False)
-
-
-def _is_database_writable() -> bool:
-    """Return False if the database says that it refuses shared writes."""
-    database = host_database().db
-    try:
-        return database is None or may_write(database.engine)
-    except (SQLAlchemyError, KeyError):  # KeyError: Flask-SQLAlchemy has no default bind
-        return True

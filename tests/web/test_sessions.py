@@ -16,7 +16,7 @@ from psycopg.errors import ReadOnlySqlTransaction
 from sqlalchemy import event, text
 from sqlalchemy.exc import InternalError
 
-from flask_hsmx_cluster.web import sessions
+from flask_hsmx_cluster.web import dropped_writes, sessions
 
 from .conftest import PREFIX
 from .real_agent import RealAgent
@@ -56,7 +56,7 @@ def gateway(make_app: Any, paired: RealAgent, tmp_path: Path, monkeypatch: pytes
     app.add_url_rule("/logout", "logout", lambda: session.clear() or "bye")
     app.add_url_rule("/me", "me", lambda: session.get("user", "nobody"))
     gateway = Gateway(app, db)
-    monkeypatch.setattr(sessions, "may_write", lambda _engine: gateway.active)
+    monkeypatch.setattr(dropped_writes, "may_write", lambda _engine: gateway.active)
     monkeypatch.setattr("flask_session._utils.time", type("NoPause", (), {"sleep": lambda _s: None}))
     with app.app_context():
         engine = db.engine
