@@ -124,9 +124,10 @@ class Replicator:
     @handles(worker_api.MaintainActive)
     @handles(worker_api.RetryNow)
     @handles(worker_api.PrepareTurnaround)
+    @handles(worker_api.OrderPeerAddresses)
     @handles(WorkerEndReapply)
     def do_nothing(self) -> None:
-        """The model has no secrets, no sequences, no back-off and no cache."""
+        """The model has no secrets, no sequences, no back-off, no order of addresses and no cache."""
 
     # -- the role ---------------------------------------------------------------------------------------------
 
@@ -203,10 +204,6 @@ class Replicator:
         server.follows = True
         server.peer.replicate()
         return self._following
-
-    @handles(worker_api.OrderPeerAddresses)
-    def order_addresses(self) -> None:
-        """The simulated databases need no addresses."""
 
     @handles(worker_api.PauseSubscriptions)
     def pause(self) -> None:
