@@ -313,11 +313,7 @@ class RenewalManager(AgentPart, Manager):
         :raises RequestRefused: one is under way, or its progress could not be observed.
         """
         self._cluster.require_revision_state()
-        with self._renewal_lock:
-            if self.under_way() is not None:
-                raise RequestRefused(
-                    Sentence("A renewal is already in progress."), Sentence("Continue it, or end it first.")
-                )
+        self._require_none_under_way()
         self._read_certificate()
         peer = self._exchange(refresh=True)
         own = self.build_report()
@@ -336,11 +332,7 @@ class RenewalManager(AgentPart, Manager):
             raise RequestRefused(Sentence("No gateway is active."), Sentence("See the cluster's status page."))
         first, second = (peer, own) if active == own.node_id else (own, peer)
         with self._renewal_lock:
-            if self.under_way() is not None:
-                raise RequestRefused(
-                    Sentence("A renewal has just been started on the other gateway."),
-                    Sentence("Continue that renewal."),
-                )
+            self._require_none_under_way()  # another start may have overtaken this one
             former = self._load_renewal()
             number = former.number + 1 if former else 1
             began_at = wall_time("seconds")
@@ -353,7 +345,18 @@ class RenewalManager(AgentPart, Manager):
                     (GatewayStateBeforeRenewal.of(first), GatewayStateBeforeRenewal.of(second)),
                 )
             )
-        return self._inform_peer()
+        status = self._inform_peer()
+        if status["kind"] not in (None, request.kind):  # both gateways began at once, and the peer's renewal has won
+            raise RequestRefused(
+                Sentence("A renewal has just been started on the other gateway."), Sentence("Continue that renewal.")
+            )
+        return status
+
+    def _require_none_under_way(self) -> None:
+        if self.under_way() is not None:
+            raise RequestRefused(
+                Sentence("A renewal is already in progress."), Sentence("Continue it, or end it first.")
+            )
 
     @handles(api.EndRenewal)
     def end_renewal(self) -> api.RenewalStatus:

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
+from flask_hsmx_cluster.renewal.api import BeginRenewal
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
 from flask_hsmx_cluster.renewal.manager import RenewalManager
 from flask_hsmx_cluster.renewal.peer_api import ExchangeReports
@@ -168,6 +169,34 @@ def test_a_renewal_does_not_begin_without_its_preconditions(world: World) -> Non
     with pytest.raises(PeerUnavailable):
         world.a.service.renewal_begin("firmware")
     assert get_running_renewal(world.a) is None
+
+
+def test_a_start_that_is_overtaken_on_its_own_gateway_does_not_blame_the_peer(world: World) -> None:
+    manager = world.a.agent.get(RenewalManager)
+
+    def overtake() -> None:
+        del manager._read_certificate
+        manager.begin_renewal(BeginRenewal(kind="firmware"))
+
+    manager._read_certificate = overtake
+    with pytest.raises(RequestRefused, match="already in progress"):
+        world.a.service.renewal_begin("firmware")
+    assert world.a.event_kinds().count("renewal_begun") == 1
+
+
+def test_a_start_that_loses_to_the_peers_reports_no_success(world: World) -> None:
+    manager = world.a.agent.get(RenewalManager)
+    save = manager._save_renewal
+
+    def save_on_both(renewal: Renewal) -> None:
+        del manager._save_renewal
+        save(renewal)
+        world.b.agent.get(RenewalManager)._save_renewal(replace(renewal, kind="extension", by="B"))
+
+    manager._save_renewal = save_on_both
+    with pytest.raises(RequestRefused, match="started on the other gateway"):
+        world.a.service.renewal_begin("firmware")
+    assert get_running_renewal(world.a).kind == get_running_renewal(world.b).kind == "extension"
 
 
 def test_critical_database_replication_alarm_blocks_a_failover_during_an_upgrade(
