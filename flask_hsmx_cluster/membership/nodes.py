@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from ipaddress import ip_interface
 
 from ..core.i18n.sentence import Sentence
 from ..core.settings import interfaces as interfaces_config
 from ..core.settings.model import LINK_KINDS, PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node, Settings
+from ..core.values import read
 from ..errors import ChecksFailed, Finding
 
 Ends = Mapping[LinkKind, LinkEnd]
@@ -35,11 +35,8 @@ def parse_link_endpoints(data: object) -> dict[LinkKind, LinkEnd]:
         if end is None:
             continue
         try:
-            port = end["port"]
-            address = ip_interface(end["address"])
-            if not isinstance(port, str) or len(port) > 64 or not isinstance(end["address"], str):
-                raise ValueError("port")
-        except (KeyError, TypeError, ValueError):
+            ends[kind] = read(LinkEnd, end)
+        except ValueError:
             raise ChecksFailed(
                 [
                     Finding(
@@ -50,7 +47,6 @@ def parse_link_endpoints(data: object) -> dict[LinkKind, LinkEnd]:
                     )
                 ],
             ) from None
-        ends[kind] = LinkEnd(port, address)
     return ends
 
 
