@@ -6,6 +6,7 @@ A password must be entered again if its account or server changes, so that it is
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import TypeVar
 
 from ..core.settings.json_form import NotificationTargetJson, PppoeConnectionJson, SettingsJson
 from ..core.settings.model import Settings
@@ -13,6 +14,7 @@ from ..core.settings.notify import Target, mask_address
 from ..core.settings.pppoe import Connection
 from .api import CurrentSettings
 
+_Row = TypeVar("_Row", PppoeConnectionJson, NotificationTargetJson)
 #: The keys that identify the account of a password.
 _CONNECTION_ACCOUNT = ("name", "port", "user")
 _TARGET_ACCOUNT = ("name", "kind", "address", "user", "security", "fingerprint")
@@ -51,32 +53,21 @@ def restore_stored_credentials(settings: SettingsJson, stored: Settings | None) 
     """
     restored = settings.copy()
     if isinstance(settings.get("pppoe"), list):
-        restored["pppoe"] = list(_restore_pppoe_passwords(settings["pppoe"], stored.pppoe if stored else ()))
+        restored["pppoe"] = list(
+            _restore_passwords(settings["pppoe"], stored.pppoe if stored else (), _CONNECTION_ACCOUNT)
+        )
     if isinstance(settings.get("notify"), list):
-        restored["notify"] = list(_restore_target_credentials(settings["notify"], stored.notify if stored else ()))
+        targets = stored.notify if stored else ()
+        rows = [_restore_url_path(row, targets) if isinstance(row, dict) else row for row in settings["notify"]]
+        restored["notify"] = list(_restore_passwords(rows, targets, _TARGET_ACCOUNT))
     return restored
 
 
-def _restore_pppoe_passwords(
-    rows: list[PppoeConnectionJson], connections: Sequence[Connection]
-) -> Iterator[PppoeConnectionJson]:
-    passwords = {
-        _get_account_key(vars(connection), _CONNECTION_ACCOUNT): connection.password for connection in connections
-    }
+def _restore_passwords(rows: list[_Row], stored: Sequence[Connection | Target], keys: Sequence[str]) -> Iterator[_Row]:
+    passwords = {_get_account_key(vars(entry), keys): entry.password for entry in stored}
     for row in rows:
         if isinstance(row, dict) and not row.get("password"):
-            row = {**row, "password": passwords.get(_get_account_key(row, _CONNECTION_ACCOUNT), "")}
-        yield row
-
-
-def _restore_target_credentials(
-    rows: list[NotificationTargetJson], targets: Sequence[Target]
-) -> Iterator[NotificationTargetJson]:
-    passwords = {_get_account_key(vars(target), _TARGET_ACCOUNT): target.password for target in targets}
-    for row in rows:
-        if isinstance(row, dict):
-            row = _restore_url_path(row, targets)
-            row = {**row, "password": row.get("password") or passwords.get(_get_account_key(row, _TARGET_ACCOUNT), "")}
+            row = {**row, "password": passwords.get(_get_account_key(row, keys), "")}
         yield row
 
 
