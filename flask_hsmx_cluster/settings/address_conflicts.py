@@ -126,7 +126,7 @@ def check_own_addresses(
 
     :param present: the settings in force on this gateway.
     :param ports: network ports by node id, of this gateway and, if it answers, of the other one.
-    :param probe: a function that returns the MACs that answer for an address on a local port.
+    :param probe: a function that returns the MACs of other machines that answer for an address on a local port.
     :param peer_settings: the settings that the other gateway is known to have.
     """
     owners = {
@@ -142,7 +142,6 @@ def check_own_addresses(
         for port in node_ports
         for address in parse_own_addresses(port)
     }
-    macs = {port["mac"] for node_ports in ports.values() for port in node_ports}
     probes_left = MAX_PROBED_OWN
     for interface in settings.interfaces:
         for node, addresses in interface.addresses.items():
@@ -176,10 +175,7 @@ def check_own_addresses(
                     )
                 elif ip not in owners and probes_left > 0:
                     probes_left -= 1
-                    strangers = [
-                        mac for mac in _probe_address_ignoring_errors(probe, interface.port, ip) if mac not in macs
-                    ]
-                    if strangers:
+                    if strangers := _probe_address_ignoring_errors(probe, interface.port, ip):
                         yield Finding(
                             "address_in_use",
                             Sentence(
