@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
 from typing import Any, TypeVar
 
-from ..core.i18n.sentence import Sentence, replace_unprintable
+from ..core.i18n.sentence import Sentence, replace_unprintable, shorten
 from ..core.redaction import remove_secrets
 from ..core.rpc.http_tls import OLD_TLS_VERSION, describe_handshake_failure
 from ..errors import ClusterError, cause_of
@@ -117,7 +117,7 @@ def shorten_reply(answer: str | bytes, secrets: Collection[str] = ()) -> str:
     """
     text = remove_secrets(answer.decode(errors="replace") if isinstance(answer, bytes) else answer, secrets)
     text = " ".join(replace_unprintable(text[: 4 * MAX_ANSWER], " ").split())
-    text = text if len(text) <= MAX_ANSWER else text[: MAX_ANSWER - 1] + "…"
+    text = shorten(text, MAX_ANSWER)
     # Return the original object if nothing was changed, because a Sentence object can still be translated.
     return answer if isinstance(answer, str) and answer == text else text
 

@@ -13,6 +13,7 @@ from ..core.i18n.sentence import (
     join_sentences,
     replace_unprintable,
     restore_translatable_texts,
+    shorten,
 )
 from ..core.settings.notify import SEVERITIES
 from ..core.values import OMIT_DEFAULT, REQUIRED, Json, between, one_of, read, write
@@ -163,8 +164,7 @@ class Layout:
         label = self.translate(self.labels[first.kind])
         verdict = f" ({self.translate(self.message.verdict)})" if self.message.verdict else ""
         text = f"[{self.message.gateway}] {label}{verdict}: {self.translate(first.text)}"
-        room = MAX_SUBJECT_LENGTH - len(more)
-        return (text if len(text) <= room else text[: room - 1] + "…") + more
+        return shorten(text, MAX_SUBJECT_LENGTH - len(more)) + more
 
     def body(self) -> str:
         """Return the whole text, each alarm with its remedy."""

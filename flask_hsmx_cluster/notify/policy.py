@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Annotated, NotRequired, TypedDict
 
+from ..core.backoff import compute_delay_s
 from ..core.health.status import VerdictState, VerdictStatus
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.settings.notify import SEVERITIES, Target
@@ -292,7 +293,7 @@ class TargetState:
         """Record a failed delivery, and back off."""
         self.failures += 1
         self.error = why
-        self.next_at = now + min(MAX_RETRY_DELAY_S, FIRST_RETRY_DELAY_S * 2.0 ** min(self.failures - 1, 20))
+        self.next_at = now + compute_delay_s(self.failures, FIRST_RETRY_DELAY_S, MAX_RETRY_DELAY_S)
 
     def defer(
         self, news: tuple[Notice, ...], recipients: tuple[str, ...], why: str, now: float, attempts: int = 0

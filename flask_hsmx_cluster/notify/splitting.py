@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from ..core.i18n.sentence import Sentence
+from ..core.i18n.sentence import Sentence, shorten
 from ..core.linux.clock import boot_time_s
 from ..core.settings.notify import SEVERITIES
 from .delivery import ContentRefused, DeliveryFailed, PartlyDelivered
@@ -92,8 +92,7 @@ class Delivery:
 
 
 def _shorten(notice: Notice) -> Iterator[Notice]:
-    text = notice.text if len(notice.text) <= SHORT_LENGTH else notice.text[: SHORT_LENGTH - 1] + "…"
-    yield replace(notice, text=text, remedy="")
+    yield replace(notice, text=shorten(notice.text, SHORT_LENGTH), remedy="")
     yield replace(notice, text=Sentence("%(name)s: see the status page.", name=notice.key), remedy="")
 
 
