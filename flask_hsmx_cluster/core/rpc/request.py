@@ -60,14 +60,6 @@ class Argument:
         """The exact Python type of the argument's JSON value. A bool does not count as an int."""
         return _PYTHON_TYPES.get(self.schema.get("type", ""), dict)
 
-    def fits(self, value: object) -> bool:
-        """Return whether a value is valid for this argument."""
-        try:
-            values.read(self.hint, value)
-        except ValueError:
-            return False
-        return True
-
 
 @dataclass_transform(kw_only_default=True, frozen_default=True)
 class Arguments:

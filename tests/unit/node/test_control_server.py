@@ -32,6 +32,7 @@ from flask_hsmx_cluster.core.node import control_server
 from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import ControlRequest
+from flask_hsmx_cluster.core.values import read
 from flask_hsmx_cluster.errors import AgentUnavailable, ChecksFailed, ConfigError, Finding, NotAllowed, RequestRefused
 from flask_hsmx_cluster.renewal.steps import KINDS
 from tests.support.declarations import list_request_classes
@@ -412,6 +413,7 @@ def test_an_oversized_reply_is_refused(server: ControlServer, service: EchoDispa
 @pytest.mark.parametrize("verb", ["quarantine", "sweep"])
 def test_batch_argument_must_be_a_uuid(verb):
     batch = VERBS[verb].arguments["batch"]
-    assert batch.fits("0f8fad5b-d9cb-469f-a165-70867728950e")
-    assert batch.fits("0f" * 16)
-    assert not batch.fits("0f-")
+    for valid in ("0f8fad5b-d9cb-469f-a165-70867728950e", "0f" * 16):
+        assert read(batch.hint, valid) == valid
+    with pytest.raises(ValueError, match="expected"):
+        read(batch.hint, "0f-")
