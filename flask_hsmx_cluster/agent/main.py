@@ -25,9 +25,9 @@ from ..core import logs
 from ..core.agent_config import AgentConfig
 from ..core.decision.model import MAX_RESTART_S
 from ..core.health.alarm_journal import AlarmJournal
+from ..core.heartbeat import watchdog
 from ..core.heartbeat.loop import HeartbeatLoop
 from ..core.heartbeat.startup import ActiveTermFile
-from ..core.heartbeat.watchdog import Watchdog, notify_stopping
 from ..core.heartbeat.worker_clients import ArbiterClient, ServicesClient
 from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io
@@ -256,7 +256,7 @@ def run(
     if not stopped.is_set():
         os._exit(EXIT_FAILED)
     log.info("Agent is stopping")
-    notify_stopping()
+    watchdog.notify(watchdog.STOPPING)
     if not leaving.is_set():
         loop.deliver_writes(agent.newest_data.are_files_under_way)
     jobs.begin_shutdown()
@@ -283,14 +283,14 @@ def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
     ended = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, lambda *_: ended.set())
-    notify = Watchdog()
+    watchdog.notify(watchdog.READY)
     features.load("api")
     dispatcher = RecoveryDispatcher(config.state_dir, error, lambda: threading.Timer(EXIT_DELAY_S, ended.set).start())
     server = ControlServer(config, dispatcher)
     server.start()
     until = math.inf if isinstance(error, StoreDamaged) else boot_time_s() + RETRY_INTERVAL_S
     while not ended.wait(WATCHDOG_INTERVAL_S) and boot_time_s() < until:
-        notify.ping()
+        watchdog.notify(watchdog.ALIVE)
     server.stop()
 
 

@@ -38,7 +38,7 @@ from ..linux.packets import pack_mac
 from ..linux.ports import Port, ignore_router_advertisements, prepare_port
 from ..linux.virtual_mac import is_virtual_mac_device, virtual_mac
 from ..store.background_writer import StoreWriter
-from . import topology
+from . import topology, watchdog
 from .absence import AbsenceTracker
 from .announcements import Announcer, FrameCache, PortFrames
 from .data_freshness import FreshnessTracker
@@ -63,7 +63,6 @@ from .status import NO_CLUSTER, alarms, degraded_since, snapshot
 from .topology import Membership
 from .transport import EthernetPath
 from .uplinks import Uplinks
-from .watchdog import Watchdog
 from .worker_clients import ArbiterClient, DatabaseClient, DatabaseLink, ServicesClient, WorkerClient, WorkerLink
 
 log = logging.getLogger(__name__)
@@ -343,7 +342,7 @@ class HeartbeatLoop:
         self._requests = RequestSocket()
         self._monitor = MonitorSocket()
         self._selector.register(self._monitor.fileno(), self._on_netlink)
-        watchdog = Watchdog()
+        watchdog.notify(watchdog.READY)
         slow_at = boot_time_s()
         wall_offset = time.time() - boot_time_s()
         while not self._stopping:
@@ -364,7 +363,7 @@ class HeartbeatLoop:
                 self._freshness.tick(self._runtime.core, degraded_since(self._runtime.core), now)
             if now >= slow_at - (SLOW_TICK_TOLERANCE_S if ready else 0):
                 slow_at = now + SLOW_TICK_INTERVAL_S
-                watchdog.ping()
+                watchdog.notify(watchdog.ALIVE)
                 offset = time.time() - boot_time_s()
                 if abs(offset - wall_offset) > CLOCK_STEP_S:
                     self.writer.record(

@@ -8,23 +8,14 @@ import socket
 
 log = logging.getLogger(__name__)
 
-
-class Watchdog:
-    """Tells systemd that the loop is alive, if systemd asked for it."""
-
-    def __init__(self) -> None:
-        _notify_systemd(b"READY=1")
-
-    def ping(self) -> None:
-        _notify_systemd(b"WATCHDOG=1")
+READY = b"READY=1"
+ALIVE = b"WATCHDOG=1"
+#: This also switches the watchdog off, so that the unit's stop timeout applies.
+STOPPING = b"STOPPING=1\nWATCHDOG_USEC=0"
 
 
-def notify_stopping() -> None:
-    """Tell systemd that the agent is stopping, and switch its watchdog off. The unit's stop timeout applies."""
-    _notify_systemd(b"STOPPING=1\nWATCHDOG_USEC=0")
-
-
-def _notify_systemd(text: bytes) -> None:
+def notify(text: bytes) -> None:
+    """Send a notification, if systemd has asked for them."""
     if address := os.environ.get("NOTIFY_SOCKET", ""):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
             try:

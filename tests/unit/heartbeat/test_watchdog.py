@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.core.heartbeat.watchdog import Watchdog, notify_stopping
+from flask_hsmx_cluster.core.heartbeat import watchdog
 
 
 def test_systemd_is_notified_of_start_liveness_and_stop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -15,7 +15,8 @@ def test_systemd_is_notified_of_start_liveness_and_stop(tmp_path: Path, monkeypa
         systemd.bind(str(tmp_path / "notify"))
         systemd.settimeout(5)
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-        Watchdog().ping()
-        notify_stopping()
+        watchdog.notify(watchdog.READY)
+        watchdog.notify(watchdog.ALIVE)
+        watchdog.notify(watchdog.STOPPING)
         assert [systemd.recv(100) for _ in range(3)] == [b"READY=1", b"WATCHDOG=1", b"STOPPING=1\nWATCHDOG_USEC=0"]
-    notify_stopping()  # nobody listens any more
+    watchdog.notify(watchdog.STOPPING)  # nobody listens any more
