@@ -121,12 +121,8 @@ class _ScapyProcess:
 
 
 def _kill(process: subprocess.Popen[str]) -> None:
-    process.kill()
-    process.wait()
-    for pipe in (process.stdin, process.stdout):
-        if pipe is not None:
-            with suppress(OSError):
-                pipe.close()
+    with suppress(OSError), process:  # the block's end closes the pipes, and waits for the process
+        process.kill()
 
 
 _SCAPY = _ScapyProcess()
