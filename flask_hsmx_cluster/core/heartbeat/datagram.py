@@ -137,14 +137,6 @@ def is_signed(data: bytes, key: bytes) -> bool:
     return hmac.compare_digest(_compute_signature(key, data[:-_MAC_SIZE]), data[-_MAC_SIZE:])
 
 
-def parse_unverified_sender(data: bytes) -> tuple[int, bytes, bytes] | None:
-    """Return a heartbeat's unverified key id, cluster id and agent run id; None if the data is no heartbeat."""
-    if not MIN_SIZE <= len(data) <= MAX_SIZE or data[:2] != b"HX":
-        return None
-    _magic, _version, key_id, cluster, _sender, incarnation, *_rest = _HEADER.unpack_from(data)
-    return key_id, cluster, incarnation
-
-
 def path_identifier_byte(kind: str, port_index: int = 0) -> int:
     """Return the byte that names a path in a datagram; the same on both gateways."""
     return {"sync": 1, "backup": 2, "service": 3, "ethernet": 16 + port_index}[kind]
@@ -432,9 +424,9 @@ class EvictionNotice:
         """
         if not self._retired or now - self._sent_at.get(path, float("-inf")) < EVICTION_INTERVAL_S:
             return None
-        if (sender := parse_unverified_sender(heartbeat)) is None:
+        if not MIN_SIZE <= len(heartbeat) <= MAX_SIZE or heartbeat[:2] != b"HX":
             return None
-        key_id, cluster, incarnation = sender
+        _magic, _version, key_id, cluster, _sender, incarnation, *_rest = _HEADER.unpack_from(heartbeat)
         key = self._retired.get(key_id)
         if key is None or cluster != self._cluster or not is_signed(heartbeat, key):
             return None
