@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from ..decision.model import NEVER
 from ..linux.frames import FrameRequest, Frames, build_frames
@@ -64,14 +65,17 @@ class FrameCache:
         by_port = topology.group_held_addresses_by_port(membership)
         watched = topology.list_watched_addresses(membership.settings)
         references_by_port = topology.list_reference_addresses(membership.settings, ports)
+        advertised = topology.build_advertisements(membership.settings)
         requests_by_port: dict[str, tuple[list[FrameRequest], ...]] = {}
         for name in {**by_port, **references_by_port}:
             if name not in ports:
                 continue
-            factory = _FrameRequestFactory(membership, ports[name])
-            addresses = [factory.frames(shared) for shared in by_port.get(name, ()) if not shared.alias]
-            aliases = [factory.frames(shared) for shared in by_port.get(name, ()) if shared.alias]
-            probes = [factory.frames(shared) for shared in watched.get(name, ())]
+            # A neighbour advertisement without the router flag makes guests forget their router.
+            is_router = name in advertised or bool(forwards(name, 6))
+            build_request = partial(_build_request, membership.settings.cluster_id, ports[name], is_router)
+            addresses = [build_request(shared) for shared in by_port.get(name, ()) if not shared.alias]
+            aliases = [build_request(shared) for shared in by_port.get(name, ()) if shared.alias]
+            probes = [build_request(shared) for shared in watched.get(name, ())]
             references = [FrameRequest(address, ports[name].mac) for address in references_by_port.get(name, ())]
             requests_by_port[name] = (addresses, probes, references, aliases)
         self.frames([request for groups in requests_by_port.values() for group in groups for request in group])
@@ -86,20 +90,9 @@ class FrameCache:
         }
 
 
-class _FrameRequestFactory:
-    """Creates the frame requests of one port."""
-
-    def __init__(self, membership: Membership, port: Port) -> None:
-        self._port = port
-        self._virtual = virtual_mac(membership.settings.cluster_id, port.name)
-        # A neighbour advertisement without the router flag makes guests forget their router.
-        advertised = port.name in topology.build_advertisements(membership.settings)
-        self._router = advertised or bool(forwards(port.name, 6))
-
-    def frames(self, shared: topology.PlannedAddress) -> FrameRequest:
-        mac = self._virtual if shared.virtual_mac else self._port.mac
-        router = shared.address.version == 6 and self._router
-        return FrameRequest(str(shared.address.ip), mac, router, self._port.mac)
+def _build_request(cluster_id: str, port: Port, is_router: bool, shared: topology.PlannedAddress) -> FrameRequest:
+    mac = virtual_mac(cluster_id, port.name) if shared.virtual_mac else port.mac
+    return FrameRequest(str(shared.address.ip), mac, shared.address.version == 6 and is_router, port.mac)
 
 
 class Announcer:
