@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from enum import Enum, auto
 
-from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.rpc.dispatch import handles
 from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
@@ -35,6 +34,7 @@ class _Task(Enum):
 
 
 _Work = AcquireGrant | ReleaseGrant | _Task
+_VERDICTS: dict[bool | None, ArbiterVerdict] = {True: "granted", False: "denied", None: "silent"}
 
 
 class ArbiterWorker:
@@ -61,7 +61,7 @@ class ArbiterWorker:
             for index, work in enumerate(pending):
                 is_superseded = any(later is not _Task.PROBE for later in pending[index + 1 :])
                 if isinstance(work, _Task):
-                    self._report_reachability(self._probe_etcd)
+                    self._ask_etcd(Etcd.probe)
                 elif isinstance(work, ReleaseGrant):
                     self.release_grant()
                 elif not is_superseded:
@@ -102,16 +102,8 @@ class ArbiterWorker:
 
     def acquire_grant(self, request: AcquireGrant) -> None:
         requested_at = boot_time_s()
-        verdict: ArbiterVerdict = "silent"
-
-        def hold_key() -> None:
-            nonlocal verdict
-            if self._etcd is None:
-                raise NoAnswer(Sentence("its address is not configured yet"))
-            verdict = "granted" if self._etcd.hold(request.key, request.owner, request.ttl_s) else "denied"
-
-        self._report_reachability(hold_key)
-        self._fast_socket.write(GrantEvent(event="answer", turn=request.turn, word=verdict, at=requested_at))
+        holds = self._ask_etcd(lambda etcd: etcd.hold(request.key, request.owner, request.ttl_s))
+        self._fast_socket.write(GrantEvent(event="answer", turn=request.turn, word=_VERDICTS[holds], at=requested_at))
 
     def release_grant(self) -> None:
         """Release this gateway's key in etcd. A failure is ignored, because the next probe of etcd reports it."""
@@ -119,22 +111,22 @@ class ArbiterWorker:
             with suppress(NoAnswer):
                 self._etcd.leave()
 
-    def _probe_etcd(self) -> None:
-        if self._etcd is not None:
-            self._etcd.probe()
-
-    def _report_reachability(self, work: Callable[[], None]) -> None:
-        """Run a request, and report any change of etcd's availability to the agent."""
+    def _ask_etcd(self, request: Callable[[Etcd], bool | None]) -> bool | None:
+        """Return the result of a request, or None without an answer. Report any change of etcd's availability."""
+        if self._etcd is None:
+            return None
         try:
-            work()
+            result = request(self._etcd)
             reachability = True, ""
         except NoAnswer as error:
+            result = None
             reachability = False, error.message[:300]
-        if self._etcd is not None and reachability != self._reported:
+        if reachability != self._reported:
             self._reported = reachability
             self._fast_socket.write(
                 ArbiterReachabilityEvent(event="seen", answers=reachability[0], text=reachability[1])
             )
+        return result
 
 
 def main() -> None:

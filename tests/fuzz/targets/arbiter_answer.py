@@ -99,7 +99,7 @@ class FuzzTarget(Target):
         ):
             process.acquire_grant(_REQUEST)
             process.acquire_grant(_REQUEST)
-            process._report_reachability(process._probe_etcd)
+            process._ask_etcd(Etcd.probe)
             process.release_grant()
         return any(message.get("word") in ("granted", "denied") for message in self._agent_socket.messages)
 

@@ -536,7 +536,7 @@ def test_releasing_the_etcd_key_does_not_change_the_arbiters_reported_reachabili
     line: Any = SimpleNamespace(write=messages.append)
     process = ArbiterWorker(line, line)
     process._etcd = Etcd(make_config(authority, 1))
-    process._report_reachability(process._probe_etcd)
+    process._ask_etcd(Etcd.probe)
     process.release_grant()
     assert [etcd["answers"] for etcd in messages] == [False]
 
