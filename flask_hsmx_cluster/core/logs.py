@@ -15,7 +15,7 @@ import sys
 import threading
 import time
 from contextlib import suppress
-from traceback import format_exception
+from traceback import format_exception, walk_tb
 from types import TracebackType
 from typing import TYPE_CHECKING
 
@@ -122,11 +122,12 @@ class RepeatedErrorFilter(logging.Filter):
     def filter(self, record: logging.LogRecord) -> bool:
         if not record.exc_info or record.exc_info[0] is None:
             return True
+        lines = [(frame.f_code.co_filename, line) for frame, line in walk_tb(record.exc_info[2])]
         key = (
             record.name,
             _mask_numbers(record.getMessage()),
             record.exc_info[0],
-            _find_line_that_raised(record.exc_info[2]),
+            *lines[-1:],
         )
         now = time.monotonic()
         at, more = self._seen.get(key, (-ERROR_REPEAT_INTERVAL_S, 0))
@@ -189,12 +190,6 @@ class FailureLog:
 def _mask_numbers(text: str) -> str:
     """Mask numbers, so that messages that only differ in a time or count have the same cause."""
     return re.sub(r"\d+", "0", text)
-
-
-def _find_line_that_raised(traceback: TracebackType | None) -> tuple[str, int] | None:
-    while traceback is not None and traceback.tb_next is not None:
-        traceback = traceback.tb_next
-    return traceback and (traceback.tb_frame.f_code.co_filename, traceback.tb_lineno)
 
 
 def _log_uncaught(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
