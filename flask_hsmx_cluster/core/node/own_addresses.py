@@ -24,12 +24,13 @@ from typing import Annotated
 from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_NEWADDR
 
 from ...errors import ClusterError, ConfigError, NetworkError, cause_of
+from ..heartbeat.devices import ports_now
 from ..i18n.sentence import Sentence
 from ..linux import file_io
 from ..linux.address_lease import ABSENT, build_address_message
 from ..linux.clock import wait_until
 from ..linux.netlink import RequestSocket
-from ..linux.ports import Port, read_ports, write_sysctl
+from ..linux.ports import Port, write_sysctl
 from ..linux.virtual_mac import is_virtual_mac_device
 from ..settings.addressing import find_address_fault
 from ..values import REQUIRED, Interface, read, write
@@ -66,7 +67,12 @@ class AddressSetter:
 
         :raises NetworkError: the port is not there, or the kernel refused.
         """
-        kernel_port = self._find_port(port)
+        kernel_port = self._read_ports().get(port)
+        if kernel_port is None:
+            raise NetworkError(
+                Sentence("This gateway has no interface %(name)s.", name=port),
+                Sentence("Connect or create the interface."),
+            )
         write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
         # The kernel cannot hold one IPv6 address with two prefix lengths.
         twins = [
@@ -87,19 +93,9 @@ class AddressSetter:
             write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
             self._send([_build_message(kernel_port, address, RTM_DELADDR)], ABSENT)
 
-    def _find_port(self, name: str) -> Port:
-        try:
-            return self._read_ports()[name]
-        except KeyError:
-            raise NetworkError(
-                Sentence("This gateway has no interface %(name)s.", name=name),
-                Sentence("Connect or create the interface."),
-            ) from None
-
     @staticmethod
     def _read_ports() -> dict[str, Port]:
-        with closing(RequestSocket()) as requests:
-            return {port.name: port for port in read_ports(requests) if not is_virtual_mac_device(port)}
+        return {port.name: port for port in ports_now() if not is_virtual_mac_device(port)}
 
     @staticmethod
     def _send(batch: list[bytearray], tolerate: frozenset[int] = frozenset()) -> None:
