@@ -8,7 +8,7 @@ longer advertised, or if this gateway stops and hears no peer.
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv6Address
 
@@ -127,7 +127,8 @@ class Advertiser:
     def withdraw_router(self) -> None:
         """Withdraw the router. Call this while the addresses are still held."""
         if self._active:
-            self._withdraw((port.plan, replace(port.plan.advertisement, prefixes=())) for port in self._ports.values())
+            for port in self._ports.values():
+                self._withdraw(port.plan, replace(port.plan.advertisement, prefixes=()))
         self.stop()
 
     def take_over_state_from(self, former: Advertiser, now: float) -> None:
@@ -135,16 +136,11 @@ class Advertiser:
         if not former._active:
             return
         self._active = True
-        gone = []
         for name, before in former._ports.items():
             port = self._ports.get(name)
             if port is None:
-                gone.append(
-                    (
-                        before.plan,
-                        _with_withdrawn_prefixes(before.advertisement, replace(before.plan.advertisement, prefixes=())),
-                    )
-                )
+                empty = replace(before.plan.advertisement, prefixes=())
+                former._withdraw(before.plan, _with_withdrawn_prefixes(before.advertisement, empty))
             elif port.plan == before.plan:
                 self._ports[name] = before
             else:
@@ -152,7 +148,6 @@ class Advertiser:
                 port.since = before.since
                 port.last = before.last
                 port.others = before.others
-        former._withdraw(gone)
         for port in self._ports.values():
             if port.due == NEVER:
                 port.due = max(now, port.last + MIN_GAP_S)
@@ -199,10 +194,9 @@ class Advertiser:
             port.advertisement = port.plan.advertisement
             port.due = now + random.uniform(MIN_INTERVAL_S, MAX_INTERVAL_S)
 
-    def _withdraw(self, ports: Iterable[tuple[AdvertisedPort, Advertisement]]) -> None:
+    def _withdraw(self, plan: AdvertisedPort, advertisement: Advertisement) -> None:
         if self._wire is not None:
-            for plan, advertisement in ports:
-                self._wire.send(encode(advertisement, plan.mac, 0), plan.source, plan.device_index)
+            self._wire.send(encode(advertisement, plan.mac, 0), plan.source, plan.device_index)
 
     def _update_due_time(self) -> None:
         self.due = min((port.due for port in self._ports.values()), default=NEVER)
