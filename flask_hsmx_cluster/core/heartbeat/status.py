@@ -32,6 +32,7 @@ from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
 from .datagram import DropReason
 from .proofs import build_missing_peer_readiness_check, list_pair_readiness_checks
+from .reachability import build_carrier_alarm
 
 if TYPE_CHECKING:
     from ..health.data_freshness import DataFreshness
@@ -135,13 +136,7 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
                 subject=name,
             )
         if not port.carrier and name not in runtime.missing:
-            yield Alarm(
-                "carrier_*",
-                "critical",
-                Sentence("Interface %(name)s has no carrier.", name=name),
-                Sentence("Check its cable and switch port."),
-                subject=name,
-            )
+            yield build_carrier_alarm(name)
         elif Cause(CauseKind.UNSEEN, index) in core.health.causes:
             yield Alarm(
                 "unseen_*",
