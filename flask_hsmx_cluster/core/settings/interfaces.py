@@ -16,7 +16,6 @@ from ..values import Interface, Json, Text, max_length, read
 MAX_INTERFACES = 64
 #: Maximum number of own addresses of one gateway on one port.
 MAX_ADDRESSES = 8
-KEY = "interfaces"
 
 
 @dataclass(frozen=True)
