@@ -130,7 +130,8 @@ def is_relayed(key: str) -> bool:
 
 def attribute_to_gateway(name: str, text: str, remedy: str) -> tuple[str, str]:
     """Return an alarm's text and remedy with its gateway's name, because either may say "this gateway"."""
-    report = Sentence("%(peer)s reports: %(text)s", peer=name, text=text)
+    is_named = text.startswith(f"{name}: ")
+    report = text if is_named else Sentence("%(peer)s reports: %(text)s", peer=name, text=text)
     return report, remedy and Sentence("On %(peer)s: %(remedy)s", peer=name, remedy=remedy)
 
 

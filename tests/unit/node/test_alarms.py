@@ -8,7 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.core.health.alarm_journal import SAME_FAULT_S, AlarmJournal
 from flask_hsmx_cluster.core.health.alarm_kinds import KINDS, identify
-from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry
+from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry, attribute_to_gateway
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
 from flask_hsmx_cluster.core.node import manager
 from flask_hsmx_cluster.core.node import status as agent_status
@@ -208,3 +208,8 @@ def test_an_alarm_about_the_guests_networks_decides_the_next_step(world: World) 
     status = world.a.service.status()
     assert [alarm["key"] for alarm in status["alarms"]] == ["proxy_arp", "wal_kept"]
     assert status["next_step"] == "networks"
+
+
+def test_a_relayed_alarm_begins_with_its_gateways_name_only_once() -> None:
+    assert attribute_to_gateway("gw-b", "It is full.", "Free it.") == ("gw-b reports: It is full.", "On gw-b: Free it.")
+    assert attribute_to_gateway("gw-b", "gw-b: It is full.", "Free it.") == ("gw-b: It is full.", "On gw-b: Free it.")
