@@ -6,9 +6,10 @@ The numbers are from linux/netfilter/nf_tables.h.
 
 from __future__ import annotations
 
+import re
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from functools import cache
 from typing import NamedTuple
@@ -16,7 +17,15 @@ from typing import NamedTuple
 from pyroute2.netlink import NETLINK_NETFILTER
 
 from ..core.linux import nftables
-from ..core.linux.netlink import Attributes, RequestSocket, pack_attribute, pack_request, parse_attributes, parse_list
+from ..core.linux.netlink import (
+    Attributes,
+    RequestSocket,
+    pack_attribute,
+    pack_request,
+    parse_attributes,
+    parse_list,
+    split_attributes,
+)
 from ..core.linux.nftables import KernelTable
 from .rules import OWN_TABLES
 
@@ -34,7 +43,10 @@ _ACCEPT = "verdict 1"
 _INTERVAL_END = (1).to_bytes(4)
 _COUNTER_AND_LIMIT = (1, 4)
 _SELECTORS = {number.to_bytes(4): name for number, name in enumerate(("iif", "oif", "iifname", "oifname"), 4)}
-_PACKED_SELECTORS = [pack_attribute(_META_KEY, selector) for selector in _SELECTORS]
+_PACKED_SELECTOR = re.compile(b"|".join(re.escape(pack_attribute(_META_KEY, selector)) for selector in _SELECTORS))
+# An expression begins with its kind. The rules of a block list differ only in their details.
+_COMPARISONS = tuple(pack_attribute(_NAME, kind) for kind in (b"cmp\0", b"lookup\0"))
+_DETAILS = tuple(pack_attribute(_NAME, kind) for kind in (b"cmp\0", b"bitwise\0", b"range\0", b"match\0", b"counter\0"))
 _INDEX_BYTES, _NAME_BYTES = 4, 16
 _WITHOUT_EFFECT = {
     *("cmp", "range", "match", "bitwise", "byteorder", "fib", "rt", "socket", "osf", "xfrm", "hash", "numgen"),
@@ -84,10 +96,10 @@ def _read_table(table: KernelTable) -> Iterator[PortMatch]:
     # The kernel lists the chains of all tables in the family.
     chains = (chain for chain in table.dump(nftables.GET_CHAINS) if _decode(chain[_TABLE]) == table.name)
     drops = any(chain.get(_POLICY) == _DROP for chain in chains)
-    if not drops and all(_describe_action(rule) in ("", _ACCEPT) for rule in rules):
+    if not drops and all(_describe_action(rule) in ("", _ACCEPT) for rule in _skip_alike(rules)):
         return
     read_names = cache(lambda *where: frozenset(_read_names(table, *where)))
-    for rule in filter(_may_match_port, rules):
+    for rule in _skip_alike(filter(_may_match_port, rules)):
         if not (action := _describe_action(rule)):
             continue
         loaded: dict[int, str] = {}
@@ -107,8 +119,29 @@ def _read_table(table: KernelTable) -> Iterator[PortMatch]:
 
 
 def _may_match_port(rule: Attributes) -> bool:
-    """A block list may have a rule for each address. Those need no parsing."""
-    return any(selector in rule.get(_EXPRESSIONS, b"") for selector in _PACKED_SELECTORS)
+    return bool(_PACKED_SELECTOR.search(rule.get(_EXPRESSIONS, b"")))
+
+
+def _skip_alike(rules: Iterable[Attributes]) -> Iterator[Attributes]:
+    """A block list may have a rule for each address. Only the first needs parsing."""
+    seen: set[tuple[bytes, ...]] = set()
+    for rule in rules:
+        if (outline := tuple(_list_essentials(rule))) not in seen:
+            seen.add(outline)
+            yield rule
+
+
+def _list_essentials(rule: Attributes) -> Iterator[bytes]:
+    """Yield a rule's chain and expressions, without the details that concern neither its ports nor its effect."""
+    yield rule[_CHAIN]
+    is_port_loaded = False
+    for _kind, expression in split_attributes(rule.get(_EXPRESSIONS, b"")):
+        if is_port_loaded or not expression.startswith(_DETAILS):
+            yield expression
+        if expression.startswith(_COMPARISONS):
+            is_port_loaded = False
+        elif _PACKED_SELECTOR.search(expression):
+            is_port_loaded = True
 
 
 def _list_expressions(rule: Attributes) -> Iterator[tuple[str, Attributes]]:

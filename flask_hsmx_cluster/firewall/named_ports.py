@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -55,6 +56,7 @@ class RuleOrServiceNamingPort:
 _OPTIONS = {"-i": PortRequirement.INCOMING, "-o": PortRequirement.OUTGOING}
 #: The IP versions of each nftables family.
 _VERSIONS = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
+_ADDRESS_OPTION = re.compile(r" (?:-s|-d|--mac-source) [0-9A-Fa-f.:/]+(?= )")
 _DHCP_CLIENT_PORTS = ("68", "546")
 #: The last result of each listing, by its function and arguments.
 _last_read: dict[tuple[object, ...], list[RuleOrServiceNamingPort]] = {}
@@ -132,7 +134,8 @@ def find_broken_references(
 
 def parse_iptables_port_references(listing: str, command: str, version: int) -> Iterator[RuleOrServiceNamingPort]:
     """Yield the references in the output of ``iptables-save``."""
-    for line in (line for line in listing.splitlines() if " -i " in line or " -o " in line):  # shlex is slow
+    lines = (_ADDRESS_OPTION.sub("", line) for line in listing.splitlines() if " -i " in line or " -o " in line)
+    for line in dict.fromkeys(lines):  # shlex is slow, and a block list may have a rule for each address
         try:
             arguments = shlex.split(line)
         except ValueError:

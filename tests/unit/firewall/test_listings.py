@@ -39,6 +39,12 @@ def test_sets_of_allowed_sources_are_read_but_no_block_list() -> None:
     subprocess.run(["unshare", "--net", sys.executable, "-c", READER, RULES], check=True)
 
 
+def test_iptables_rules_that_differ_only_in_an_address_give_one_reference() -> None:
+    listing = "\n".join(f"-A FORWARD -s 192.0.2.{n}/32 -i lan{n % 2} -j DROP" for n in range(9))
+    references = named_ports.parse_iptables_port_references(listing, "iptables", 4)
+    assert [(*each.names, each.action) for each in references] == [("lan0", "DROP"), ("lan1", "DROP")]
+
+
 @pytest.fixture
 def run(monkeypatch: pytest.MonkeyPatch) -> Mock:
     monkeypatch.setattr(named_ports, "_last_read", {})

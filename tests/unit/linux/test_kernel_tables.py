@@ -16,6 +16,7 @@ import pytest
 from flask_hsmx_cluster.core.linux import netlink, nftables, routes
 from flask_hsmx_cluster.core.linux.nftables import run
 from flask_hsmx_cluster.errors import NetworkError
+from flask_hsmx_cluster.firewall import kernel_rules
 from flask_hsmx_cluster.firewall.kernel_rules import read_port_matches
 from flask_hsmx_cluster.services import conntrack_keeper, conntrack_table
 from flask_hsmx_cluster.uplink.kernel import Kernel
@@ -101,6 +102,14 @@ def test_block_lists_are_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
     load('iifname "lan0" ip daddr { 192.0.2.1, 192.0.2.3 } drop; ip saddr @blocked oifname "lan0" drop')
     monkeypatch.delattr(nftables.KernelTable, "list_elements")
     assert list_matches() == ["iifname lan0", "oifname lan0"]
+
+
+def test_rules_that_differ_only_in_an_address_are_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    forms = ('iifname "lan0" {} drop', 'iifname "lan0" {} accept', 'iifname "lan1" {} drop', "oifname @lans {} drop")
+    load(";".join(form.format(f"ip saddr 192.0.2.{n} counter packets {n} bytes 0") for n in range(9) for form in forms))
+    monkeypatch.setattr(kernel_rules, "_describe_action", describe := Mock(wraps=kernel_rules._describe_action))
+    assert list_matches() == ["iifname lan0", "iifname lan0", "iifname lan1", "oifname lan0 lan1"]
+    assert describe.call_count == len(forms)
 
 
 @pytest.mark.parametrize("end", [netlink.NLMSG_ERROR, netlink.NLMSG_DONE])
