@@ -8,6 +8,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network, summariz
 from typing import Any
 
 from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
+from ..core.linux.nftables import MAX_RULES
 from ..errors import ConfigError, Finding
 from .rules import OWN_TABLES, Peer, Service, Use
 
@@ -21,8 +22,6 @@ USES = {
     Use.HEARTBEATS: Sentence("heartbeats"),
     Use.CONNECTIONS: Sentence("guests' connections"),
 }
-#: Maximum number of kernel rules to examine.
-MAX_RULES = 5000
 _IGNORED_STATEMENTS = {"counter", "log", "comment", "limit"}
 
 

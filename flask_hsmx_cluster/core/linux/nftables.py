@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import subprocess
+from collections import Counter
 from collections.abc import Iterator
 from functools import cached_property
 from ipaddress import ip_address
@@ -20,6 +21,8 @@ from .netlink import NLM_F_DUMP, Attributes, RequestSocket, pack_attribute, pack
 _TIMEOUT_S = 5.0
 #: The Debian package of each program.
 _PACKAGES = {"nft": "nftables", "ip": "iproute2"}
+#: Maximum number of rules to examine. With many more in memory, the garbage collector would pause the heartbeats.
+MAX_RULES = 5000
 _PORT = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
 # From linux/netfilter/nf_tables.h.
 GET_CHAINS, GET_RULES, GET_ELEMENTS, GET_OBJECTS = 0xA04, 0xA07, 0xA0D, 0xA13
@@ -131,6 +134,8 @@ class _Elements:
 def ruleset() -> Any:
     """Return the parsed output of ``nft -j list ruleset``. A set may be huge, so its ``elem`` is read on demand.
 
+    Of a table's rules that end alike, such as with ``drop``, it has only the first :data:`MAX_RULES`.
+
     :raises ToolFailed: the rules, or later the elements, cannot be read.
     """
     listing = _read_json("--terse", "list", "ruleset")
@@ -142,9 +147,19 @@ def ruleset() -> Any:
 
 def _read_json(*arguments: str) -> Any:
     output = run("nft", "-j", *arguments)
+    counts = Counter[tuple[str, ...]]()
+
+    def omit_excess_rule(item: dict[str, Any]) -> dict[str, Any]:
+        if (rule := item.get("rule")) and rule.get("expr"):
+            kind = (rule["family"], rule["table"], *rule["expr"][-1])
+            counts[kind] += 1
+            if counts[kind] > MAX_RULES:
+                return {}
+        return item
+
     try:  # With a hook in Python, the heartbeats' thread gets its turns during a long listing.
-        return json.loads(output or "{}", strict=False, object_hook=lambda item: item)
-    except (ValueError, RecursionError):
+        return json.loads(output or "{}", strict=False, object_hook=omit_excess_rule)
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
         raise ToolFailed(
             Sentence("The firewall rules printed by nft cannot be parsed."), Sentence("Update nft (Debian: nftables).")
         ) from None

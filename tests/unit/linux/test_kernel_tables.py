@@ -16,7 +16,7 @@ import pytest
 from flask_hsmx_cluster.core.linux import netlink, nftables, routes
 from flask_hsmx_cluster.core.linux.nftables import run
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.firewall import kernel_rules
+from flask_hsmx_cluster.firewall import check, kernel_rules
 from flask_hsmx_cluster.firewall.kernel_rules import read_port_matches
 from flask_hsmx_cluster.services import conntrack_keeper, conntrack_table
 from flask_hsmx_cluster.uplink.kernel import Kernel
@@ -110,6 +110,14 @@ def test_rules_that_differ_only_in_an_address_are_parsed_once(monkeypatch: pytes
     monkeypatch.setattr(kernel_rules, "_describe_action", describe := Mock(wraps=kernel_rules._describe_action))
     assert list_matches() == ["iifname lan0", "iifname lan0", "iifname lan1", "oifname lan0 lan1"]
     assert describe.call_count == len(forms)
+
+
+def test_long_listing_is_shortened_but_keeps_its_last_drop(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(nftables, "MAX_RULES", 3)
+    load("".join(f"ip saddr 192.0.2.{n} accept;" for n in range(9)) + "drop", policy="accept")
+    listing = nftables.ruleset()
+    assert sum("rule" in entry for entry in listing["nftables"]) == 4
+    assert check.closes(listing)
 
 
 @pytest.mark.parametrize("end", [netlink.NLMSG_ERROR, netlink.NLMSG_DONE])
