@@ -179,31 +179,23 @@ class Orchestrator:
                 self._submit_step(executor, stage, "tick")
 
     def _enter_stage(self, before: tuple[Stage, int] | None, stage: Stage, turn: int) -> None:
-        match stage:
-            case Stage.BEFORE_ACTIVE:
-                self._run_stage(stage, BEFORE_STAGE_TIMEOUT_S)
-            case Stage.ACTIVE:
-                if before is None or before[0] is not Stage.BEFORE_ACTIVE:
-                    self._run_stage(Stage.BEFORE_ACTIVE, BEFORE_STAGE_TIMEOUT_S)
-                self._run_stage(stage, AFTER_STEP_TIMEOUT_S)
-            case Stage.BEFORE_PASSIVE:
-                self._abort_busy_steps(self._executors)
-                self._run_stage(stage, BEFORE_STAGE_TIMEOUT_S)
-            case Stage.PASSIVE:
-                self._abort_busy_steps(self._executors)
-                self._run_stage(stage, AFTER_STEP_TIMEOUT_S)
+        if not stage.activates:
+            self._abort_busy_steps(self._executors)
+        elif stage is Stage.ACTIVE and (before is None or before[0] is not Stage.BEFORE_ACTIVE):
+            self._run_stage(Stage.BEFORE_ACTIVE)
+        self._run_stage(stage)
         if self._wanted == self._current == (stage, turn):
             self._reached(stage, turn)
 
-    def _run_stage(self, stage: Stage, limit_s: float) -> None:
+    def _run_stage(self, stage: Stage) -> None:
         """Run one step of a role change on all participants in order.
 
         Once the time limit has passed, the remaining participants are started without waiting for each other. The step
         ``after_passive`` always runs in parallel, so that a hanging hook cannot keep a service running.
         """
         is_before_stage = stage in (Stage.BEFORE_ACTIVE, Stage.BEFORE_PASSIVE)
-        step_timeout_s = BEFORE_STEP_TIMEOUT_S if is_before_stage else limit_s
-        deadline = boot_time_s() + (limit_s if is_before_stage else float("inf"))
+        step_timeout_s = BEFORE_STEP_TIMEOUT_S if is_before_stage else AFTER_STEP_TIMEOUT_S
+        deadline = boot_time_s() + (BEFORE_STAGE_TIMEOUT_S if is_before_stage else float("inf"))
         executors = self._executors if stage.activates else self._sort_executors_for_handover()
         submitted = {
             executor: self._submit_step(executor, stage, stage.value)
