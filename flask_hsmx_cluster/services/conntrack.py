@@ -15,7 +15,7 @@ import re
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -316,7 +316,7 @@ class ConnectionTracking(Participant):
             self._reception.reset_counters()
             self._heard_at = None
             self._process = process
-            _wait_briefly(lambda: setup.control_socket.exists() or process.poll() is not None)
+            wait_until(lambda: setup.control_socket.exists() or process.poll() is not None, _SHORT_WAIT_TIMEOUT_S, 0.01)
 
     def _initialize_daemon(self, now_s: float) -> None:
         """Resynchronise a conntrackd that has just started, and has read the kernel's table as its own."""
@@ -465,10 +465,6 @@ class ConnectionTracking(Participant):
         assert self._setup is not None
         command = (self._setup.program, "-C", str(self._setup.config_file))
         return "".join(nftables.run(*command, *option.split(), timeout_s=timeout_s) for option in options)
-
-
-def _wait_briefly(condition: Callable[[], bool]) -> bool:
-    return wait_until(condition, _SHORT_WAIT_TIMEOUT_S, 0.01)
 
 
 def _read_file_tail(file: Path) -> str:

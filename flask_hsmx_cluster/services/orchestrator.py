@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
 from ..core.i18n.sentence import Sentence
-from ..core.linux.clock import boot_time_s
+from ..core.linux.clock import boot_time_s, wait_until
 from ..errors import ClusterError, cause_of
 from .interface import Participant, Stage
 from .worker_api import WorkerReport
@@ -146,11 +145,9 @@ class Orchestrator:
 
     def wait_until_idle(self, limit_s: float) -> None:
         """Wait until the running steps have finished, or until the timeout."""
-        deadline = boot_time_s() + limit_s
-        while (
-            self._wanted != self._current or any(executor.busy for executor in self._executors)
-        ) and boot_time_s() < deadline:
-            time.sleep(0.01)
+        wait_until(
+            lambda: self._wanted == self._current and not any(one.busy for one in self._executors), limit_s, 0.01
+        )
 
     def status(self) -> WorkerReport:
         """Return the current stage, the time of the last periodic run, and each participant's report."""
@@ -225,15 +222,13 @@ class Orchestrator:
         :param ticking: the stage that must be current for the other participants' ``tick`` to be called during the
             wait.
         """
-        done = threading.Event()
 
         def on_step_done(_: object) -> None:
-            done.set()
             with self._changed:
                 self._changed.notify_all()
 
         def is_done_or_superseded() -> bool:
-            return done.is_set() or self._wanted != self._current
+            return future.done() or self._wanted != self._current
 
         future.add_done_callback(on_step_done)
         while True:
