@@ -12,7 +12,7 @@ from contextlib import closing
 from ipaddress import ip_address
 
 from ..core.linux.netlink import RequestSocket
-from ..core.linux.routes import read_default_routes
+from ..core.linux.nftables import run
 from ..core.values import Address
 from .conntrack_table import delete_connections_answered_at
 
@@ -31,7 +31,9 @@ def read_local_addresses() -> dict[Address, str]:
 
 
 def has_default_route() -> bool:
-    return any(not route.is_dead for routes in read_default_routes() for route in routes or ())
+    """Return whether any table has a default route with a live next hop. ``core.linux.routes`` would load pyroute2."""
+    hops = map(str.split, run("ip", "-4", "route", "show", "default", "table", "all", "type", "unicast").splitlines())
+    return any("dev" in words and "dead" not in words for words in hops)
 
 
 class StaleTranslations:

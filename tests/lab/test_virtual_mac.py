@@ -14,10 +14,11 @@ from flask_hsmx_cluster.core.heartbeat.devices import create_address_lease
 from flask_hsmx_cluster.core.heartbeat.topology import Membership
 from flask_hsmx_cluster.core.linux.address_lease import AddressLease, build_shared_address_for_port
 from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
+from flask_hsmx_cluster.core.linux.macvlan import ensure_device, remove_device
 from flask_hsmx_cluster.core.linux.netlink import RequestSocket
 from flask_hsmx_cluster.core.linux.packet_socket import FrameSender
 from flask_hsmx_cluster.core.linux.ports import prepare_port, read_ports
-from flask_hsmx_cluster.core.linux.virtual_mac import device_name, ensure_device, remove_device, virtual_mac
+from flask_hsmx_cluster.core.linux.virtual_mac import device_name, virtual_mac
 from flask_hsmx_cluster.core.settings.model import Node, Settings, VirtualIP
 from flask_hsmx_cluster.core.settings.networks import Route
 from flask_hsmx_cluster.services import drain

@@ -13,7 +13,7 @@ NAME = PACKAGE.name
 PROCESSES = {
     "web app": {"web", "cli", "forms", "edit", "text", "extension"},
     "agent": {"agent", "heartbeat", "node", "store", "manager"},
-    "worker": {"worker", "__main__"},
+    "worker": {"worker", "__main__", "participant"},
 }
 PURE = {"__future__", "collections", "dataclasses", "enum", "functools", "typing"}
 

@@ -18,11 +18,12 @@ from ..linux.address_lease import (
     build_shared_address_for_port,
     mark_preferred_ipv6_source_addresses,
 )
+from ..linux.macvlan import ensure_device, remove_device
 from ..linux.netlink import RequestSocket
 from ..linux.packet_socket import AddressClaim, PortSocket
 from ..linux.packets import build_neighbour_request_frame, pack_mac
 from ..linux.ports import Port, read_ports
-from ..linux.virtual_mac import ensure_device, is_virtual_mac_device, remove_device, virtual_mac
+from ..linux.virtual_mac import is_virtual_mac_device, virtual_mac
 from ..settings.model import find_router_network
 from . import topology
 from .topology import Membership

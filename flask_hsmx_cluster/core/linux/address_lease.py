@@ -26,10 +26,10 @@ from ...errors import NetworkError, cause_of_errno
 from ..i18n.sentence import Sentence
 from ..values import Interface
 from .clock import wait_until
+from .macvlan import build_up_down_message
 from .netlink import KernelAddress, RequestSocket, encode, get_address_family
 from .ports import Port, write_sysctl
 from .routes import build_route_message, look_up_route
-from .virtual_mac import build_up_down_message
 
 #: The kernel identifies an address by its interface index and IP address.
 Key = tuple[int, str]

@@ -9,6 +9,7 @@ import struct
 from collections.abc import Iterator
 from contextlib import closing
 from ipaddress import ip_address
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -18,9 +19,10 @@ from flask_hsmx_cluster.core.linux.nftables import run
 from flask_hsmx_cluster.errors import NetworkError
 from flask_hsmx_cluster.firewall import check, kernel_rules
 from flask_hsmx_cluster.firewall.kernel_rules import read_port_matches
-from flask_hsmx_cluster.services import conntrack_keeper, conntrack_table
+from flask_hsmx_cluster.services import conntrack_keeper, conntrack_nat, conntrack_table
 from flask_hsmx_cluster.uplink.kernel import Kernel
 from tests.support.marks import needs_a_kernel
+from tests.support.waiting import wait_until
 
 pytestmark = needs_a_kernel
 CLONE_NEWNET = 0x40000000
@@ -157,6 +159,17 @@ def test_route_with_priority_is_looked_up(monkeypatch, address, lines, has_prior
     with closing(netlink.RequestSocket()) as requests:
         found = Kernel(requests).has_higher_priority_route(ip_address(address).packed, 24, 5)
     assert (found, leads_to.called) == (has_priority, is_read_whole)
+
+
+@pytest.mark.parametrize("hops", ["dev lan0", "table 7 nexthop dev lan0 nexthop dev far0"])
+def test_default_route_counts_while_a_next_hop_lives(hops: str) -> None:
+    Path("/proc/sys/net/ipv4/conf/lan0/ignore_routes_with_linkdown").write_text("1")
+    ip("route add blackhole default metric 9", "route add local default dev lo table 8", "route add 192.0.2.1 dev lo")
+    assert not conntrack_nat.has_default_route()
+    ip(f"route add default {hops}")
+    wait_until(conntrack_nat.has_default_route)
+    ip("link set far0 down")
+    wait_until(lambda: not conntrack_nat.has_default_route())
 
 
 @pytest.mark.skipif(not shutil.which("conntrack"), reason="needs Debian's conntrack")
