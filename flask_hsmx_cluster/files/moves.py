@@ -15,6 +15,7 @@ from contextlib import suppress
 
 from .manifest import hash_file
 from .modes import open_subdirectory
+from .walk import walk
 
 #: The flags of renameat2(2).
 NO_REPLACE = 1
@@ -47,15 +48,9 @@ def read_sizes(root: str, paths: Iterable[bytes]) -> dict[bytes, int]:
 
 def list_files_changed_since(root: str, since_ns: int, is_excluded: Callable[[bytes], object]) -> Iterator[bytes]:
     """Yield the files whose ``ctime`` is later than a time."""
-    waiting = [b""]
-    while waiting:
-        above = waiting.pop()
-        with suppress(OSError), os.scandir(os.path.join(os.fsencode(root), above)) as entries:
-            for entry in (entry for entry in entries if not is_excluded(entry.name)):
-                if entry.is_dir(follow_symlinks=False):
-                    waiting.append(os.path.join(above, entry.name))
-                elif read_ctime_ns(root, os.path.join(above, entry.name)) > since_ns:
-                    yield os.path.join(above, entry.name)
+    for path, entry in walk(root, is_excluded):
+        if not entry.is_dir(follow_symlinks=False) and read_ctime_ns(root, path) > since_ns:
+            yield path
 
 
 def find_moves(root: str, leaving: dict[bytes, int], arrived: dict[bytes, int], inbox: str = "") -> dict[bytes, bytes]:

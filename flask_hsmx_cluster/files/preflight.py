@@ -6,16 +6,16 @@ import os
 import pwd
 import shutil
 from collections.abc import Iterator
-from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
 from ..core.agent_config import AgentConfig
 from ..core.i18n.sentence import Sentence
 from ..errors import Finding, RequestRefused
-from .config import Files, Tree, compile_exclusions, read_files_config
+from .config import Files, compile_exclusions, read_files_config
 from .ssh import parse_public_key
 from .sync_state import ACCESS_REMEDY
+from .walk import walk
 
 #: Counting stops at this number of files, so that it takes a second or so.
 MAX_COUNTED_FILES = 100_000
@@ -70,23 +70,9 @@ def count_files(config: AgentConfig) -> int | None:
     """Return the number of files in the shared directories, without excluded ones; None if none is shared."""
     if not (trees := read_files_config(config.files).trees):
         return None
-    paths = (path for tree in trees for path in _list_files(tree))
-    return sum(1 for _path in islice(paths, MAX_COUNTED_FILES))
-
-
-def _list_files(tree: Tree) -> Iterator[bytes]:
-    excluded = compile_exclusions(tree.exclude)
-    directories = [os.fsencode(tree.path)]
-    while directories:
-        # Errors are ignored, because check_files() reports an unreadable directory.
-        with suppress(OSError), os.scandir(directories.pop()) as entries:
-            for entry in entries:
-                if excluded.fullmatch(entry.name):
-                    continue
-                if entry.is_dir(follow_symlinks=False):
-                    directories.append(entry.path)
-                elif entry.is_file(follow_symlinks=False):
-                    yield entry.path
+    entries = (entry for tree in trees for _path, entry in walk(tree.path, compile_exclusions(tree.exclude).fullmatch))
+    files = (entry for entry in entries if entry.is_file(follow_symlinks=False))
+    return sum(1 for _file in islice(files, MAX_COUNTED_FILES))
 
 
 def host_key(files: Files) -> str:

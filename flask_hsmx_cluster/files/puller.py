@@ -29,6 +29,7 @@ from .modes import apply_file_permissions
 from .rsync import Source, pull
 from .state_files import StateFiles
 from .sync_state import ACCESS_REMEDY
+from .walk import walk
 from .worker_api import PullProgress, PullResult, WorkerReport
 
 log = logging.getLogger(__name__)
@@ -612,15 +613,9 @@ def merge_queued_paths(waiting: set[str] | None, paths: list[str] | None) -> set
 
 def _remove_staging_directories(tree: Tree) -> None:
     """Remove staging directories, with partial files of failed passes or of files that the peer has deleted."""
-    waiting = [tree.path]
-    while waiting:  # A loop is used instead of recursion, so that directories may be nested to any depth.
-        directory = waiting.pop()
-        with contextlib.suppress(OSError), os.scandir(directory) as entries:
-            for entry in entries:
-                if entry.name in (STAGING, FETCHED):
-                    shutil.rmtree(entry.path, ignore_errors=True)
-                elif entry.is_dir(follow_symlinks=False):
-                    waiting.append(entry.path)
+    for _path, entry in walk(tree.path):
+        if os.fsdecode(entry.name) in (STAGING, FETCHED):
+            shutil.rmtree(entry.path, ignore_errors=True)
 
 
 def _read_lines(descriptor: int) -> Iterator[str]:

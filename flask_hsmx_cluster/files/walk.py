@@ -1,0 +1,22 @@
+"""Lists a tree without recursion, so that directories may be nested to any depth."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+
+
+def walk(
+    root: str, is_excluded: Callable[[bytes], object] = lambda _name: False
+) -> Iterator[tuple[bytes, os.DirEntry[bytes]]]:
+    """Yield each entry with its relative path. No link is followed, and an unreadable directory counts as empty."""
+    waiting = [b""]
+    while waiting:
+        above = waiting.pop()
+        with suppress(OSError), os.scandir(os.path.join(os.fsencode(root), above)) as entries:
+            for entry in (entry for entry in entries if not is_excluded(entry.name)):
+                path = os.path.join(above, entry.name)
+                if entry.is_dir(follow_symlinks=False):
+                    waiting.append(path)
+                yield path, entry
