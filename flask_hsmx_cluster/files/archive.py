@@ -86,16 +86,6 @@ class Archive:
             if not self.is_replica(root, path):
                 self._replicas.pop(path, None)
 
-    def measure_size_of_local_only_files(self, root: str, paths: Iterable[bytes]) -> int:
-        """Return the total size of the files that are not replicas of the peer's, in bytes."""
-        size = 0
-        for path in paths:
-            if not self.is_replica(root, path):
-                with suppress(OSError):
-                    status = os.lstat(_full_path(root, path))
-                    size += status.st_size if stat.S_ISREG(status.st_mode) else 0
-        return size
-
     def create_rsync_backup_directory(self, root: str) -> str:
         """Create the directory into which rsync moves the files that one transfer replaces or deletes.
 

@@ -416,7 +416,8 @@ class Puller:
         """Find out which of these files only this gateway has, and require the space to archive them."""
         archive = self._archives[tree.name]
         archive.forget_locally_changed_copies(tree.path, displaced)
-        size = archive.measure_size_of_local_only_files(tree.path, displaced)
+        only_here = (path for path in displaced if not archive.is_replica(tree.path, path))
+        size = sum(moves.read_sizes(tree.path, only_here).values())
         directory = self._state.directory
         if (
             size
