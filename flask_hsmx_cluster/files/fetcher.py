@@ -25,7 +25,7 @@ from .config import FETCHED, TEMPORARY, Tree
 from .manifest import flush_file_system
 from .merge_base import MergeBase, read_version
 from .modes import apply_file_permissions, compute_permissions_of_copy, open_subdirectory
-from .puller import Puller, SyncPassAborted, require_free_disk_space
+from .puller import Puller, require_free_disk_space
 from .rsync import Source, pull
 from .worker_api import PullResult
 
@@ -98,8 +98,7 @@ class Fetcher(Puller):
 
     @contextmanager
     def _change(self, tree: Tree, path: bytes, result: PullResult) -> Iterator[None]:
-        if not self._may_run:
-            raise SyncPassAborted("ended")
+        self._abort_if_stopped()
         try:
             yield
         except (FileExistsError, FileNotFoundError, NotADirectoryError):

@@ -269,6 +269,10 @@ class Puller:
             Sentence("Check its sshd or rsync daemon, and the firewalls."),
         )
 
+    def _abort_if_stopped(self) -> None:
+        if not self._may_run:
+            raise SyncPassAborted("ended")
+
     def _prepare_tree(self, tree: Tree) -> None:
         root = Path(tree.path)
         if not root.is_dir():
@@ -358,8 +362,7 @@ class Puller:
         self._prepare_archive(tree, list(found))
         with self._archive_replaced_and_deleted_files(tree, result) as (holding, _):
             for old, new in found.items():
-                if not self._may_run:
-                    raise SyncPassAborted("ended")
+                self._abort_if_stopped()
                 with contextlib.suppress(OSError):  # rsync then deletes the file, or says why it cannot
                     moves.displace(tree.path, old, holding)
                     self._arrived[tree.name].discard(new)
@@ -398,8 +401,7 @@ class Puller:
         archive = self._archives[tree.name]
         problem = ""
         for item in (item for item in changes if not item.is_deleted):
-            if not self._may_run:
-                raise SyncPassAborted("ended")
+            self._abort_if_stopped()
             is_replica = archive.is_replica(tree.path, item.path)
             try:
                 if apply_file_permissions(tree.path, item.path, item.mode) and is_replica:
@@ -567,8 +569,7 @@ class Puller:
             stdin.write(input_data)
             stdin.seek(0)
             with self._lock:
-                if not self._may_run:
-                    raise SyncPassAborted("ended")
+                self._abort_if_stopped()
                 process = start_process(
                     argv, stdin=stdin, stdout=subprocess.PIPE, stderr=errors, env=_build_rsync_environment()
                 )
@@ -586,8 +587,7 @@ class Puller:
             errors.seek(0)
             complaints = errors.read(4000)
         message = _extract_error_text(complaints)
-        if not self._may_run:
-            raise SyncPassAborted("ended")
+        self._abort_if_stopped()
         if code == _PARTIAL and not all(map(_HARMLESS.search, complaints.splitlines())):
             result.partly = message
         elif code in _LOCAL_ERRORS:
