@@ -331,10 +331,7 @@ def select_changed_paths_for_peer(paths: set[bytes] | None) -> list[str] | None:
     """Return the changed paths to send to the peer, or None if the peer must scan the whole tree."""
     if paths is None or len(paths) > MAX_PATHS:
         return None
-    try:
-        texts = [path.decode() for path in sorted(paths)]
-    except UnicodeDecodeError:
-        return None
+    texts = [path.decode(errors="surrogateescape") for path in sorted(paths)]
     return texts if all(map(is_safe_relative_path, texts)) else None
 
 
