@@ -20,6 +20,7 @@ from collections.abc import Callable, Collection, Generator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 from psycopg import sql
@@ -256,14 +257,9 @@ class TableComparison:
 
         :raises DatabaseFailure: the passive gateway does not catch up.
         """
-        batch: set[Key] = set()
         with closing(self._find_possibly_differing_keys(report)) as suspects:
-            for key in suspects:
-                batch.add(key)
-                if len(batch) >= self._chunk:
-                    yield from self._recheck_differing_rows(batch)
-                    batch = set()
-        yield from self._recheck_differing_rows(batch)
+            while batch := set(islice(suspects, self._chunk)):
+                yield from self._recheck_differing_rows(batch)
 
     def _find_possibly_differing_keys(self, report: Callable[[int], None]) -> Generator[Key, None, None]:
         """Yield the keys of the rows that differ when first read. Replication lag may be the only cause."""
