@@ -126,12 +126,7 @@ class DataLinkSelector:
         down = [
             address for address in addresses if now - self._down_at.get(address, float("-inf")) < LINK_RECOVERY_DELAY_S
         ]
-        # If all links are down, none is preferred.
-        return (
-            [*(address for address in addresses if address not in down), *down]
-            if len(down) < len(addresses)
-            else [*addresses]
-        )
+        return sorted(addresses, key=lambda address: address in down)
 
 
 def database_is_prepared(state_dir: str) -> bool:
