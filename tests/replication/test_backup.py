@@ -503,8 +503,17 @@ def test_ordinary_role_writes_the_tables_that_only_a_superuser_could(gateways: T
     a.execute(f"""{CHANGES}; DELETE FROM licence; REASSIGN OWNED BY {OWNER} TO postgres;
         ALTER TABLE licence ENABLE ROW LEVEL SECURITY, ADD CHECK (current_user <> 'postgres')""")
     definitions = read_definitions(a), a.execute("TABLE pg_roles")
+    a.execute("""
+        CREATE FUNCTION public.audit() RETURNS event_trigger LANGUAGE plpgsql
+            AS $$ BEGIN ASSERT NOT (SELECT rolsuper FROM pg_roles WHERE rolname = current_user); END $$;
+        CREATE EVENT TRIGGER audit ON ddl_command_end EXECUTE FUNCTION public.audit();
+        CREATE EVENT TRIGGER rewrites ON table_rewrite EXECUTE FUNCTION public.audit();
+        ALTER EVENT TRIGGER rewrites ENABLE ALWAYS""")
 
     restore(a, file, local=True, as_root=True)
+    enabled = dict(a.execute("SELECT evtname, evtenabled FROM pg_event_trigger"))
+    assert (enabled["audit"], enabled["rewrites"]) == ("O", "A")
+    a.execute("DROP EVENT TRIGGER audit; DROP FUNCTION public.audit CASCADE")
     gateways.settle(a, b)
 
     assert (read(a, (*SHARED, *LOCAL)), read(b)) == before

@@ -75,6 +75,14 @@ CREATE ROLE {role} BYPASSRLS IN ROLE SESSION_USER;
 GRANT USAGE ON SCHEMA {schemas} TO {role};
 GRANT SELECT, INSERT, UPDATE, DELETE ON {relations} TO {role}
 """
+#: Selects the statements that disable the host's event triggers, and those that enable them again.
+_EVENT_TRIGGERS: Final = b"""
+SELECT string_agg(pg_catalog.format('ALTER EVENT TRIGGER %I DISABLE', evtname), '; '),
+    string_agg(pg_catalog.format('ALTER EVENT TRIGGER %I ENABLE %s', evtname,
+        CASE evtenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END), '; ')
+FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtname !~ '^hsmx_cluster_'
+"""
+_SUPERUSER: Final = "SELECT oid FROM pg_roles WHERE rolsuper AND (oid = ANY(%s::oid[]) OR rolname = current_user)"
 
 
 class Owners:
@@ -106,8 +114,20 @@ class Owners:
             names = sql.Identifier(connection.info.dbname), join_identifiers(lacking)
             superuser.execute(sql.SQL("GRANT TEMP ON DATABASE {} TO {}").format(*names))
             cleanup.callback(superuser.execute, sql.SQL("REVOKE TEMP ON DATABASE {} FROM {}").format(*names))
-        for oid, role, _ in roles:
-            superuser.execute(self._create_runner(oid, role))
+        handovers = [self._create_runner(oid, role) for oid, role, _ in roles]
+        with superuser.transaction(), Owners(superuser).suspend_event_triggers():
+            superuser.execute(sql.SQL("; ").join(handovers))
+
+    @contextmanager
+    def suspend_event_triggers(self) -> Iterator[None]:
+        """Keep a superuser's statements from firing the host's event triggers. Only this transaction sees that."""
+        superuser = fetch_first_value(self.connection, _SUPERUSER, [*self._runners])
+        [(disable, enable)] = self.connection.execute(_EVENT_TRIGGERS).fetchall()
+        if superuser and disable:
+            self._run(superuser, disable, counts=True)
+        yield
+        if superuser and enable:
+            self._run(superuser, enable, counts=True)
 
     @contextmanager
     def stand_in_for_superusers(self) -> Iterator[None]:

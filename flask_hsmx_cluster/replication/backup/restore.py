@@ -84,6 +84,7 @@ def restore_backup(
     with act_as_owners(connection, connect_as_superuser) as owners, ExitStack() as transaction:
         with open_script(login, path) as (lines, origin):
             transaction.enter_context(connection.transaction())  # only now, because a pipe may have been slow
+            transaction.enter_context(owners.suspend_event_triggers())
             transaction.enter_context(owners.stand_in_for_superusers())
             staging = Staging(owners, lines, tables, declared, local)
             staging.load()
