@@ -6,6 +6,7 @@ A command loads the app, and so starts its scheduler a second time. The jobs bel
 from __future__ import annotations
 
 import logging
+import os
 import threading
 from contextlib import suppress
 
@@ -20,10 +21,13 @@ from .errors import AgentUnavailable, ClusterError
 
 log = logging.getLogger(__name__)
 
+#: ``fcntl.LOCK_EX`` without ``LOCK_NB``. Windows lacks that module, and loads this one.
+_WAIT_FOR_LOCK = 2
 #: The names of the jobs under ``on_active_gateway``.
 guarded: set[str] = set()
 _logged: set[str] = set()
 _released: set[str] = set()
+_awaited: set[str] = set()
 _loaded_at = boot_time_s()
 _is_command = False
 _logs_skips = False
@@ -58,10 +62,17 @@ def resign() -> None:
             seats.release(descriptor, seat)
 
 
+def note_awaited_lock(event: str, arguments: tuple[object, ...]) -> None:
+    """Audit hook: note each lock that the app waits for. The web server waits too, so it cannot lose that one."""
+    if event in ("fcntl.flock", "fcntl.lockf") and arguments[1] == _WAIT_FOR_LOCK:
+        with suppress(OSError):
+            _awaited.add("lock:" + os.readlink(f"/proc/self/fd/{arguments[0]}"))
+
+
 def list_won_seats() -> tuple[str, ...]:
     """Return the seats that this command has or had. A web server that asked meanwhile has lost the election."""
     held = {*_released, *seats.list_own().values()} if _is_command else set()
-    return tuple(sorted(seat for seat in held if not seat.startswith("shared:"))[:MAX_SEATS])
+    return tuple(sorted(seat for seat in held - _awaited if not seat.startswith("shared:"))[:MAX_SEATS])
 
 
 def report_won_seats(app: Flask) -> bool:

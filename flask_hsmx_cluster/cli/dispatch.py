@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import click
 from flask import current_app
 from flask.cli import ScriptInfo
@@ -16,6 +18,7 @@ from .group import cluster
 def choose_command(context: click.Context, args: list[str]) -> click.Command:
     if host_app.is_own_command(args) and host_app.is_program(args):
         jobs.skip_in_background(logs=args[0] in ("watch", "hooks", "load-app"))
+        sys.addaudithook(jobs.note_awaited_lock)
     if prepare_process(context.ensure_object(ScriptInfo), args):
         return cluster
     app = host_app.try_load_app(context, args)

@@ -2,6 +2,7 @@
 
 import fcntl
 import socket
+import sys
 from contextlib import ExitStack
 
 import pytest
@@ -27,9 +28,9 @@ def win(tmp_path, monkeypatch):
     monkeypatch.setattr(jobs, "_loaded_at", 0.0)
     monkeypatch.chdir(tmp_path)
 
-    def win(kind, name="jobs"):
+    def win(kind, name="jobs", flags=fcntl.LOCK_NB):
         if kind in ("flock", "lockf"):
-            getattr(fcntl, kind)(stack.enter_context((tmp_path / name).open("w")), fcntl.LOCK_EX)
+            getattr(fcntl, kind)(stack.enter_context((tmp_path / name).open("w")), fcntl.LOCK_EX | flags)
         elif kind == "port":
             stack.enter_context(socket.socket()).bind(("127.0.0.77", 0))
         else:
@@ -56,6 +57,17 @@ def test_a_shared_lock_is_released_but_is_no_election(win, tmp_path):
         jobs.resign()
         assert seats.is_vacant(f"lock:{file.name}")
         assert not jobs.list_won_seats()
+
+
+@pytest.mark.own_process  # an audit hook cannot be removed
+@pytest.mark.parametrize("kind", ["flock", "lockf"])
+def test_a_lock_that_the_app_waits_for_is_released_but_is_no_election(win, tmp_path, kind):
+    sys.addaudithook(jobs.note_awaited_lock)
+    win(kind, "start-up", flags=0)
+    win(kind, "jobs")
+    jobs.resign()
+    assert seats.is_vacant(f"lock:{tmp_path}/start-up")
+    assert jobs.list_won_seats() == (f"lock:{tmp_path}/jobs",)
 
 
 @pytest.mark.parametrize("names", [("tmpk_3xw9qz", "tmp0hhu2mna"), ("job-3fa85f64-57ab", "job-c9bf9e57-1685")])
