@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pwd
 import shlex
+import shutil
 import sys
 from itertools import count
 from pathlib import Path
@@ -121,6 +122,20 @@ def test_script_or_app_is_sought_in_both_directories(
         choose_directory([sys.executable, *arguments], {"env": {}}, "")
     (release / "app.py").write_text("raise SystemExit('no such column')")
     assert choose_directory([sys.executable, *arguments], {"env": {}}, str(release)) == str(release)
+
+
+@pytest.mark.skipif(not shutil.which("make"), reason="make is not installed")
+@pytest.mark.parametrize("line", ["make migrate", "make", "make -f Makefile migrate", "sh -c 'make migrate'"])
+def test_make_is_asked_for_its_target_and_runs_no_recipe(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (release := tmp_path / "release").mkdir()
+    with pytest.raises(RequestRefused, match=f"cannot work in {release}: No "):
+        choose_directory(shlex.split(line), {"env": {}}, str(release))
+    (release / "Makefile").write_text("migrate:\n\ttouch migrated\n")
+    assert choose_directory(shlex.split(line), {"env": {}}, str(release)) == str(release)
+    assert not (release / "migrated").exists()
 
 
 def test_alembic_is_asked_whether_it_finds_its_migrations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,13 +15,15 @@ from ...errors import RequestRefused, cause_of
 
 #: How long the app may take to list its migrations, in seconds.
 LIST_TIMEOUT_S: Final = 30.0
-#: What Flask and Alembic say if they cannot find the app or its migrations. Any other failure may be the old schema's.
+#: What Flask, Alembic and make say if they cannot find their files. Any other failure may be the old schema's.
 _NOT_FOUND: Final = re.compile(
     r"(?:Could not locate a Flask|Error: Could not import|No such command 'db'|Path doesn't exist|No config file"
-    r"|No 'script_location').*?(?=\.?$|\. )",
+    r"|No 'script_location'|(?<=make: \*\*\* )No (?:rule to make target '[^']*'(?=\.)|targets)).*?(?=\.?$|\. )",
     re.MULTILINE,
 )
 _INTERPRETER: Final = re.compile(r"python[\d.]*|sh|bash|dash")
+#: Example: "sh -c 'flask db upgrade'". A second command might change something.
+_PLAIN_SHELL_COMMAND: Final = re.compile(r"(?:sh|bash|dash) -\w*c '([\w./][\w./:= -]*)'")
 #: An app may migrate as it starts. If it overrides the options, the second variable keeps it out of the database.
 _READ_ONLY: Final = {"PGOPTIONS": "-c default_transaction_read_only=on", "PGTARGETSESSIONATTRS": "read-only"}
 
@@ -71,7 +73,7 @@ def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | Non
             return f"{program[1]} was not found"
     if not (listing := _build_listing_command(program)):
         return None
-    account = {**account, "env": account["env"] | _READ_ONLY}
+    account = {**account, "env": account["env"] | _READ_ONLY | {"LANGUAGE": "en"}}
     try:
         done = subprocess.run(listing, input=b"", capture_output=True, timeout=LIST_TIMEOUT_S, check=False, **account)
     except subprocess.TimeoutExpired:
@@ -83,7 +85,13 @@ def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | Non
 
 
 def _build_listing_command(program: Sequence[str]) -> list[str] | None:
-    """Return the command of Flask or Alembic that only lists a program's migrations or routes. Others have none."""
+    """Return the command that only looks for a program's migrations, routes or target. A script has none."""
+    name = os.path.basename(program[0])
+    if name in ("make", "gmake"):
+        return [program[0], "--question", *program[1:]]
+    if plain := _PLAIN_SHELL_COMMAND.fullmatch(shlex.join([name, *program[1:]])):
+        listing = _build_listing_command(plain[1].split())
+        return listing and [*program[:2], shlex.join(listing)]
     for place, word in enumerate(program):
         if word == "routes" and "flask" in map(os.path.basename, program[:place]):
             return list(program)
