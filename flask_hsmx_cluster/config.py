@@ -83,7 +83,7 @@ class ConfigVars:
     HOOKS = "HSMX_CLUSTER_HOOKS"
     #: Checks of portal, DHCP, DNS and uplink: see docs/services.md. Default: none. The same on both gateways.
     GUEST_CHECKS = "HSMX_CLUSTER_GUEST_CHECKS"
-    #: URL prefix of the pages. Don't set it if you register the blueprint yourself. Default ``/network/cluster``. The
+    #: URL prefix of the pages. Don't set it with ``register_blueprint=False``. Default ``/network/cluster``. The
     #: same on both gateways.
     URL_PREFIX = "HSMX_CLUSTER_URL_PREFIX"
     #: The host's template that the pages extend. Default: the extension's own.
