@@ -52,6 +52,10 @@ prepare_python() {
     if [[ $EUID != 0 && -n $(find -H "$venv" -name __pycache__ -prune -o ! -type l ! -writable -print -quit 2>/dev/null) ]]; then
         # Root has installed here. Use that as it is, or else make an environment of this user's.
         [[ ! -e $venv/stamp-$stamp ]] || return 0
+        if [[ $extras == sample ]] && compgen -G "$venv/stamp-*" >/dev/null; then
+            # The tests' extras include the demo's. An older installation must do if this user can make none.
+            [[ ! -e $venv/stamp-tests,long-tests-${stamp##*-} && -w $(dirname "$venv") && -w $repository ]] || return 0
+        fi
         venv=$venv-$EUID
     fi
     mkdir -p "$venv" 2>/dev/null || fail "this user cannot make $venv. Use a clone of your own, or name another place in HSMX_VENV."
