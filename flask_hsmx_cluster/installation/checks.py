@@ -370,11 +370,13 @@ def _describe_web_server_lines(host: Machine, address: str) -> str:
             f"On port {host.config.http_port} of {' and '.join(names)}, the web server must pass "
             f"{host.config.pair_path} and {host.config.peer_path} to the app, in the same way as its other pages."
         )
+    reload = "systemctl reload nginx"
     if host.planned_links:
         names.append(STAND_IN_ADDRESS)
+        reload = f"sysctl net.ipv4.ip_nonlocal_bind=1; {reload}"  # the links may lack their addresses yet
     listen = " ".join(f"listen {name}:{host.config.http_port};" for name in names)
     return (
-        "For nginx, save this as /etc/nginx/conf.d/cluster.conf, and run `systemctl reload nginx`: "
+        f"For nginx, save this as /etc/nginx/conf.d/cluster.conf, and run `{reload}`: "
         f"server {{ {listen} location ~ ^({paths})$ "
         f"{{ include proxy_params; proxy_pass http://{upstream}; }} location / {{ return 404; }} }}"
     )

@@ -423,6 +423,7 @@ def test_a_web_server_that_keeps_the_peer_out_gets_its_lines(
     for remedy in remedies:
         listen = f"listen 192.0.2.1:{port}; listen [2001:db8::1]:{port}; listen {checks.STAND_IN_ADDRESS}:{port};"
         assert (f"server {{ {listen} location" in remedy) == speaks_http
+        assert ("ip_nonlocal_bind=1; systemctl reload nginx" in remedy) == speaks_http
         assert (f"proxy_pass http://unix:{tmp_path}/web.sock;" if speaks_http else "/cluster/peer to the app") in remedy
 
 
