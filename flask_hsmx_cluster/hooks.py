@@ -23,6 +23,7 @@ from sqlalchemy import Engine
 from . import jobs
 from .core import logs
 from .core.i18n.sentence import Sentence, add_translation_keys
+from .core.linux.clock import wait_until
 from .core.redaction import redact_output
 from .core.values import Json
 from .replication.scope.host_app import host_database
@@ -173,7 +174,8 @@ def leave_threads_behind() -> None:
     The loader ends by becoming ``cat``, which waits for the fork's end. The agent and systemd watch its process id.
     """
     jobs.resign()  # at once, because the web server may be starting too
-    _wait_for_threads()
+    # A lock that a thread holds at the fork stays locked for good.
+    wait_until(lambda: threading.active_count() == 1, START_UP_TIMEOUT_S, REAP_EVERY_S)
     sys.stdout.flush()
     sys.stderr.flush()
     waiting, alive = os.pipe()
@@ -188,13 +190,6 @@ def leave_threads_behind() -> None:
     os.close(waiting)
     os.register_at_fork(after_in_child=FileIO(alive, "w").close)
     jobs.resign()  # a thread may have won the election since
-
-
-def _wait_for_threads() -> None:
-    """A lock that a thread holds at the fork stays locked for good."""
-    deadline = time.monotonic() + START_UP_TIMEOUT_S
-    while threading.active_count() > 1 and time.monotonic() < deadline:
-        time.sleep(REAP_EVERY_S)
 
 
 def _list_engines(app: Flask) -> set[Engine]:
