@@ -255,9 +255,8 @@ class Migrator:
 
     @handles(worker_api.EndMigration)
     def end_migration(self, request: worker_api.EndMigration) -> Outcome:
-        self.close_migration_sessions(request)
+        outcome = self.close_migration_sessions(request)
         own = self._replicator.connection()
-        outcome = self._read_outcome(own)
         set_aside.end_migration(own, self._replicator.setup.scope, outcome["changed"])
         with own.transaction():
             [(_, _, term)] = own.execute(_OUTCOME).fetchall()
