@@ -10,12 +10,15 @@ reports as soon as it is up, which would draw the traffic before the routes are 
 from __future__ import annotations
 
 import logging
+import math
 import os
+import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 
 from ..core.decision.model import MAX_RESTART_S
 from ..core.linux import nftables
+from ..core.linux.clock import wait_until
 from ..core.linux.netlink import RequestSocket
 from ..core.linux.ports import Port, read_ports
 from ..core.linux.virtual_mac import device_name
@@ -28,6 +31,9 @@ log = logging.getLogger(__name__)
 TABLE = "hsmx_drain"
 #: The silence outlasts the addresses by this many seconds. Their lease may be renewed once more, and may end late.
 MARGIN_S = 4
+#: The database stays writable for at most this many seconds more, so that accepted web requests can finish.
+REQUEST_TIMEOUT_S = 0.3
+_POLL_INTERVAL_S = 0.005
 _FAMILIES = ("arp", "inet", "netdev")
 #: A request names its sender too, and would turn the neighbour back to this gateway.
 _ARP_CHAIN = """
@@ -96,6 +102,8 @@ class Drain(Participant):
                 self._transition.silenced = True
             except nftables.ToolFailed as error:
                 log.warning("The shared addresses are released without draining: %s", error.message)
+            else:
+                wait_until(lambda: not has_open_request(self._setup.http_port), REQUEST_TIMEOUT_S, _POLL_INTERVAL_S)
 
     def after_passive(self) -> None:
         # An agent that hangs or has died leaves its addresses until they expire.
@@ -119,6 +127,24 @@ class Drain(Participant):
         self._transition.silenced = False
         nftables.run("nft", "-f", "-", stdin="".join(nftables.build_replace_script(TABLE, "", f) for f in _FAMILIES))
         self._addresses = None
+
+
+def has_open_request(http_port: int) -> bool:
+    """Return whether a web server is known to owe the answer to a recent request. An older one may be a long poll."""
+    ports = f"sport = :{http_port} or sport = :80 or sport = :443"
+    options = ("--no-header", "--numeric", "--tcp", "--info", "--oneline")
+    try:
+        listing = nftables.run("ss", *options, "state", "established", ports, timeout_s=REQUEST_TIMEOUT_S)
+    except nftables.ToolFailed:
+        return False
+    return any(map(_awaits_answer, listing.splitlines()))
+
+
+def _awaits_answer(connection: str) -> bool:
+    # Example: "... bytes_sent:512 ... lastsnd:840 lastrcv:12 ...". ss omits each value that is zero.
+    ages_ms = dict(re.findall(r"\blast(snd|rcv):(\d+)", connection))
+    sent_ms = int(ages_ms.get("snd", 0)) if "bytes_sent:" in connection else math.inf
+    return int(ages_ms.get("rcv", 0)) < min(sent_ms, 1000 * REQUEST_TIMEOUT_S)
 
 
 def _read_ports() -> Sequence[Port]:

@@ -135,7 +135,7 @@ class Planner:
         if not has_conntrackd or settings.pppoe or self.conntrack_peer.keeps_former_order:
             return None
         leased = self._cluster.leased_port
-        return ParticipantPlan(DrainSetup(leased.name if leased else ""), needs_proof=False)
+        return ParticipantPlan(DrainSetup(leased.name if leased else "", self._config.http_port), needs_proof=False)
 
     def plan_passive_internet(self, settings: Settings) -> ParticipantPlan | None:
         marker = Path(self._config.state_dir, "passive-internet")

@@ -189,6 +189,7 @@ class DrainSetup:
     """:param leased_port: the port of a DHCP uplink. Its provider must see no MAC but the virtual one."""
 
     leased_port: str = ""
+    http_port: int = 80
 
 
 @dataclass(frozen=True)

@@ -20,9 +20,6 @@ from .namespace import LabError, Namespace
 
 #: Polling interval for connections that are being established, s.
 LOOK_INTERVAL_S = 0.002
-#: Timeouts for connecting and for the answer, s.
-MAX_CONNECT_S = 0.1
-MAX_ANSWER_S = 2.0
 #: Above this many pending sales, new sales start only every 0.1 s. A busy web app that needs 50 ms per sale still
 #: answers this many in time. New sales do not stop, because the pending ones may be waiting for a gateway that has
 #: released the address.
@@ -47,6 +44,9 @@ class Sales:
     """
 
     interval_s = LOOK_INTERVAL_S
+    #: Timeouts for connecting and for the answer, s.
+    connect_timeout_s = 0.1
+    answer_timeout_s = 2.0
 
     def __init__(self, namespace: Namespace, address: str, prefix: str, every_s: float) -> None:
         self._every_s = every_s
@@ -67,7 +67,7 @@ class Sales:
     def turn(self, number: int) -> None:
         now = time.monotonic()
         for sale in list(self._sales):
-            if now - sale.sent > (MAX_ANSWER_S if sale.connected else MAX_CONNECT_S):
+            if now - sale.sent > (self.answer_timeout_s if sale.connected else self.connect_timeout_s):
                 self._forget(sale)
             elif not sale.connected:
                 self._ask(sale)

@@ -1,4 +1,4 @@
-"""When sales were committed. The seller abandons a sale after 2 s, so its answers cannot tell."""
+"""When sales were committed. The seller may abandon a sale, so its answers cannot tell."""
 
 from __future__ import annotations
 

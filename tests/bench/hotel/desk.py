@@ -18,6 +18,8 @@ from sample_app.lab.namespace import Namespace
 
 SOLD = "sold"
 _INTERVAL_S = 0.02
+#: The desk waits this many seconds for an answer. Like a browser, it lets TCP repeat a lost SYN.
+PATIENCE_S = 4.0
 
 
 class Request(NamedTuple):
@@ -48,6 +50,8 @@ class Desk(Watcher):
 
 class _CheckedSales(sales.Sales):
     """Prints each request that has ended. A thread asks the databases, so that a slow one delays no request."""
+
+    connect_timeout_s = answer_timeout_s = PATIENCE_S
 
     def __init__(self, client: str, address: str, prefix: str, *dsns: str) -> None:
         super().__init__(Namespace(client), address, prefix, _INTERVAL_S)
@@ -80,7 +84,7 @@ def _describe_outcome(sale: sales._Sale, ended: float) -> str:
         return SOLD if sales._accepted(sale.answer) else sale.answer[9:12].decode()
     if not sale.connected:
         return "no connection"
-    return "no answer" if ended - sale.sent > sales.MAX_ANSWER_S else "closed"
+    return "no answer" if ended - sale.sent > PATIENCE_S else "closed"
 
 
 if __name__ == "__main__":

@@ -41,6 +41,7 @@ _AFTERMATH_PER_CONNECTION_S = 50e-6
 #: A pause belongs to the failover if it begins at most this long after the new gateway got the address, s.
 _ANNOUNCING_S = 0.1
 _REQUEST_TIMEOUT_S = 30
+_SLOW_S = 2
 #: A packet that was sent this long before the fault may be lost by it, s.
 _UNDER_WAY_S = 0.05
 #: A run begins when both gateways together use less than this share of a core, or after this many seconds.
@@ -109,6 +110,8 @@ class _Reception:
         run.figures["answers"] = longest_gap_ms([sale.ended for sale in sales], at, end)
         run.figures["failed"] = failed.total()
         run.notes += [f"{outcome}: {count} requests" for outcome, count in failed.items()]
+        if slow := sum(sale.ended - sale.sent > _SLOW_S for sale in sales):
+            run.notes.append(f"{slow} sales took over {_SLOW_S} s")
         if self._dsns:
             run.figures["alone"] = sum(sale.is_alone for sale in sales)
         run.figures["sales_lost"] = sum(sale.name not in commits for sale in sales)
@@ -186,7 +189,7 @@ def measure(hotel: Hotel, active: Gateway, case: str, number: int, run: Run) -> 
         steps = sorted((step for step in steps if at <= step.at <= end), key=lambda step: step.at)
         run.steps = [(round((step.at - at) * 1000, 1), step.who, step.what) for step in steps]
     if not passive.holds(lab.virtual_ip):
-        raise LabError("the role did not stay on the other gateway")
+        raise LabError("the role did not stay on the other gateway:\n" + passive.log("agent")[-3000:])
     with ThreadPoolExecutor(1) as beside:
         connections_lost = beside.submit(hotel.crowd.count_lost, passive)
         run.figures |= reception.count_losses(passive) if reception else {}
