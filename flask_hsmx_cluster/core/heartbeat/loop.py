@@ -278,7 +278,8 @@ class HeartbeatLoop:
         keeps_role = sells or not (peer is None or peer.listening or newest.can_peer_serve())
         return Standing(
             is_strict=True,
-            served_in_step=newest.served is Position.SERVED,
+            # After a planned handover, the peer's commits wait at once, which clears ``served`` before any comparison.
+            served_in_step=newest.served is Position.SERVED or newest.has_delivered,
             served_alone=newest.served in (Position.ALONE, Position.OVERRULING),
             sells=sells,
             keeps_role=keeps_role,

@@ -6,6 +6,7 @@ A story says how a gateway starts, and then what happens to it. Its end names wh
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -26,6 +27,7 @@ from flask_hsmx_cluster.core.decision.model import (
     Term,
     Timing,
 )
+from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
 from tests.tools.guarantees.cores import MAC, NOW, STRANGE_MAC, A, make_heartbeat, make_plan
 
 
@@ -302,3 +304,12 @@ STORIES = {
 def test_story_has_its_end(story, end):
     holds = tell(story)
     assert [name if holds[name] else f"-{name}" for name in end.replace("-", "").split()] == end.split()
+
+
+@pytest.mark.parametrize(("grant", "is_in_step"), [("grants", True), ("grants undelivered", False)])
+def test_delivered_handover_is_remembered_when_the_peers_first_commits_wait(grant, is_in_step):
+    core = start(["ALONE"])
+    for step in ("claims", "hears BEHIND", grant, "hears ACTIVE SERVED synchronous", "finds no_result"):
+        happen(core, *step.split())
+    loop = SimpleNamespace(_runtime=SimpleNamespace(core=core))
+    assert HeartbeatLoop.read_standing(loop).served_in_step is is_in_step
