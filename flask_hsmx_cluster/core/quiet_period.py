@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import threading
+import time
 
 from .linux.clock import boot_time_s
 
 #: A quiet period ends by itself after this many seconds.
 MAX_QUIET_S = 0.1
+#: At a planned failover, ordinary jobs leave this many seconds to the first sales and the streams that they wait for.
+FIRST_SALES_S = 0.35
 
 
 class QuietPeriod:
@@ -15,11 +18,14 @@ class QuietPeriod:
 
     def __init__(self) -> None:
         self._ended = threading.Event()
-        self._deadline = 0.0
+        self._deadline = self._jobs_start_at = 0.0
 
     def begin(self) -> None:
         self._ended.clear()
         self._deadline = boot_time_s() + MAX_QUIET_S
+
+    def defer_jobs(self) -> None:
+        self._jobs_start_at = boot_time_s() + FIRST_SALES_S
 
     def end(self) -> None:
         self._ended.set()
@@ -27,3 +33,8 @@ class QuietPeriod:
     def wait(self) -> None:
         if (left_s := self._deadline - boot_time_s()) > 0:
             self._ended.wait(left_s)
+
+    def wait_for_job(self) -> None:
+        self.wait()
+        if (left_s := self._jobs_start_at - boot_time_s()) > 0:
+            time.sleep(left_s)

@@ -421,6 +421,8 @@ class NodeRuntime:
                     self.writer.submit_with_retry("failed_takeover", write)
                 case events.PromoteData():
                     self.writer.quiet_period.begin()
+                    if effect.synchronous:
+                        self.writer.quiet_period.defer_jobs()
                     if not self.database.promote(effect.term, self.core.plan.timing.lease_s, effect.synchronous):
                         self.dispatch(
                             events.DatabasePromoted(effect.term, False, Sentence("the replicator is not running"))
@@ -429,6 +431,8 @@ class NodeRuntime:
                     if not self.database.extend_lease(effect.term, effect.lease_s):
                         self.dispatch(events.WriteLeaseExtended(False))
                 case events.YieldData():
+                    if effect.bulk:
+                        self.writer.quiet_period.defer_jobs()
                     if not self.database.stop_writes(effect.bulk, effect.search):
                         self.dispatch(events.DatabaseWritesStopped(False, Sentence("the replicator is not running")))
                 case events.DemoteData():

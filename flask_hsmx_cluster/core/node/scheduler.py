@@ -178,7 +178,7 @@ class Jobs:
         self._scheduler.modify_job(state.name, next_run_time=datetime.now(UTC) + timedelta(seconds=delay_s))
 
     def _run_after_quiet_period(self, state: JobState) -> None:
-        self._quiet_period.wait()
+        self._quiet_period.wait_for_job()
         self._run(state)
 
     def _run(self, state: JobState) -> None:
