@@ -49,8 +49,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 #: Events fetched per request.
 EVENTS_AT_ONCE = 100
-#: Up to 0.5.0, a renamed blueprint that came before ``init_app`` got no prefix. This registration keeps those URLs.
-_AT_ROOT = "hsmx_cluster_at_root"
 
 _Arguments = ParamSpec("_Arguments")
 _Result = TypeVar("_Result")
@@ -65,8 +63,6 @@ class _State(AppState):
     get_role: Callable[[], Role]
     #: True if the blueprint's registration has set the app up. ``init_app`` may still follow.
     is_implicit: bool = False
-    #: The options of that registration, if they had no prefix.
-    unprefixed: dict[str, Any] | None = None
 
     @property
     def hooks(self) -> list[Registered]:
@@ -153,8 +149,6 @@ class HSMXCluster:
         self._attach(app, app_state)
         if self._register_blueprint and app.blueprints.get(self.blueprint.name) is not self.blueprint:
             app.register_blueprint(self.blueprint, url_prefix=app_state.config.url_prefix)
-            if former and former.unprefixed:
-                app.register_blueprint(self.blueprint, **{**former.unprefixed, "name": _AT_ROOT})
 
     def _set_up_for_blueprint(self, app: Flask, options: dict[str, Any]) -> None:
         """Set up an app that registers the blueprint without having called :meth:`init_app`."""
@@ -174,10 +168,9 @@ class HSMXCluster:
             # A renamed or nested blueprint may come before an init_app that brings what is missing.
             log.warning("The cluster's pages wait for init_app. %s %s", error.message, error.remedy)
             return
-        if options.get("url_prefix") is None and self.blueprint.url_prefix is None:
-            app_state = replace(app_state, unprefixed=dict(options))
-            options["url_prefix"] = app_state.config.url_prefix
         self._attach(app, replace(app_state, is_implicit=True))
+        if options.get("url_prefix") is None and not is_renamed:
+            options["url_prefix"] = app_state.config.url_prefix
 
     def _build_state(
         self,
@@ -453,7 +446,7 @@ def _serialise_services(app_state: _State, hook_runner: Sequence[str] | None) ->
 
 def _find_endpoint_path(view: str) -> str:
     """Return the URL path of a peer endpoint, wherever the host has put the blueprint."""
-    for endpoint, function in sorted(current_app.view_functions.items(), key=lambda item: _AT_ROOT not in item[0]):
+    for endpoint, function in current_app.view_functions.items():
         if getattr(function, "hsmx_relay", None) == view:
             # url_for needs a request, which TRUSTED_HOSTS or the host's hooks might reject.
             urls = current_app.url_map.bind("localhost", current_app.config["APPLICATION_ROOT"])

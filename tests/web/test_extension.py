@@ -235,7 +235,7 @@ def bare_app(tmp_path: Path) -> Flask:
 
 @pytest.mark.parametrize(
     ("key", "options", "prefix"),
-    [(None, {}, PREFIX), ("/ha", {}, "/ha"), ("/ha", {"name": "ha"}, "/ha"), ("/ha", {"url_prefix": "/own"}, "/own")],
+    [(None, {}, PREFIX), ("/ha", {}, "/ha"), ("/ha", {"url_prefix": "/own"}, "/own")],
 )
 def test_registering_the_blueprint_sets_the_app_up(bare_app: Flask, key: Any, options: Any, prefix: str) -> None:
     bare_app.config[ConfigVars.URL_PREFIX] = key
@@ -345,13 +345,9 @@ def test_operator_action_sends_the_matching_flask_signal(client: Any, app: Flask
     assert heard == [(app, revision + 1)]
 
 
-@pytest.mark.parametrize("is_nested", [False, True])
-def test_a_renamed_blueprint_before_init_app_keeps_its_released_urls(bare_app: Flask, is_nested: bool) -> None:
-    cluster = HSMXCluster(permission=lambda action: False)
-    admin = Blueprint("admin", __name__)
-    (admin if is_nested else bare_app).register_blueprint(cluster.blueprint, name="ha")
-    bare_app.register_blueprint(admin)
+def test_a_renamed_blueprint_gets_no_default_prefix(bare_app: Flask) -> None:
+    cluster = HSMXCluster(allow_unprotected=True)
+    bare_app.register_blueprint(cluster.blueprint, name="ha")
     cluster.init_app(bare_app)
-    assert [bare_app.test_client().get(path).status_code for path in ("/", f"{PREFIX}/")] == [403, 403]
-    with bare_app.app_context():
-        assert cluster.agent_config().peer_path == "/peer"
+    paths = {rule.endpoint: rule.rule for rule in bare_app.url_map.iter_rules()}
+    assert (paths["ha.index"], paths["hsmx_cluster.index"]) == ("/", f"{PREFIX}/")
