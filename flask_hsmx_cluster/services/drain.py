@@ -18,13 +18,14 @@ from contextlib import closing, suppress
 
 from ..core.decision.model import MAX_RESTART_S
 from ..core.linux import nftables
-from ..core.linux.clock import wait_until
+from ..core.linux.clock import boot_time_s, wait_until
 from ..core.linux.netlink import RequestSocket
 from ..core.linux.ports import Port, read_ports
 from ..core.linux.virtual_mac import device_name
 from ..core.values import Address, read
 from .conntrack_nat import read_local_addresses
 from .interface import Participant, Stage, Transition
+from .orchestrator import LAST_WAIT_S
 from .worker_api import DRAIN, DrainSetup
 
 log = logging.getLogger(__name__)
@@ -34,6 +35,7 @@ MARGIN_S = 4
 #: The database stays writable for at most this many seconds more, so that accepted web requests can finish.
 REQUEST_TIMEOUT_S = 0.3
 _POLL_INTERVAL_S = 0.005
+_LIST_TIMEOUT_S = 0.1
 _FAMILIES = ("arp", "inet", "netdev")
 #: A request names its sender too, and would turn the neighbour back to this gateway.
 _ARP_CHAIN = """
@@ -95,6 +97,7 @@ class Drain(Participant):
     def before_passive(self) -> None:
         self._transition.silenced = False
         if self._transition.drains:
+            deadline = min(boot_time_s() + REQUEST_TIMEOUT_S, self._transition.at + LAST_WAIT_S)
             ports = _read_ports()
             self._addresses = leases = _list_short_leases(ports)
             try:
@@ -102,8 +105,8 @@ class Drain(Participant):
                 self._transition.silenced = True
             except nftables.ToolFailed as error:
                 log.warning("The shared addresses are released without draining: %s", error.message)
-            else:
-                wait_until(lambda: not has_open_request(self._setup.http_port), REQUEST_TIMEOUT_S, _POLL_INTERVAL_S)
+            if self._transition.silenced and (left_s := deadline - boot_time_s()) > 0:
+                wait_until(lambda: not has_open_request(self._setup.http_port), left_s, _POLL_INTERVAL_S)
 
     def after_passive(self) -> None:
         # An agent that hangs or has died leaves its addresses until they expire.
@@ -134,7 +137,7 @@ def has_open_request(http_port: int) -> bool:
     ports = f"sport = :{http_port} or sport = :80 or sport = :443"
     options = ("--no-header", "--numeric", "--tcp", "--info", "--oneline")
     try:
-        listing = nftables.run("ss", *options, "state", "established", ports, timeout_s=REQUEST_TIMEOUT_S)
+        listing = nftables.run("ss", *options, "state", "established", ports, timeout_s=_LIST_TIMEOUT_S)
     except nftables.ToolFailed:
         return False
     return any(map(_awaits_answer, listing.splitlines()))

@@ -49,6 +49,20 @@ def test_event_is_stored_after_the_quiet_period_with_the_time_when_it_happened(e
     writer.close()
 
 
+def test_planned_failover_defers_jobs_but_no_event(monkeypatch):
+    sleeps = []
+    monkeypatch.setattr(quiet_period, "boot_time_s", lambda: 0.0)
+    monkeypatch.setattr(quiet_period, "time", SimpleNamespace(sleep=sleeps.append))
+    period = quiet_period.QuietPeriod()
+    period.wait_for_job()
+    period.defer_jobs()
+    period.end()
+    period.wait()
+    assert sleeps == []
+    period.wait_for_job()
+    assert sleeps == [quiet_period.FIRST_SALES_S]
+
+
 def test_quiet_period_ends_by_itself():
     period = quiet_period.QuietPeriod()
     period.begin()

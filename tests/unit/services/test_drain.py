@@ -1,0 +1,56 @@
+"""A draining gateway lets accepted web requests finish before its database refuses writes."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from flask_hsmx_cluster.core.linux import clock, nftables
+from flask_hsmx_cluster.services import drain
+from flask_hsmx_cluster.services.interface import Transition
+from flask_hsmx_cluster.services.orchestrator import LAST_WAIT_S
+
+CONNECTION = "0 0 10.0.0.1:80 10.0.0.50:40000 cubic wscale:7,7 rto:204 cwnd:10 "
+OPEN = CONNECTION + "bytes_received:310 lastsnd:24 lastrcv:24 lastack:24"
+
+
+@pytest.mark.parametrize(
+    ("details", "is_open"),
+    [
+        pytest.param("segs_in:2", True, id="just connected"),
+        pytest.param("bytes_received:310 lastsnd:24 lastrcv:24", True, id="first request"),
+        pytest.param("bytes_sent:512 bytes_received:620 lastsnd:4000", True, id="next request"),
+        pytest.param("bytes_sent:512 bytes_received:310 lastrcv:24", False, id="answered"),
+        pytest.param("bytes_sent:512 bytes_received:310 lastsnd:8 lastrcv:8", False, id="answered at once"),
+        pytest.param("bytes_received:310 lastsnd:9000 lastrcv:9000", False, id="long poll"),
+    ],
+)
+def test_only_a_recent_request_without_an_answer_is_open(monkeypatch, details, is_open):
+    monkeypatch.setattr(nftables, "run", lambda *_argv, **_options: CONNECTION + details)
+    assert drain.has_open_request(80) is is_open
+
+
+def fail(_now):
+    raise nftables.ToolFailed("ss is not installed.")
+
+
+@pytest.mark.parametrize(
+    ("list_connections", "begins_at", "ends_at"),
+    [
+        pytest.param(lambda _now: "", 0, 0, id="idle"),
+        pytest.param(lambda now: OPEN if now < 0.1 else "", 0, 0.1, id="one sale"),
+        pytest.param(lambda _now: OPEN, 0, drain.REQUEST_TIMEOUT_S, id="always busy"),
+        pytest.param(lambda _now: OPEN, 0.6, LAST_WAIT_S, id="after slow hooks"),
+        pytest.param(fail, 0, 0, id="no listing"),
+    ],
+)
+def test_handover_waits_for_open_requests_within_its_time(monkeypatch, list_connections, begins_at, ends_at):
+    passed = [begins_at]
+    for module in (clock, drain):
+        monkeypatch.setattr(module, "boot_time_s", lambda: sum(passed))
+    monkeypatch.setattr(clock, "time", SimpleNamespace(sleep=passed.append))
+    monkeypatch.setattr(drain, "_read_ports", list)
+    monkeypatch.setattr(nftables, "run", lambda tool, *_, **__: list_connections(sum(passed)) if tool == "ss" else "")
+    transition = Transition(drains=True)
+    drain.Drain(transition).before_passive()
+    assert transition.silenced
+    assert sum(passed) == pytest.approx(ends_at, abs=0.01)
