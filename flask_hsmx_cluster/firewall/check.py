@@ -128,13 +128,14 @@ class _UnsupportedRule(Exception):
     """The rule cannot be evaluated."""
 
 
-def allowed(listing: Any) -> list[Allowed]:
+def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
     """Extract the accept rules from ``nft -j list ruleset``.
 
     Only rules that accept new connections by interface, source, protocol and port are understood. Rules with other
     matches or with verdict maps are skipped, and so are the cluster's own tables.
 
     :param listing: the parsed JSON; any shape is tolerated.
+    :param but: names of more tables to skip.
     """
     other_chains = {
         (chain.get("family"), chain.get("table"), chain.get("name"))
@@ -146,7 +147,9 @@ def allowed(listing: Any) -> list[Allowed]:
         for item in _list_nft_objects_of_kind(listing, "set")
     }
     accept_rules: list[Allowed] = []
-    rules = [rule for rule in _list_nft_objects_of_kind(listing, "rule") if rule.get("table") not in OWN_TABLES]
+    rules = [
+        rule for rule in _list_nft_objects_of_kind(listing, "rule") if rule.get("table") not in (*OWN_TABLES, *but)
+    ]
     for rule in rules[:MAX_RULES]:
         place = (rule.get("family"), rule.get("table"), rule.get("chain"))
         if place in other_chains or rule.get("family") not in ("ip", "ip6", "inet"):

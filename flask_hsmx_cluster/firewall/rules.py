@@ -60,6 +60,11 @@ class Service:
     def as_dict(self) -> ServiceJson:
         return {"use": str(self.use), "protocol": self.protocol, "port": self.port}
 
+    @property
+    def only_peer(self) -> bool:
+        """Whether only the peer needs the port. That is false for the web app and for ssh, which people use too."""
+        return self.use not in (Use.SETTINGS, Use.SSH)
+
 
 @dataclass(frozen=True)
 class Peer:
@@ -213,5 +218,5 @@ def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
 
 
 def closes(service: Service) -> bool:
-    """Return whether the agent's table covers a port. People use the web app and ssh, and conntrackd has a table."""
-    return service.use not in (Use.SETTINGS, Use.SSH, Use.CONNECTIONS)
+    """Return whether the agent's table covers a port. conntrackd has a separate table."""
+    return service.only_peer and service.use is not Use.CONNECTIONS

@@ -256,6 +256,7 @@ def test_nftables_parser_skips_non_input_chains_and_the_clusters_tables(nft: Cal
     assert [item.where for item in check.allowed(listing)] == [
         "the nftables rule in table inet hsmx_portal, chain input"
     ]
+    assert check.allowed(listing, but=["hsmx_portal"]) == []
     assert not check.closes(listing)
 
 
