@@ -12,13 +12,15 @@ from contextlib import suppress
 from ..core.linux.clock import boot_time_s
 from ..core.values import read
 from ..services.interface import Participant, Stage, Transition
-from ..services.orchestrator import LAST_WAIT_S
+from ..services.orchestrator import BEFORE_STAGE_TIMEOUT_S
 from .worker_api import FILE_SYNC, FileSyncSetup
 
 #: The timeout of one role change step, in seconds. It is shorter than the orchestrator's own timeout.
 STEP_TIMEOUT_S = 0.45
 #: Activation waits only this many seconds for copying to stop, because guests are offline meanwhile.
 ACTIVATION_TIMEOUT_S = 0.1
+#: This many seconds of a handover are reserved for conntrackd, whose step comes later.
+CONNTRACK_RESERVE_S = 0.25
 
 
 class FileSync(Participant):
@@ -43,7 +45,7 @@ class FileSync(Participant):
 
     def before_passive(self) -> None:
         """Wait for the last writes of the stopped services to reach the peer."""
-        left_s = self._transition.at + LAST_WAIT_S - boot_time_s()
+        left_s = self._transition.at + BEFORE_STAGE_TIMEOUT_S - CONNTRACK_RESERVE_S - boot_time_s()
         self._request_step(b"before_passive", max(0.0, min(STEP_TIMEOUT_S, left_s)))
 
     def after_active(self) -> None:

@@ -13,19 +13,19 @@ import logging
 import math
 import os
 import re
+import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 
 from ..core.decision.model import MAX_RESTART_S
 from ..core.linux import nftables
-from ..core.linux.clock import boot_time_s, wait_until
+from ..core.linux.clock import boot_time_s
 from ..core.linux.netlink import RequestSocket
 from ..core.linux.ports import Port, read_ports
 from ..core.linux.virtual_mac import device_name
 from ..core.values import Address, read
 from .conntrack_nat import read_local_addresses
 from .interface import Participant, Stage, Transition
-from .orchestrator import LAST_WAIT_S
 from .worker_api import DRAIN, DrainSetup
 
 log = logging.getLogger(__name__)
@@ -34,6 +34,8 @@ TABLE = "hsmx_drain"
 MARGIN_S = 4
 #: The database stays writable for at most this many seconds more, so that accepted web requests can finish.
 REQUEST_TIMEOUT_S = 0.3
+#: That wait ends at most this many seconds into the handover, because the requests' files need time too.
+LAST_WAIT_S = 0.5
 _POLL_INTERVAL_S = 0.005
 _LIST_TIMEOUT_S = 0.1
 _FAMILIES = ("arp", "inet", "netdev")
@@ -78,7 +80,7 @@ class Drain(Participant):
     """Keeps the kernel from naming a shared address or a virtual MAC to its neighbours."""
 
     name = DRAIN
-    order = 25
+    order = 45  # a handover then waits for the files of the last requests
 
     def __init__(self, transition: Transition) -> None:
         self._transition = transition
@@ -105,8 +107,8 @@ class Drain(Participant):
                 self._transition.silenced = True
             except nftables.ToolFailed as error:
                 log.warning("The shared addresses are released without draining: %s", error.message)
-            if self._transition.silenced and (left_s := deadline - boot_time_s()) > 0:
-                wait_until(lambda: not has_open_request(self._setup.http_port), left_s, _POLL_INTERVAL_S)
+            else:
+                _await_answers(self._setup.http_port, deadline)
 
     def after_passive(self) -> None:
         # An agent that hangs or has died leaves its addresses until they expire.
@@ -132,19 +134,27 @@ class Drain(Participant):
         self._addresses = None
 
 
-def has_open_request(http_port: int) -> bool:
-    """Return whether a web server is known to owe the answer to a recent request. An older one may be a long poll."""
+def _await_answers(http_port: int, deadline: float) -> None:
+    """Wait for the requests that are open now. A kept-alive connection could bring new ones for ever."""
+    requests = list_open_requests(http_port) if boot_time_s() < deadline else set()
+    while requests and boot_time_s() < deadline:
+        time.sleep(_POLL_INTERVAL_S)
+        requests &= list_open_requests(http_port)
+
+
+def list_open_requests(http_port: int) -> set[str]:
+    """Return the clients whose recent web request is known to lack its answer. An older one may be a long poll."""
     ports = f"sport = :{http_port} or sport = :80 or sport = :443"
     options = ("--no-header", "--numeric", "--tcp", "--info", "--oneline")
     try:
         listing = nftables.run("ss", *options, "state", "established", ports, timeout_s=_LIST_TIMEOUT_S)
     except nftables.ToolFailed:
-        return False
-    return any(map(_awaits_answer, listing.splitlines()))
+        return set()
+    return {connection.split()[3] for connection in listing.splitlines() if _awaits_answer(connection)}
 
 
 def _awaits_answer(connection: str) -> bool:
-    # Example: "... bytes_sent:512 ... lastsnd:840 lastrcv:12 ...". ss omits each value that is zero.
+    # Example: "0 0 10.0.0.1:80 10.0.0.50:40000 bytes_sent:512 lastsnd:840 lastrcv:12". ss omits a named zero.
     ages_ms = dict(re.findall(r"\blast(snd|rcv):(\d+)", connection))
     sent_ms = int(ages_ms.get("snd", 0)) if "bytes_sent:" in connection else math.inf
     return int(ages_ms.get("rcv", 0)) < min(sent_ms, 1000 * REQUEST_TIMEOUT_S)

@@ -19,8 +19,6 @@ log = logging.getLogger(__name__)
 #: Without these limits, a hanging hook could leave services running on both gateways.
 BEFORE_STAGE_TIMEOUT_S = 1.0
 BEFORE_STEP_TIMEOUT_S = 0.5
-#: A step that merely waits ends this many seconds into its stage. The rest is for the drain's rules and conntrackd.
-LAST_WAIT_S = 0.75
 #: In the ``after_*`` stages, the next participant starts after this many seconds even if the previous one is busy.
 AFTER_STEP_TIMEOUT_S = 60.0
 TICK_INTERVAL_S = 0.5

@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.core.linux import clock, nftables
+from flask_hsmx_cluster.core.linux import nftables
+from flask_hsmx_cluster.files.participant import FileSync
 from flask_hsmx_cluster.services import drain
 from flask_hsmx_cluster.services.interface import Transition
-from flask_hsmx_cluster.services.orchestrator import LAST_WAIT_S
 
 CONNECTION = "0 0 10.0.0.1:80 10.0.0.50:40000 cubic wscale:7,7 rto:204 cwnd:10 "
 OPEN = CONNECTION + "bytes_received:310 lastsnd:24 lastrcv:24 lastack:24"
@@ -26,7 +26,11 @@ OPEN = CONNECTION + "bytes_received:310 lastsnd:24 lastrcv:24 lastack:24"
 )
 def test_only_a_recent_request_without_an_answer_is_open(monkeypatch, details, is_open):
     monkeypatch.setattr(nftables, "run", lambda *_argv, **_options: CONNECTION + details)
-    assert drain.has_open_request(80) is is_open
+    assert drain.list_open_requests(80) == ({"10.0.0.50:40000"} if is_open else set())
+
+
+def test_files_are_awaited_after_the_last_request():
+    assert drain.Drain.order > FileSync.order  # a handover goes from the highest to the lowest
 
 
 def fail(_now):
@@ -38,16 +42,16 @@ def fail(_now):
     [
         pytest.param(lambda _now: "", 0, 0, id="idle"),
         pytest.param(lambda now: OPEN if now < 0.1 else "", 0, 0.1, id="one sale"),
-        pytest.param(lambda _now: OPEN, 0, drain.REQUEST_TIMEOUT_S, id="always busy"),
-        pytest.param(lambda _now: OPEN, 0.6, LAST_WAIT_S, id="after slow hooks"),
+        pytest.param(lambda _now: OPEN, 0, drain.REQUEST_TIMEOUT_S, id="hung app"),
+        pytest.param(lambda _now: OPEN, 0.4, drain.LAST_WAIT_S, id="after slow hooks"),
+        pytest.param(lambda now: OPEN if now < 0.1 else OPEN.replace("40000", "40001"), 0, 0.1, id="later request"),
         pytest.param(fail, 0, 0, id="no listing"),
     ],
 )
 def test_handover_waits_for_open_requests_within_its_time(monkeypatch, list_connections, begins_at, ends_at):
     passed = [begins_at]
-    for module in (clock, drain):
-        monkeypatch.setattr(module, "boot_time_s", lambda: sum(passed))
-    monkeypatch.setattr(clock, "time", SimpleNamespace(sleep=passed.append))
+    monkeypatch.setattr(drain, "boot_time_s", lambda: sum(passed))
+    monkeypatch.setattr(drain, "time", SimpleNamespace(sleep=passed.append))
     monkeypatch.setattr(drain, "_read_ports", list)
     monkeypatch.setattr(nftables, "run", lambda tool, *_, **__: list_connections(sum(passed)) if tool == "ss" else "")
     transition = Transition(drains=True)
