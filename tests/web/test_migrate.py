@@ -125,15 +125,13 @@ def test_script_or_app_is_sought_in_both_directories(
 
 
 @pytest.mark.skipif(not shutil.which("make"), reason="make is not installed")
-@pytest.mark.parametrize("line", ["make migrate", "make", "make -f Makefile migrate", "sh -c 'make migrate'"])
-def test_make_is_asked_for_its_target_and_runs_no_recipe(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str
-) -> None:
+@pytest.mark.parametrize("line", ["make migrate", "make"])
+def test_makefile_is_sought_and_no_recipe_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str) -> None:
     monkeypatch.chdir(tmp_path)
     (release := tmp_path / "release").mkdir()
-    with pytest.raises(RequestRefused, match=f"cannot work in {release}: No "):
+    with pytest.raises(RequestRefused, match=f"cannot work in {release}: Makefile was not found"):
         choose_directory(shlex.split(line), {"env": {}}, str(release))
-    (release / "Makefile").write_text("migrate:\n\ttouch migrated\n")
+    (release / "Makefile").write_text("migrate:\n\t+touch migrated\n")
     assert choose_directory(shlex.split(line), {"env": {}}, str(release)) == str(release)
     assert not (release / "migrated").exists()
 
@@ -143,6 +141,14 @@ def test_alembic_is_asked_whether_it_finds_its_migrations(tmp_path: Path, monkey
     (tmp_path / "alembic.ini").write_text("[alembic]\nscript_location = history\n")
     with pytest.raises(RequestRefused, match=f"cannot work in {tmp_path}: Path doesn't exist"):
         choose_directory([sys.executable, "-m", "alembic", "upgrade", "head"], {"env": {}}, "")
+
+
+def test_plain_shell_command_is_asked_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    (flask := tmp_path / "flask").write_text('#!/bin/sh\necho "Could not locate a Flask application for $2"; exit 1')
+    flask.chmod(0o755)
+    with pytest.raises(RequestRefused, match="for heads"):
+        choose_directory(["sh", "-c", "./flask db upgrade"], {"env": {}}, "")
 
 
 def test_app_that_fails_on_the_old_schema_is_migrated_where_its_migrations_are(

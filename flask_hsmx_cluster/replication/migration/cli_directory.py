@@ -15,12 +15,13 @@ from ...errors import RequestRefused, cause_of
 
 #: How long the app may take to list its migrations, in seconds.
 LIST_TIMEOUT_S: Final = 30.0
-#: What Flask, Alembic and make say if they cannot find their files. Any other failure may be the old schema's.
+#: What Flask and Alembic say if they cannot find their files. Any other failure may be the old schema's.
 _NOT_FOUND: Final = re.compile(
     r"(?:Could not locate a Flask|Error: Could not import|No such command 'db'|Path doesn't exist|No config file"
-    r"|No 'script_location'|(?<=make: \*\*\* )No (?:rule to make target '[^']*'(?=\.)|targets)).*?(?=\.?$|\. )",
+    r"|No 'script_location').*?(?=\.?$|\. )",
     re.MULTILINE,
 )
+_MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
 _INTERPRETER: Final = re.compile(r"python[\d.]*|sh|bash|dash")
 #: Example: "sh -c 'flask db upgrade'". A second command might change something.
 _PLAIN_SHELL_COMMAND: Final = re.compile(r"(?:sh|bash|dash) -\w*c '([\w./][\w./:= -]*)'")
@@ -71,9 +72,12 @@ def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | Non
         is_on_path = "/" not in program[1] and shutil.which(program[1], os.F_OK, account["env"].get("PATH"))  # for bash
         if not is_on_path and not os.path.exists(os.path.join(account["cwd"] or "", program[1])):
             return f"{program[1]} was not found"
+    is_plain_make = os.path.basename(program[0]) == "make" and not any(word.startswith("-") for word in program)
+    if is_plain_make and not any(os.path.exists(os.path.join(account["cwd"] or "", name)) for name in _MAKEFILES):
+        return "Makefile was not found"  # make itself is not asked, because even --question runs some recipes
     if not (listing := _build_listing_command(program)):
         return None
-    account = {**account, "env": account["env"] | _READ_ONLY | {"LANGUAGE": "en"}}
+    account = {**account, "env": account["env"] | _READ_ONLY}
     try:
         done = subprocess.run(listing, input=b"", capture_output=True, timeout=LIST_TIMEOUT_S, check=False, **account)
     except subprocess.TimeoutExpired:
@@ -85,10 +89,8 @@ def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | Non
 
 
 def _build_listing_command(program: Sequence[str]) -> list[str] | None:
-    """Return the command that only looks for a program's migrations, routes or target. A script has none."""
+    """Return the command that only looks for a program's migrations or routes. A script has none."""
     name = os.path.basename(program[0])
-    if name in ("make", "gmake"):
-        return [program[0], "--question", *program[1:]]
     if plain := _PLAIN_SHELL_COMMAND.fullmatch(shlex.join([name, *program[1:]])):
         listing = _build_listing_command(plain[1].split())
         return listing and [*program[:2], shlex.join(listing)]
