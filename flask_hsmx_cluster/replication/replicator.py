@@ -419,8 +419,8 @@ class Replicator:
             self._sequences.refreshed(self.connection()).publish_positions(self.connection())
         with self._promoter_lock:
             last_write = self._wait_for_confirmation(until - time.monotonic(), request.bulk)
-        self._turnaround.on_delivered(last_write if request.bulk else None)
-        return {"orderly": self._writes_drained, "confirmed": last_write is not None}
+        reverses = self._turnaround.on_delivered(last_write if request.bulk else None)
+        return {"orderly": self._writes_drained, "confirmed": last_write is not None, "reverses_streams": reverses}
 
     @handles(worker_api.PrepareTurnaround)
     def prepare_turnaround(self, request: worker_api.PrepareTurnaround) -> None:

@@ -83,11 +83,15 @@ class Turnaround:
             self._thread.start()
         wait_until(lambda: self._is_prepared or not self._thread.is_alive(), timeout_s, LOCK_POLL_INTERVAL_S)
 
-    def on_delivered(self, last_write: int | None) -> None:
-        """Note the WAL position up to which the peer has applied all streams, after writes have stopped."""
+    def on_delivered(self, last_write: int | None) -> bool:
+        """Note the WAL position up to which the peer has applied all streams, after writes have stopped.
+
+        :return: whether the streams are about to be reversed.
+        """
         # Only a session from before shows that the peer has not crashed since, and lost unflushed bulk rows.
         if self._is_prepared and not self._decided.is_set():
             self._last_write = last_write
+        return self._last_write is not None and self._thread.is_alive()
 
     def on_demoted(self) -> None:
         self._decided.set()

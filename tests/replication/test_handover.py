@@ -28,7 +28,8 @@ def test_bulk_write_and_open_transaction_do_not_hold_up_a_handover(form: Form, s
     wait_until(lambda: b.sql("TABLE log"))
     with a.connect(autocommit=True) as paying:
         paying.execute("BEGIN; INSERT INTO guest VALUES (2)")
-        assert a.ask("yield", patience_s=0, within_s=8, bulk=True) == {"orderly": False, "confirmed": True}
+        stopped = a.ask("yield", patience_s=0, within_s=8, bulk=True)
+        assert stopped == {"orderly": False, "confirmed": True, "reverses_streams": False}
         with pytest.raises(psycopg.OperationalError):
             paying.execute("COMMIT")
     assert bool(commit_mode.read_configured_standby_name(a.replicator.connection())) is synchronous

@@ -74,7 +74,8 @@ def truncate(gateway: Gateway) -> None:
 
 
 def call_off(gateway: Gateway) -> None:
-    assert gateway.ask("yield", patience_s=5, within_s=30, bulk=True) == {"orderly": True, "confirmed": True}
+    stopped = gateway.ask("yield", patience_s=5, within_s=30, bulk=True)
+    assert stopped == {"orderly": True, "confirmed": True, "reverses_streams": True}
     gateway.ask("promote", term=1, until_s=boot_time_s() + 3600)
 
 

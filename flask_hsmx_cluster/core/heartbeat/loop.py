@@ -278,8 +278,7 @@ class HeartbeatLoop:
         keeps_role = sells or not (peer is None or peer.listening or newest.can_peer_serve())
         return Standing(
             is_strict=True,
-            # After a planned handover, the peer's commits wait at once, which clears ``served`` before any comparison.
-            served_in_step=newest.served is Position.SERVED or newest.has_delivered,
+            served_in_step=newest.served is Position.SERVED or (runtime.released_in_step and newest.has_delivered),
             served_alone=newest.served in (Position.ALONE, Position.OVERRULING),
             sells=sells,
             keeps_role=keeps_role,

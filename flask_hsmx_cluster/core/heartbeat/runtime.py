@@ -22,6 +22,7 @@ from ..decision.model import (
     HandoverReason,
     Heartbeat,
     MessageType,
+    Position,
     Role,
     Term,
 )
@@ -167,6 +168,8 @@ class NodeRuntime:
         self.enslaved: dict[str, str] = {}
         self.with_carrier: set[str] = set()
         self.forwards = False  #: the kernel forwards, as :mod:`.reachability` found; sent in heartbeats
+        #: The last handover delivered every row. The core forgets that as soon as the peer's commits wait.
+        self.released_in_step = False
         self._renewal_error = ""
         self._reference_at = boot_time_s()  # references count as reached until they have been probed
         self.references_unprobed = False
@@ -431,8 +434,6 @@ class NodeRuntime:
                     if not self.database.extend_lease(effect.term, effect.lease_s):
                         self.dispatch(events.WriteLeaseExtended(False))
                 case events.YieldData():
-                    if effect.bulk:
-                        self.writer.quiet_period.defer_jobs()
                     if not self.database.stop_writes(effect.bulk, effect.search):
                         self.dispatch(events.DatabaseWritesStopped(False, Sentence("the replicator is not running")))
                 case events.DemoteData():
@@ -537,6 +538,9 @@ class NodeRuntime:
             )
 
     def _release(self) -> None:
+        self.released_in_step = self.core.newest.served is Position.SERVED and self.core.newest.has_delivered
+        if self.database.reverses_streams:  # otherwise the first sales wait for the jobs that rejoin
+            self.writer.quiet_period.defer_jobs()
         self.announcer.stop()
         self.advertiser.stop()
         self._forget_term()

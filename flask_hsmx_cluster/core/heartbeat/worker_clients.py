@@ -113,6 +113,7 @@ class DatabaseClient(WorkerClient):
         self._mode_known = True  #: the database has reported its commit mode since the last promotion
         #: the peer's last replication state
         self.follower: FollowerReport | None = None
+        self.reverses_streams = False  #: after the handover that is under way
         self._filling_until = 0.0
         #: Called when the peer's stream stops; must not block.
         self.on_stream_stopped: Callable[[], None] = lambda: None
@@ -126,7 +127,7 @@ class DatabaseClient(WorkerClient):
     def promote(self, term: Term, lease_s: float, synchronous: bool = False) -> bool:
         """Ask for the write lease, then for the commit mode; False if the worker is not running."""
         self._term = term
-        self._mode_known = False
+        self._mode_known = self.reverses_streams = False
         more = {"synchronous": True} if synchronous else {}  # after a downgrade, the worker refuses this argument
         sent = self._post(Promote(term=term.counter, until_s=_write_lease_end(lease_s), **more))
         self._post(GetCommitMode(term=term.counter))
@@ -155,6 +156,7 @@ class DatabaseClient(WorkerClient):
     def demote(self) -> None:
         """Ask to make the database read-only."""
         self.follower = None
+        self.reverses_streams = False
         self._granted = NO_TERM
         self._is_renewing = False
         self._post(Demote())
@@ -203,6 +205,7 @@ class DatabaseClient(WorkerClient):
                 return [events.WriteLeaseExtended(ok and bool(result["kept"]))]
             case "yield":
                 confirmed = ok and bool(result["confirmed"])
+                self.reverses_streams = confirmed and bool(result.get("reverses_streams"))
                 return [
                     events.DatabaseWritesStopped(
                         confirmed, text or ("" if confirmed else Sentence("the operation timed out"))

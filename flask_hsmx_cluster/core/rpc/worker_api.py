@@ -73,6 +73,7 @@ class ExtendWriteLease(WorkerRequest[LeaseExtension], name="keep"):
 class WritesStopped(TypedDict):
     orderly: bool  #: True if all open transactions ended before the timeout.
     confirmed: bool  #: True if the peer has received the last write.
+    reverses_streams: NotRequired[bool]  #: True if this database is ready to follow the peer without a rejoin.
 
 
 class StopWrites(WorkerRequest[WritesStopped], name="yield"):

@@ -29,6 +29,7 @@ from flask_hsmx_cluster.core.decision.model import (
 )
 from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
 from tests.tools.guarantees.cores import MAC, NOW, STRANGE_MAC, A, make_heartbeat, make_plan
+from tests.unit.heartbeat.runtimes import runtime_of
 
 
 def find(enum, words, default=None):
@@ -307,9 +308,12 @@ def test_story_has_its_end(story, end):
 
 
 @pytest.mark.parametrize(("grant", "is_in_step"), [("grants", True), ("grants undelivered", False)])
-def test_delivered_handover_is_remembered_when_the_peers_first_commits_wait(grant, is_in_step):
-    core = start(["ALONE"])
-    for step in ("claims", "hears BEHIND", grant, "hears ACTIVE SERVED synchronous", "finds no_result"):
+def test_only_a_delivered_handover_is_remembered_when_the_peers_commits_wait(grant, is_in_step):
+    runtime = runtime_of(core := start(["ALONE"]))
+    for step in ("claims", "hears BEHIND", grant):
         happen(core, *step.split())
-    loop = SimpleNamespace(_runtime=SimpleNamespace(core=core))
-    assert HeartbeatLoop.read_standing(loop).served_in_step is is_in_step
+    runtime.perform([events.Release()])
+    happen(core, "hears", "ACTIVE", "SERVED", "synchronous")
+    for result in ("no_result", "nothing"):
+        happen(core, "finds", result)
+        assert HeartbeatLoop.read_standing(SimpleNamespace(_runtime=runtime)).served_in_step is is_in_step
