@@ -96,9 +96,9 @@ def test_role_change_components_of_all_features_run_in_a_fixed_order() -> None:
     expected = [
         "pppoe",
         "conntrack",
-        "drain",
         "passive_internet",
         "files",
+        "drain",
         "services",
         "hooks",
         "checks",
