@@ -94,6 +94,30 @@ def test_manual_handover_is_aborted_if_the_peer_has_not_confirmed_the_last_write
     assert world.none_longest == 0
 
 
+def test_request_during_a_rollback_does_not_skip_the_last_writes(world: World) -> None:
+    gateway = world.machines["a"]
+    gateway.database.delay_s = 0.5
+    for _ in range(2):
+        world.fail_over("a")
+        world.run(0.25)
+    assert [handover.unconfirmed for handover in gateway.handovers[-2:]] == [True, True]
+    assert active(world) == list_writable_gateways(world) == ["a"]
+    gateway.database.delay_s = 0.015
+    run_with_follower(world, 1)
+    world.fail_over("a")
+    world.run(0.2)
+    assert active(world) == list_writable_gateways(world) == ["b"]
+
+
+def test_request_during_a_slow_promotion_does_not_skip_the_last_writes(world: World) -> None:
+    world.machines["b"].database.delay_s = 0.5
+    for name in "ab":
+        world.fail_over(name)
+        world.run(0.2)
+    assert active(world) == list_writable_gateways(world) == ["b"]
+    assert world.machines["b"].handovers[-1].unconfirmed
+
+
 def test_forced_handover_proceeds_without_the_last_writes(world: World) -> None:
     world.machines["a"].database.confirms = False
     world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST, forced=True))

@@ -221,6 +221,7 @@ class Active:
                 Sentence(
                     "%(peer)s has not confirmed the last writes: %(text)s", peer=self.core.plan.peer_name, text=text
                 ),
+                unconfirmed=True,
             )
 
     def _release_and_grant_role(self, handover: Handover) -> None:
@@ -244,10 +245,10 @@ class Active:
         core.passive.yield_for(RECLAIM_DELAY_S)
         core.emit(Send(MessageType.GRANT, motive=handover.motive))
 
-    def end_handover(self, ok: bool, text: str) -> None:
+    def end_handover(self, ok: bool, text: str, unconfirmed: bool = False) -> None:
         core = self.core
         if before := self.handover:
-            core.emit(HandoverEnded(ok, text, core.now - before.started))
+            core.emit(HandoverEnded(ok, text, core.now - before.started, unconfirmed))
             requested = before.motive is not HandoverReason.HEALTH  # health failovers are retried continually
             if not ok and (requested or core.now - self._failure_logged_at > FAILURE_LOG_INTERVAL_S):
                 self._failure_logged_at = core.now

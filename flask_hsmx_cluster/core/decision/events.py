@@ -501,6 +501,7 @@ class HandoverEnded:
     ok: bool
     text: str
     took_s: float
+    unconfirmed: bool = False  #: it was rolled back, because the peer had not confirmed the last writes
 
 
 Effect = (

@@ -49,7 +49,7 @@ class Takeover:
         self.state = State.IDLE
         self.timeout_at = NEVER
         self._peer_released = self._services_retired = False
-        self._promoted_by = -NEVER  #: the timeout of a promotion that is under way
+        self._promoted_by = -NEVER  #: the timeout of a promotion that is unanswered
         #: The host has declared a step before the claim that may write.
         self.needs_database = True
 
@@ -105,7 +105,6 @@ class Takeover:
         self.core.emit(events.StartServices(self._peer_released))
 
     def _continue_after_promotion(self) -> None:
-        self._promoted_by = -NEVER
         if self.state is State.PROMOTING_DATABASE:
             self._prepare_services()
         elif self.state is State.AWAITING_DATABASE:
@@ -129,6 +128,8 @@ class Takeover:
             self.core.data.on_yield()
             self._enter_state(State.YIELDING_DATABASE, self.yield_timeout_s())
             self.core.emit(events.YieldData(bulk=self._is_planned_handover(), search=self._searches_wal()))
+        elif self._promoted_by > -NEVER and self._is_planned_handover():  # the database may accept writes already
+            self._finish_handover(False, Sentence("the active gateway's database is busy"), delivered=False)
         else:
             core = self.core
             is_down = DATABASE_DOWN in core.health.causes
@@ -176,6 +177,7 @@ class Takeover:
             self._services_retired = False
             core.emit(events.StartServices(released=True))
         if promote:
+            self._promoted_by = core.now
             core.emit(events.PromoteData(core.term))
 
     # Answers and timeouts -------------------------------------------------------------------------------
@@ -207,6 +209,7 @@ class Takeover:
                 Sentence("The database could not be made writable: %(text)s", text=event.text),
             )
         if event.term == core.term:
+            self._promoted_by = -NEVER
             self._continue_after_promotion()
 
     def on_services_ready(self, event: events.ServicesReady) -> None:
