@@ -12,7 +12,7 @@ from ..core.health.alarm_kinds import (
 from ..core.health.status import Section
 from ..core.health.topics import Topic
 from ..core.i18n.sentence import Sentence
-from ..core.node.api import RelayedMessage
+from ..core.node.api import FAILOVER_TIMEOUT_S, RelayedMessage
 from ..core.rpc.client import MAX_LINE
 from ..core.rpc.request import Arguments, ControlRequest
 from ..core.rpc.schema import Description
@@ -133,7 +133,7 @@ class LeaveCluster(
     ControlRequest[LeaveResult],
     name="leave",
     changes=True,
-    timeout_s=15,
+    timeout_s=FAILOVER_TIMEOUT_S,
     rest="POST leave",
     signal=("left", "peer_informed"),
 ):

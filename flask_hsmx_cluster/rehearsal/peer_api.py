@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, TypedDict
 
+from ..core.node.api import FAILOVER_TIMEOUT_S
 from ..core.rpc.request import PeerRequest
 from ..core.values import Count, Text, between, max_length
 from .logbook import MAX_SHEETS, LogbookContent
@@ -98,5 +99,5 @@ class HandoverDuration(TypedDict):
     took_ms: Milliseconds
 
 
-class HandOver(PeerRequest[HandoverDuration], name="rehearsal_move", timeout_s=18, repeatable=False):
+class HandOver(PeerRequest[HandoverDuration], name="rehearsal_move", timeout_s=FAILOVER_TIMEOUT_S, repeatable=False):
     """Have the active gateway fail over."""

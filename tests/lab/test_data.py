@@ -16,6 +16,14 @@ from .hotel import Writers, connect, in_order, needs_postgres, sell, synchronous
 
 pytestmark = needs_postgres
 
+#: Delays the last write of one handover, as a slow flush does.
+STALL_ONCE = """CREATE SEQUENCE hsmx_cluster.handovers;
+CREATE FUNCTION hsmx_cluster.stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    IF NOT hsmx_cluster.writable() THEN PERFORM pg_sleep(0.4) WHERE nextval('hsmx_cluster.handovers') = 1; END IF;
+    RETURN NULL;
+END $$;
+CREATE TRIGGER stall BEFORE INSERT ON hsmx_cluster.sequence_position EXECUTE FUNCTION hsmx_cluster.stall()"""
+
 
 @pytest.fixture
 def lab(shared_hotel: Lab) -> Lab:
@@ -52,6 +60,21 @@ def test_handover_under_write_load_loses_no_row_and_reuses_no_sequence_number(la
         wait_until(lambda: len(writers.acknowledged) > before + 100)
     wait_for_roles(lab, active=lab.other(active))
     assert len(writers.acknowledged) == len(set(writers.acknowledged)) > 100
+    wait_until(lambda: set(writers.acknowledged) <= vouchers(active) & vouchers(lab.other(active)))
+
+
+def test_one_slow_write_does_not_bar_a_failover(lab: Lab, active: Gateway) -> None:
+    with active.postgres_in_place().connect() as connection:
+        connection.execute(STALL_ONCE)
+        try:
+            with Writers(lab) as writers:
+                wait_until(lambda: writers.acknowledged)
+                active.call("failover")
+            [(handovers,)] = connection.execute("SELECT last_value FROM hsmx_cluster.handovers").fetchall()
+        finally:
+            connection.execute("DROP FUNCTION hsmx_cluster.stall CASCADE; DROP SEQUENCE hsmx_cluster.handovers")
+    assert handovers > 1
+    wait_for_roles(lab, active=lab.other(active))
     wait_until(lambda: set(writers.acknowledged) <= vouchers(active) & vouchers(lab.other(active)))
 
 
