@@ -46,6 +46,7 @@ def fill_store(store: NodeStore) -> None:
     store.set_peer(PeerInfo(PEER, "gateway-b", "5.2.03", "0.1.0", 5, 80))
     store.remember_peer_macs({"lan0": "02:00:00:00:00:02"})
     store.set_pairing(PairingState(b"h" * 32, 1234.5, PEER))
+    store.add_ports_with_guests(frozenset({"lan0"}))
     store.terms.reserve(12)
     store.save_data_freshness(DataFreshness(True, True, WHEN, WHEN))
     store.set_maintenance_until(Moment("boot", 99.5, WHEN))

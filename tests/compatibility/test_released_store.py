@@ -26,6 +26,8 @@ def test_everything_in_a_released_node_store_is_read_as_it_was_written(release: 
         fill_store(present)
         released.check_integrity()
         assert read_contents(released) == read_contents(present)
+    knows_guests = release not in RELEASED[:5]  # from 0.6.0 on
+    assert released.ports_with_guests() == ({"lan0"} if knows_guests else set())
     for store in (released, present):
         store.close()
 

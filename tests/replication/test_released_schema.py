@@ -46,7 +46,7 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
 """,
 }
-IMPORTS["0.5.0"] = IMPORTS["0.4.0"] = IMPORTS["0.3.0"]
+IMPORTS["0.6.0"] = IMPORTS["0.5.0"] = IMPORTS["0.4.0"] = IMPORTS["0.3.0"]
 #: The start-up steps of a released replicator.
 PREPARE = """
 import sys
