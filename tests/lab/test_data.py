@@ -70,10 +70,10 @@ def test_one_slow_write_does_not_bar_a_failover(lab: Lab, active: Gateway) -> No
             with Writers(lab) as writers:
                 wait_until(lambda: writers.acknowledged)
                 active.call("failover")
-            [(handovers,)] = connection.execute("SELECT last_value FROM hsmx_cluster.handovers").fetchall()
+            [(has_stalled,)] = connection.execute("SELECT is_called FROM hsmx_cluster.handovers").fetchall()
         finally:
             connection.execute("DROP FUNCTION hsmx_cluster.stall CASCADE; DROP SEQUENCE hsmx_cluster.handovers")
-    assert handovers > 1
+    assert has_stalled
     wait_for_roles(lab, active=lab.other(active))
     wait_until(lambda: set(writers.acknowledged) <= vouchers(active) & vouchers(lab.other(active)))
 

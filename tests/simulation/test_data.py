@@ -12,6 +12,8 @@ from flask_hsmx_cluster.core.decision.model import HandoverReason, Timing
 from .scenarios import list_event_kinds, run_with_follower
 from .world import ALL_PATHS, World, active
 
+UNCONFIRMED = "has not confirmed the last writes"
+
 
 @pytest.fixture
 def world() -> World:
@@ -96,14 +98,14 @@ def test_manual_handover_is_aborted_if_the_peer_has_not_confirmed_the_last_write
 
 def test_request_during_a_rollback_does_not_skip_the_last_writes(world: World) -> None:
     gateway = world.machines["a"]
-    gateway.database.delay_s = 0.5
-    for _ in range(2):
+    gateway.database.delay_s = 1.3
+    for seconds in (1.05, 0.25):
         world.fail_over("a")
-        world.run(0.25)
-    assert [handover.unconfirmed for handover in gateway.handovers[-2:]] == [True, True]
+        world.run(seconds)
+    assert [UNCONFIRMED in handover.text for handover in gateway.handovers[-2:]] == [True, True]
     assert active(world) == list_writable_gateways(world) == ["a"]
     gateway.database.delay_s = 0.015
-    run_with_follower(world, 1)
+    run_with_follower(world, 2)
     world.fail_over("a")
     world.run(0.2)
     assert active(world) == list_writable_gateways(world) == ["b"]
@@ -115,7 +117,48 @@ def test_request_during_a_slow_promotion_does_not_skip_the_last_writes(world: Wo
         world.fail_over(name)
         world.run(0.2)
     assert active(world) == list_writable_gateways(world) == ["b"]
-    assert world.machines["b"].handovers[-1].unconfirmed
+    assert UNCONFIRMED in world.machines["b"].handovers[-1].text
+
+
+@pytest.mark.parametrize("motive", [HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED])
+def test_planned_handover_waits_once_for_a_slow_confirmation(world: World, motive: HandoverReason) -> None:
+    gateway = world.machines["a"]
+    gateway.database.delay_s = 0.9
+    world._send_event(gateway, events.FailoverRequested(motive))
+    run_with_follower(world, 1, follows=False)
+    assert active(world) == list_writable_gateways(world) == ["b"]
+    assert gateway.database.log.count("YieldData") == 1
+    assert list_event_kinds(world, "a") == ["passive"]
+
+
+def test_commits_stop_waiting_for_a_peer_that_stalled_during_the_handover(world: World) -> None:
+    database = world.machines["a"].database
+    database.delay_s = 1.1
+    world.fail_over("a")
+    run_with_follower(world, 1.5, follows=False)
+    assert active(world) == list_writable_gateways(world) == ["a"]
+    assert list_event_kinds(world, "a") == ["handover_failed", "degraded"]
+    assert not database.synchronous
+
+
+@pytest.mark.parametrize(("motive", "forced"), [(HandoverReason.STOP, False), (HandoverReason.REQUEST, True)])
+def test_urgent_handover_waits_only_200_ms(world: World, motive: HandoverReason, forced: bool) -> None:
+    world.machines["a"].database.delay_s = 0.9
+    world._send_event(world.machines["a"], events.FailoverRequested(motive, forced))
+    world.run(0.25)
+    assert active(world) == ["b"]
+
+
+@pytest.mark.parametrize(("promotion_s", "warnings"), [(0.9, 0), (1.1, 1), (60, 1)])
+def test_slow_promotion_of_a_planned_failover_warns_only_if_writes_are_refused(
+    world: World, promotion_s: float, warnings: int
+) -> None:
+    world.machines["b"].database.delay_s = promotion_s
+    world.fail_over("a")
+    world.run(0.2)
+    assert world.holders() == ["b"]
+    world.run(1.3)
+    assert list_event_kinds(world, "b").count("data_late") == warnings
 
 
 def test_forced_handover_proceeds_without_the_last_writes(world: World) -> None:

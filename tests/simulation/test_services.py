@@ -85,6 +85,19 @@ def test_planned_failover_drains_the_former_gateway_and_waits_for_the_database()
     assert world.both == 0
 
 
+def test_slow_confirmation_does_not_shorten_the_drain() -> None:
+    world = form_cluster(data=True, hurries=True)
+    a = world.machines["a"]
+    a.database.delay_s = 0.9
+    request_failover(world)
+    world.run(0.9 + DRAIN_S / 2)
+    assert active(world) == ["b"]
+    assert a.has_address() and a.followers.is_silent()
+    world.run(DRAIN_S)
+    assert not a.has_address()
+    assert world.both == 0
+
+
 def test_gateway_that_takes_the_role_back_during_its_drain_never_lets_its_addresses_go() -> None:
     world = form_cluster(hurries=True)
     a = world.machines["a"]

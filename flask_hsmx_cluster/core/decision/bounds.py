@@ -23,7 +23,7 @@ from .passive import (
     PROBE_INTERVAL_S,
     WAIT_PROBES_PER_S,
 )
-from .takeover import PROMOTE_TIMEOUT_S, SERVICES_TIMEOUT_S, YIELD_TIMEOUT_S
+from .takeover import PLANNED_YIELD_TIMEOUT_S, PROMOTE_TIMEOUT_S, SERVICES_TIMEOUT_S, YIELD_TIMEOUT_S
 
 
 class Fault(Enum):
@@ -113,6 +113,7 @@ class Bound:
 
 _PROMOTION = Step("database", "at most 100 ms until it is writable", PROMOTE_TIMEOUT_S)
 _LAST_WRITES = Step("last writes", "at most 200 ms until they are confirmed", YIELD_TIMEOUT_S)
+_PLANNED_LAST_WRITES = Step("last writes, if planned", "at most 1 s until they are confirmed", PLANNED_YIELD_TIMEOUT_S)
 _REPEATED_GRANT = Step(
     "repeated message",
     "20 ms for an offer, 10 ms for a grant that was overtaken by a later message",
@@ -195,7 +196,9 @@ def _list_outages(site: Site) -> dict[Fault, tuple[Step, ...]]:
     handover = (message_transit_delay(site, 3), _REPEATED_OFFER_AND_GRANT, *release, *claim)
     # Otherwise the active gateway serves until it releases.
     # A drain, which is one of the services, silences the addresses before the last writes are confirmed.
-    planned = (*release[1:], message, _REPEATED_GRANT, *claim)
+    waits_in_silence = site.services and site.data
+    grant = (message, _REPEATED_GRANT, *claim)
+    planned = (_PLANNED_LAST_WRITES,) * waits_in_silence + grant
     return {
         Fault.POWER_OFF: (message, *early_detection_delays(site), *claim),
         Fault.POWER_OFF_DIRECT: (carrier, early_detection_delays(site)[1], *claim),
@@ -244,7 +247,7 @@ def _list_outages(site: Site) -> dict[Fault, tuple[Step, ...]]:
         ),
         Fault.REQUEST: planned,
         Fault.RETURN: planned,
-        Fault.DATABASE: planned,
+        Fault.DATABASE: (_LAST_WRITES,) * waits_in_silence + grant,
         Fault.BOOT_TOGETHER: (Step("listening", "start-up delay", timing.boot_hold_s), discovery, round_trip, *claim),
         Fault.BOOT_ALONE: (*_delays_before_probing_alone(timing), probes, *claim),
     }

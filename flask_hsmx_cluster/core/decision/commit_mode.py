@@ -114,7 +114,8 @@ class DatabaseState:
         elif self._follow_by == NEVER:
             if self._lost_since is None:
                 self._lost_since = core.now
-            if self._may_wait and core.now - self._lost_since >= DEGRADE_AFTER_S:
+            # A handover accepts no writes, and has its own timeout for the last ones.
+            if self._may_wait and core.now - self._lost_since >= DEGRADE_AFTER_S and not core.takeover.yielding:
                 self._enter_degraded_mode(
                     Sentence("its database is too slow")
                     if event.streaming

@@ -422,7 +422,7 @@ class KeepData:
 class YieldData:
     """Refuse writes and wait until the peer has the last one; answered by :class:`DatabaseWritesStopped`.
 
-    :param bulk: also wait until the peer has the last writes to the asynchronously replicated bulk tables.
+    :param bulk: the handover is planned, so wait longer, and also for the asynchronously replicated bulk tables.
     :param search: the peer does not replicate, so search the WAL for a write that it lacks.
     """
 
@@ -501,7 +501,6 @@ class HandoverEnded:
     ok: bool
     text: str
     took_s: float
-    unconfirmed: bool = False  #: it was rolled back, because the peer had not confirmed the last writes
 
 
 Effect = (

@@ -28,6 +28,10 @@ their time, so the [measured times](../measurements.md) are usually much shorter
 
 NOTES = """\
 The time for a gateway that comes back is that of a failback. One that stays passive causes no outage.
+
+A failover on request, maintenance and a failback wait up to 1 s for the last writes. If the passive gateway freezes
+just then, writes, services and PPPoE pause for that second, and the failover is refused. A reboot and a forced failover
+wait only 0.2 s, so their longest outage is 0.8 s shorter.
 """
 
 ASSUMPTIONS = """\

@@ -297,7 +297,8 @@ def decide_on_last_writes(motive: HandoverReason, ok: bool) -> str:
 
 LAST_WRITES = Table(
     "Confirming the last writes",
-    "With a shared database, new writes are refused, and the passive gateway has 200 ms to confirm the last writes.",
+    "With a shared database, new writes are refused, and the passive gateway has 1 s to confirm the last writes. "
+    "After a fault, at a stop and in a forced failover, it has 200 ms.",
     (
         Column("the last writes are confirmed", YES_NO),
         Column(

@@ -139,14 +139,14 @@ def clock(replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch) -> Clock:
 def test_handover_waits_until_the_peers_replication_has_caught_up(
     replication: ReplicationManager, replicator: FakeReplicator, clock: Clock
 ) -> None:
-    replicator.confirmations = [(False, 1.0), (True, 0.34), (True, 0.02)]
+    replicator.confirmations = [(False, 1.0), (True, 0.64), (True, 0.34)]
     replication.prepare_handover()
     assert len(replicator.confirmations) == 1
     assert 1.3 < clock.now - 100 < WARM_UP_TIMEOUT_S
 
 
 @pytest.mark.parametrize(
-    ("confirmed", "took_s", "message"), [(True, 0.34, "took 0.34 s"), (False, 1.0, "unconfirmed after 1.00 s")]
+    ("confirmed", "took_s", "message"), [(True, 0.64, "took 0.64 s"), (False, 1.0, "unconfirmed after 1.00 s")]
 )
 def test_handover_to_a_slow_peer_is_refused_before_writes_are_blocked(
     replication: ReplicationManager,
