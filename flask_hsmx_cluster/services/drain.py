@@ -36,6 +36,9 @@ MARGIN_S = 4
 REQUEST_TIMEOUT_S = 0.3
 #: That wait ends at most this many seconds into the handover, because the requests' files need time too.
 LAST_WAIT_S = 0.5
+#: TLS and HTTP/2 send session tickets and acknowledgements within this many milliseconds of a request.
+#: An answer that is as quick looks the same, so it is waited for in vain.
+_HTTPS_ACKNOWLEDGEMENT_MS = 20
 _POLL_INTERVAL_S = 0.005
 _LIST_TIMEOUT_S = 0.1
 _FAMILIES = ("arp", "inet", "netdev")
@@ -143,7 +146,7 @@ def _await_answers(http_port: int, deadline: float) -> None:
 
 
 def list_open_requests(http_port: int) -> set[str]:
-    """Return the clients whose recent web request is known to lack its answer. An older one may be a long poll."""
+    """Return the clients whose recent web request seems to lack its answer. An older one may be a long poll."""
     ports = f"sport = :{http_port} or sport = :80 or sport = :443"
     options = ("--no-header", "--numeric", "--tcp", "--info", "--oneline")
     try:
@@ -157,6 +160,8 @@ def _awaits_answer(connection: str) -> bool:
     # Example: "0 0 10.0.0.1:80 10.0.0.50:40000 bytes_sent:512 lastsnd:840 lastrcv:12". ss omits a named zero.
     ages_ms = dict(re.findall(r"\blast(snd|rcv):(\d+)", connection))
     sent_ms = int(ages_ms.get("snd", 0)) if "bytes_sent:" in connection else math.inf
+    if connection.split()[2].endswith(":443"):
+        sent_ms += _HTTPS_ACKNOWLEDGEMENT_MS
     return int(ages_ms.get("rcv", 0)) < min(sent_ms, 1000 * REQUEST_TIMEOUT_S)
 
 

@@ -29,6 +29,21 @@ def test_only_a_recent_request_without_an_answer_is_open(monkeypatch, details, i
     assert drain.list_open_requests(80) == ({"10.0.0.50:40000"} if is_open else set())
 
 
+@pytest.mark.parametrize(
+    ("ages", "is_open"),
+    [
+        pytest.param("lastsnd:24 lastrcv:24", True, id="handshake in the same tick"),
+        pytest.param("lastsnd:20 lastrcv:24", True, id="session ticket after the request"),
+        pytest.param("lastsnd:4 lastrcv:64", False, id="answered"),
+        pytest.param("lastsnd:9000 lastrcv:9000", False, id="idle"),
+    ],
+)
+def test_what_https_sends_by_itself_is_no_answer(monkeypatch, ages, is_open):
+    listing = f"{CONNECTION.replace(':80', ':443')} bytes_sent:2100 {ages}"
+    monkeypatch.setattr(nftables, "run", lambda *_argv, **_options: listing)
+    assert bool(drain.list_open_requests(80)) is is_open
+
+
 def test_files_are_awaited_after_the_last_request():
     assert drain.Drain.order > FileSync.order  # a handover goes from the highest to the lowest
 
