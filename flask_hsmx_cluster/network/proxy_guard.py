@@ -28,7 +28,7 @@ TABLE = "hsmx_proxy"
 #: Seconds after which the active gateway's permission to answer as an ARP or NDP proxy expires.
 PERMIT_TIMEOUT_S = 10
 _FAMILIES = ("arp", "ip6")
-_PERMITS = "set permitted { type ifname; flags timeout; }"
+_PERMITS = "type ifname; flags timeout;"
 #: The nftables expression for the target address of an IPv6 neighbour advertisement.
 #: An advertisement from a proxy has no override flag, but includes a MAC address.
 _TARGET = "@th,64,128"
@@ -101,10 +101,11 @@ class ProxyGuard:
         return _build_chain("output", [f"icmpv6 type nd-neighbor-advert {rule}" for rule in rules])
 
     def _allow_proxying_if_active(self, active: bool) -> None:
-        commands = [f"flush set {family} {TABLE} permitted" for family in _FAMILIES]
-        if active:
-            permits = ", ".join(f'"{device}" timeout {PERMIT_TIMEOUT_S}s' for device in self._shared_devices)
-            commands += [f"add element {family} {TABLE} permitted {{ {permits} }}" for family in _FAMILIES]
+        permits = [f'"{device}" timeout {PERMIT_TIMEOUT_S}s' for device in self._shared_devices] if active else []
+        commands = []
+        for family in _FAMILIES:
+            commands.append(f"flush set {family} {TABLE} permitted")
+            commands.append(nftables.build_add_elements_script(family, TABLE, "permitted", _PERMITS, permits))
         nftables.run("nft", "-f", "-", stdin="\n".join(commands))
 
     def _set_routing_rules(self, devices: set[str]) -> bool:
@@ -146,4 +147,5 @@ def _format_nft_number_set(numbers: Sequence[int]) -> str:
 
 
 def _build_chain(hook: str, rules: Sequence[str]) -> str:
-    return "\n".join((_PERMITS, f"chain {hook} {{", f"type filter hook {hook} priority 300;", *rules, "}"))
+    permits = f"set permitted {{ {_PERMITS} }}"
+    return "\n".join((permits, f"chain {hook} {{", f"type filter hook {hook} priority 300;", *rules, "}"))

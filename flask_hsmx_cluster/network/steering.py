@@ -12,7 +12,7 @@ from ipaddress import ip_interface
 
 from ..core.health.ports import PortJson
 from ..core.i18n.sentence import Sentence
-from ..core.linux.nftables import validate_port
+from ..core.linux.nftables import build_add_elements_script, validate_port
 from ..core.linux.ports import read_sysctl
 from ..core.linux.virtual_mac import device_name
 from ..errors import Finding
@@ -22,6 +22,7 @@ from .shared_ports import SharedPort
 TABLE = "hsmx_virtual_mac"
 #: A finding names at most this many rules and services.
 MAX_PLACES = 3
+_LOCAL_MACS = "type ether_addr; flags dynamic; size 64;"
 
 
 @dataclass(frozen=True)
@@ -132,9 +133,10 @@ chain received_{number} {{
         for number, plan in enumerate(plans)
         if plan.steers
     ]
-    return "set local { type ether_addr; flags dynamic; size 64; }" + "".join(chains) if chains else ""
+    return f"set local {{ {_LOCAL_MACS} }}" + "".join(chains) if chains else ""
 
 
 def build_commands_marking_macs_local(plans: Sequence[VirtualMacRedirection]) -> str:
     """Return the nft commands that mark the virtual MACs as local in a newly created table on the active gateway."""
-    return "".join(f"add element netdev {TABLE} local {{ {plan.port.virtual_mac} }}\n" for plan in plans if plan.steers)
+    macs = (plan.port.virtual_mac for plan in plans if plan.steers)
+    return build_add_elements_script("netdev", TABLE, "local", _LOCAL_MACS, macs)

@@ -6,7 +6,7 @@ import json
 import re
 import subprocess
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 from ipaddress import ip_address
 from pathlib import Path
@@ -73,6 +73,17 @@ def build_replace_script(name: str, body: str, family: str = "inet") -> str:
     table = f"table {family} {name}"
     # The table is declared first, so that deleting it never fails.
     return f"{table} {{ }}\ndelete {table}\n" + (f"{table} {{\n{body}\n}}\n" if body else "")
+
+
+def build_add_elements_script(family: str, table: str, name: str, declaration: str, elements: Iterable[str]) -> str:
+    """Return a script that adds elements to a set; empty if there are none.
+
+    It declares the set again. For ``add element``, nft would first read every set of ranges, such as a block list.
+
+    :param declaration: the set's type and flags, as its table has them.
+    """
+    listed = ", ".join(elements)
+    return listed and f"add set {family} {table} {name} {{ {declaration} elements = {{ {listed} }}; }}\n"
 
 
 def replace_table(name: str, body: str) -> None:
