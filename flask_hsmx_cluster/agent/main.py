@@ -258,7 +258,8 @@ def run(
     log.info("Agent is stopping")
     watchdog.notify(watchdog.STOPPING)
     if not leaving.is_set():
-        loop.deliver_writes(agent.newest_data.are_files_under_way)
+        left_s = loop.deliver_writes(agent.newest_data.are_files_under_way)
+        agent.newest_data.prepare_stop(left_s)
     jobs.begin_shutdown()
     if leaving.is_set():
         loop.end()
@@ -270,8 +271,10 @@ def run(
     for manager in agent.managers:
         manager.cancel()
     jobs.stop()
-    for worker in filter(None, (services, files, arbiter_worker, replicator)):
+    for worker in filter(None, (services, arbiter_worker, replicator)):
         worker.stop()
+    agent.newest_data.finish_stop()
+    files.stop()
     writer.close()
     if startup is not None:
         startup.stop()

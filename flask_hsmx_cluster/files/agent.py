@@ -21,6 +21,7 @@ def register(agent: Agent) -> None:
     newest.compare_files = files.has_newer_files
     newest.offer_files = files.offer_own_changes
     newest.are_files_under_way = files.are_files_under_way
+    newest.deliver_files = files.deliver_at_stop
     newest.waiting_jobs.append(FULL_PASS_JOB)
     if services := agent.find(ServicesManager):
         services.add_participant(FILE_SYNC, files.plan_participant)

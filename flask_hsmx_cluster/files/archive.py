@@ -39,6 +39,7 @@ class Archive:
         self._name = name
         self._state = state
         self._replicas: dict[bytes, FileVersionStamp] = {}
+        self._listed: set[bytes] = set()  # further files that the peer has, in a version that is not known
         self._set: Path | None = None
 
     def start_new_archive(self) -> None:
@@ -56,19 +57,27 @@ class Archive:
                 self._replicas.setdefault(path, stamp)
         else:
             self._replicas = dict(stamps)
+            self._listed = set()
+
+    def record_listing(self, paths: Iterable[bytes]) -> None:
+        """Record that the peer has files of these names. A busy directory is never confirmed."""
+        self._listed = set(paths).difference(self._replicas)
 
     def record_file_copied_from_peer(self, root: str, path: bytes, since_ns: int = 0) -> None:
         """Record that a file was copied from the peer.
 
-        rsync also lists failed transfers, so a file that is older than the transfer is not recorded.
+        rsync also lists failed transfers, so a file that is older than the transfer is not recorded. Nor is one that a
+        program has saved since: it has another owner, or its times are equal.
         """
         with suppress(OSError):
-            stamp = make_file_stamp(os.lstat(_full_path(root, path)))
-            if stamp.ctime_ns >= since_ns:
-                self._replicas[path] = stamp
+            status = os.lstat(_full_path(root, path))
+            is_from_rsync = status.st_uid == os.geteuid() and status.st_mtime_ns != status.st_ctime_ns
+            if is_from_rsync and status.st_ctime_ns >= since_ns:
+                self._replicas[path] = make_file_stamp(status)
 
-    def list_replicas(self) -> list[bytes]:
-        return list(self._replicas)
+    def list_copies(self) -> dict[bytes, FileVersionStamp | None]:
+        """Return the files that the peer has too, each with the version that was copied, if that is known."""
+        return {**dict.fromkeys(self._listed), **self._replicas}
 
     def is_replica(self, root: str, path: bytes) -> bool:
         """Return whether a file is unchanged since it was copied from the peer."""
@@ -123,6 +132,7 @@ class Archive:
     def _archive_or_discard_file(self, root: str, displaced: bytes, path: bytes) -> str:
         status = os.lstat(displaced)
         replica = self._replicas.pop(path, None)
+        self._listed.discard(path)
         # The move has changed the ctime. forget_locally_changed_copies() compared it earlier.
         if replica and (replica.size, replica.mtime_ns) == (status.st_size, status.st_mtime_ns):
             os.unlink(displaced)

@@ -12,6 +12,7 @@ import shutil
 import signal
 import stat
 import threading
+import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -23,7 +24,7 @@ from . import dry_run, moves
 from .archive import create_private_directory
 from .config import FETCHED, TEMPORARY, Tree
 from .manifest import flush_file_system
-from .merge_base import MergeBase, read_version
+from .merge_base import Copies, MergeBase, read_version
 from .modes import apply_file_permissions, compute_permissions_of_copy, open_subdirectory
 from .puller import Puller, require_free_disk_space
 from .rsync import Source, pull
@@ -37,7 +38,7 @@ class Fetcher(Puller):
 
     RUNS_WHILE_PASSIVE = False
 
-    def record_base(self, tree: Tree, since_ns: int, common_ns: float, copies: Iterable[bytes] = ()) -> None:
+    def record_base(self, tree: Tree, since_ns: int, common_ns: float, copies: Copies) -> None:
         """Record the files with which a term began: see :class:`.RecordMergeBases`."""
         with _recording, suppress(OSError, ClusterError):  # a fetch tries again, and reports the error
             MergeBase(self._state.get_merge_base_path(tree.name), self._state.locate(tree), since_ns, common_ns, copies)
@@ -46,7 +47,7 @@ class Fetcher(Puller):
         result.of = self._file_count(tree.name)
         common_ns = self.common_ns.get(tree.name, 0)
         with _recording:  # Without a record, every file since the last common one is this gateway's own.
-            base = MergeBase(self._state.get_merge_base_path(tree.name), tree, common_ns + 1, common_ns)
+            base = MergeBase(self._state.get_merge_base_path(tree.name), tree, common_ns + 1, common_ns, {})
         rules = self._get_rule_files(tree)
         dry = pull(self._rsync, source, tree, *rules, dry=True, max_deletions=10**9, checksum=repair, exact=True)
         changes = list(dry_run.items(self._run_rsync(dry, b"", result)))
@@ -55,7 +56,8 @@ class Fetcher(Puller):
         leaving = moves.read_sizes(tree.path, filter(base.is_unchanged, gone))
         inbox = str(create_private_directory(Path(tree.path, FETCHED)))
         arrived = self._download(replace(tree, path=inbox), source, coming, result)
-        deleted = sorted(leaving.keys() - moves.find_moves(tree.path, leaving, arrived, inbox).keys())
+        unmoved = leaving.keys() - moves.find_moves(tree.path, leaving, arrived, inbox).keys()
+        deleted = sorted(unmoved - _select_short_lived(tree, unmoved))
         if dry_run.deletions_need_approval(len(deleted), result.of, self._allowed.get(tree.name, 0)):
             result.asks = len(deleted)
             result.examples = tuple(map(dry_run.printable_path, deleted[: dry_run.EXAMPLES]))
@@ -106,6 +108,17 @@ class Fetcher(Puller):
         except OSError as error:
             name = Path(tree.path, dry_run.printable_path(path))
             result.partly = Sentence("%(path)s cannot be written: %(why)s.", path=name, why=cause_of(error))
+
+
+def _select_short_lived(tree: Tree, paths: Iterable[bytes]) -> set[bytes]:
+    """Return a few files that were saved just now. As in a pull, deleting them needs no approval."""
+    young = []
+    for path in paths:
+        with suppress(OSError):
+            saved = os.lstat(os.path.join(os.fsencode(tree.path), path)).st_mtime
+            if abs(time.time() - saved) < dry_run.DELETION_WINDOW_S:
+                young.append(path)
+    return set(young) if len(young) <= dry_run.ROUTINE_DELETIONS else set()
 
 
 def _is_wanted(tree: Tree, base: MergeBase, item: dry_run.RsyncItem) -> bool:

@@ -11,7 +11,7 @@ import logging
 import select
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
@@ -25,7 +25,7 @@ from ..core.linux.clock import boot_time_s, wait_until, wall_time
 from ..core.node.api import Ping
 from ..core.node.manager import WorkerManager
 from ..core.node.part import AgentCore, AgentPart
-from ..core.node.peer import UnreadableReply, list_peer_routes
+from ..core.node.peer import Recipient, UnreadableReply, list_peer_routes
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles, make_method_tag_decorator
 from ..core.rpc.http_client import PeerRoute
@@ -49,7 +49,9 @@ from .peer_api import (
 from .preflight import LOGIN_REMEDY, find_ssh_login_problem, host_key
 from .process import FilesProcess, FilesWorkerDown
 from .proof import MAX_LAG_S, Comparison, Pass, SyncEvidence
-from .sync_state import SHARING_TIMEOUT_S, SyncState, build_tree_status
+from .state_files import StateFiles
+from .steps import request_step
+from .sync_state import SHARING_TIMEOUT_S, Delivery, SyncState, build_tree_status
 from .tree_alarms import build_tree_alarms
 from .worker_api import (
     AllowDeletions,
@@ -96,6 +98,8 @@ DELIVERY_POLL_INTERVAL_S = 0.02
 MAX_PENDING_CHANGES = 50
 #: A fetch compares contents in a directory of up to this many bytes. In a larger one, sizes and times must do.
 MAX_CHECKSUM_SIZE = 256 * 1024 * 1024
+#: A gateway that stops asks at this interval, in seconds, whether its files have been fetched.
+STOP_POLL_INTERVAL_S = 0.1
 #: The heartbeat rounds the age of its role to this many seconds.
 ROLE_AGE_PRECISION_S = 0.1
 
@@ -125,6 +129,9 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         # For each directory, when its readiness check last passed, or last failed for a known reason.
         self._settled_at = boot_time_s()
         self._recorded: set[str] = set()
+        self._is_term_open = False  # this gateway has been active, and has not recorded the end of that term
+        self._term_ended_at = float("-inf")
+        self._exchanging = threading.Lock()  # an offer that arrived after its release would be fetched again
 
     def periodic_jobs(self) -> Periodic:
         return {
@@ -156,13 +163,22 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
                 self._peer_credentials = None
                 self._last_change = None
                 self._state = SyncState()
+                self._is_term_open = False
                 self._own_changes.record_no_peer(self._list_tree_names() if self._cluster.role() == "active" else ())
                 return "there is no other gateway"
             self._ensure_running()
+            was_active = self._is_term_open
             role = self._cluster.role()
-            is_alone = self._heartbeat.peer_revision() is None or self._heartbeat.read_standing().served_alone
-            if is_alone and role == "passive" and self._configuration and self._configuration.role == "active":
-                self._record_end_of_lone_term()
+            standing = self._heartbeat.read_standing()
+            is_alone = self._heartbeat.peer_revision() is None or standing.served_alone
+            if role == "active":
+                self._is_term_open = True
+            elif was_active:
+                # Where writes never wait, nothing is fetched, and a last file would only force the role back.
+                if is_alone or standing.is_strict:
+                    self._record_end_of_term(standing.served_in_step)
+                self._is_term_open = False
+                self._configured_at = float("-inf")  # after a very short term, this alone lets the worker pull again
             if self._configure_worker_for_role(role, self._list_peer_routes()) and role == "passive":
                 self._wake(FULL_PASS_JOB)
                 self._wake(COMPARE_JOB)
@@ -348,12 +364,10 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         if self._configuration is None or not self._configuration.peer.secret:
             return  # The worker lacks the peer's keys, as after a boot. A full pass follows when it gets them.
         routes = [(route.local, route.remote) for route in self._list_peer_routes()]
-        own = self._state.report.digests
         if fetches := self._configuration.role == "active":
             trees = dict.fromkeys(filter(self._state.awaits_fetch, trees))
-        elif changed := self._own_changes.list_changed(own):
-            kept = self._own_changes.list_offered(own) if self._may_follow() else changed
-            trees = {name: paths for name, paths in trees.items() if name not in kept}
+        else:
+            trees = {name: trees[name] for name in self._admit_pull(trees)}
         common_ns = self._own_changes.list_common_times()
         self._worker.send(Pull(routes=routes, trees=trees, repair=repair, common_ns=common_ns, fetches=fetches))
 
@@ -384,25 +398,84 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
 
     def offer_own_changes(self) -> bool:
         """On the passive gateway: keep its own changes for the active one to fetch. Return whether it has any."""
-        if self._configuration and self._configuration.role == "active":
+        if self._is_term_open:
             self.set_up()  # it has yet to record the end of the term
         self._own_changes.offer(self._state.report.digests)
         return bool(self._own_changes.list_offered(self._state.report.digests))
 
-    def _record_end_of_lone_term(self) -> None:
-        """Count the files as own changes until a new comparison. The last digests may predate the last write."""
-        self._own_changes.record(self._state, is_active=True, is_alone=True)
+    def _record_end_of_term(self, is_in_sync: bool) -> None:
+        """Count the files as own changes, and forget the digests, which may predate the last write."""
+        self._term_ended_at = boot_time_s()
+        self._own_changes.record_end_of_term(self._state, is_in_sync)
+        self._state.report.trees = {}
         self._state.peer_digests = {}
-        with suppress(ClusterError):  # configuring the worker finds that out too, and restarts it
-            self._fetch_worker_report()
+        for name in self._own_changes.list_handed_over():  # If the role returns, the peer's later versions must win.
+            StateFiles(self._config.state_dir).forget_merge_base(name)
 
-    def _release_offers(self, offers: tuple[str, ...], reply: DigestsReply) -> None:
-        for name in offers:
-            if self._may_follow() if reply.fetched is None else name in reply.fetched:
+    def _admit_pull(self, names: Iterable[str]) -> list[str]:
+        """Return those directories that the active gateway's files may replace now, and record that they do."""
+        if self._is_term_open:
+            return []
+        changes = self._own_changes
+        own = self._state.report.digests
+        changed = changes.list_changed(own)
+        kept = set(changes.list_offered(own) if changed and self._may_follow() else changed)
+        if not own:  # whether they have changes is not known yet
+            kept.update(changes.list_handed_over())
+        admitted = [name for name in names if name not in kept]
+        for name in changes.record_pull(admitted, own):
+            self._state.delivered[name] = Delivery.INTERRUPTED
+        return admitted
+
+    def _select_differing(self, names: Iterable[str], own: dict[str, str]) -> tuple[str, ...]:
+        """Return those directories that are known to differ. The peer drops the merge base of an equal one."""
+        peer = self._state.peer_digests
+        return tuple(name for name in names if own.get(name) and peer.get(name) not in (None, own[name]))
+
+    def _release_offers(self, request: ExchangeDigests, reply: DigestsReply) -> None:
+        """Let the active gateway's files replace the own changes that it has, or will never fetch."""
+        for name in self._own_changes.list_changed(request.trees):
+            if delivery := self._find_delivery(name, request, reply):
                 if self._own_changes.release(name):
-                    self._state.delivered[name] = reply.fetched is not None and name not in reply.in_use
+                    self._state.delivered[name] = delivery
                 self._evidence[name].retries.reset()
                 self._wake(FULL_PASS_JOB)
+
+    def _find_delivery(self, name: str, request: ExchangeDigests, reply: DigestsReply) -> Delivery | None:
+        if _has_peer_changes(name, request, reply):
+            # After a handover, a service has begun with a nearly current file, and has its own state by now.
+            is_refused = name in reply.in_use and name not in self._own_changes.list_handed_over()
+            return Delivery.REFUSED if is_refused else Delivery.FETCHED
+        cannot_fetch = reply.fetched is None and name in (request.offers or ())
+        return Delivery.REFUSED if cannot_fetch and self._may_follow() else None
+
+    def deliver_at_stop(self, peer: Recipient, timeout_s: float) -> None:
+        """Have the peer fetch the last changes. The offer is not stored: the next start may be from a restored disk."""
+        deadline = boot_time_s() + timeout_s
+        if self._is_term_open:
+            self._record_end_of_term(is_in_sync=True)
+        with suppress(ClusterError):
+            wait_until(lambda: self._offer_at_stop(peer, deadline), timeout_s, STOP_POLL_INTERVAL_S)
+
+    def _offer_at_stop(self, peer: Recipient, deadline: float) -> bool:
+        """Exchange the digests once. Return whether there is nothing more to wait for."""
+        changes = self._own_changes
+        if not changes.list_handed_over() or (left_s := deadline - boot_time_s()) <= 0:
+            return True
+        report = self._fetch_worker_report(timeout_s=left_s)
+        if not (own := report.digests):
+            return False
+        waiting = [name for name in changes.list_handed_over() if own.get(name) and name in changes.list_changed(own)]
+        if not waiting or (left_s := deadline - boot_time_s()) <= 0:
+            return True
+        offers = self._select_differing(waiting, own)
+        request = ExchangeDigests(trees=own, details=_extract_tree_details(report), offers=offers)
+        reply = self._rpc.send(request, left_s, peer)
+        self._state.peer_digests = reply.trees
+        for name in waiting:
+            if _has_peer_changes(name, request, reply):
+                changes.release(name)
+        return reply.role != "active" or reply.fetched is None
 
     def _record_merge_bases(self) -> None:
         times = self._own_changes.list_common_times()
@@ -424,7 +497,8 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             if name in state.report.trees and (standing.keeps_role or name in state.offered_at)
         }
         for name in filter(state.awaits_fetch, state.offered_at):
-            if name not in state.report.in_full_pass and self._evidence[name].retries.begin_attempt_if_due(now):
+            is_needless = name in state.report.in_full_pass or state.matches(name)
+            if not is_needless and self._evidence[name].retries.begin_attempt_if_due(now):
                 self._request_pull_from_worker({name: None}, state.report.trees[name].size <= MAX_CHECKSUM_SIZE)
 
     # -- full passes --------------------------------------------------------------------------------------------
@@ -525,18 +599,19 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
 
         :raises RequestRefused: the other gateway is not active.
         """
-        report = self._state.report
-        questions = {name: result.asks for name, result in report.results.items() if result.asks}
-        offers = tuple(filter(report.digests.get, self._own_changes.list_offered(report.digests)))
-        details = _extract_tree_details(report)
-        reply = self._ask_peer(
-            ExchangeDigests(questions=questions, trees=report.digests, details=details, offers=offers)
-        )
-        if reply.role != "active":
-            raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
-        self._state.details = reply.details
-        self._state.peer_digests = reply.trees
-        self._release_offers(offers, reply)
+        with self._exchanging:
+            report = WorkerReport() if self._is_term_open else self._state.report
+            own = report.digests
+            questions = {name: result.asks for name, result in report.results.items() if result.asks}
+            offers = self._select_differing(self._own_changes.list_offered(own), own)
+            details = _extract_tree_details(report)
+            request = ExchangeDigests(questions=questions, trees=own, details=details, offers=offers)
+            reply = self._ask_peer(request)
+            if reply.role != "active":
+                raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
+            self._state.details = reply.details
+            self._state.peer_digests = reply.trees
+            self._release_offers(request, reply)
         self._have_private_files_shared()
         return reply.trees
 
@@ -555,7 +630,8 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             self._state.questions = request.questions
             equal = {name: self._state.matches(name) for name in request.trees}
             self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
-            self._fetch_offers(request.offers)
+            if self._configuration and self._configuration.role == "active":
+                self._fetch_offers(request.offers)
         offered = self._state.offered_at
         fetched = tuple(name for name in offered if not self._state.awaits_fetch(name))
         in_use = tuple(name for name, result in self._state.report.results.items() if result.in_use)
@@ -565,8 +641,12 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             self._cluster.role(), report.digests | hidden, _extract_tree_details(report), fetched, in_use
         )
 
-    def _fetch_worker_report(self, peer_digests: dict[str, str] | None = None) -> WorkerReport:
-        report = read(WorkerReport, self._worker.send(GetReport(there=peer_digests)))
+    def _fetch_worker_report(
+        self, peer_digests: dict[str, str] | None = None, timeout_s: float | None = None
+    ) -> WorkerReport:
+        report = read(WorkerReport, self._worker.send(GetReport(there=peer_digests), timeout_s))
+        if any(at < self._term_ended_at for at in report.checked_at.values()):
+            report.trees = {}  # as before the first scan: the digests may lack the term's last write
         self._state.report = report
         self._record_archive_events(report)
         return report
@@ -630,7 +710,11 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         return {"allowed": waiting}
 
     def on_role_change(self) -> None:
-        self._wake(SET_UP_JOB)  # an active gateway must stop pulling files
+        if self._heartbeat.read_standing().is_active:
+            # The job may run late. A pass that went on until then would undo this gateway's first writes.
+            self._is_term_open = True
+            request_step(str(Path(self._config.state_dir, STEPS_SOCKET)), b"before_active", timeout_s=0.0)
+        self._wake(SET_UP_JOB)
 
     def declarations(self) -> list[str]:
         return [Sentence("Directory %(name)s", name=tree.name) for tree in self._files.trees]
@@ -725,6 +809,12 @@ class NoDeclaredFilesHandler:
     @make_method_tag_decorator(api.AllowDeletions)
     def refuse(self) -> NoReturn:
         raise RequestRefused(Sentence("This gateway declares no files."), Sentence("Set HSMX_CLUSTER_FILES."))
+
+
+def _has_peer_changes(name: str, request: ExchangeDigests, reply: DigestsReply) -> bool:
+    """Return whether the peer has fetched a directory, or has the same files anyway."""
+    is_equal = bool(request.trees.get(name)) and request.trees[name] == reply.trees.get(name)
+    return is_equal or (name in (request.offers or ()) and name in (reply.fetched or ()))
 
 
 def _extract_progress(report: WorkerReport) -> api.CopyProgress | None:

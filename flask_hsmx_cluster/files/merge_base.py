@@ -5,14 +5,18 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Iterable
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from ..core import values
 from ..core.linux import file_io
 from .config import Tree, compile_exclusions
-from .moves import list_files_changed_since, read_ctime_ns
+from .manifest import FileVersionStamp, make_file_stamp
+from .moves import list_files_changed_since
 
+#: The files that came from the peer, each with the version that was copied, if that is known.
+Copies = Mapping[bytes, FileVersionStamp | None]
 #: No file has this version, so its path counts as changed, also once it is deleted.
 _OWN = "own"
 #: Precedes the version of a file that this gateway saved in an earlier term, and may not have delivered.
@@ -25,6 +29,10 @@ def read_version(path: bytes) -> str | None:
         status = os.lstat(path)
     except (FileNotFoundError, NotADirectoryError):
         return None
+    return _format_version(status)
+
+
+def _format_version(status: os.stat_result) -> str:
     return f"{status.st_ino} {status.st_size} {status.st_mtime_ns}"
 
 
@@ -38,7 +46,7 @@ class MergeBase:
     :param copies: the files that were copied from the peer. Some may be deleted by now.
     """
 
-    def __init__(self, file: Path, tree: Tree, since_ns: float, common_ns: float, copies: Iterable[bytes] = ()) -> None:
+    def __init__(self, file: Path, tree: Tree, since_ns: float, common_ns: float, copies: Copies) -> None:
         self._file = file
         self._root = os.fsencode(tree.path)
         try:
@@ -47,13 +55,15 @@ class MergeBase:
         except (OSError, ValueError):
             self.versions = dict.fromkeys(copies, _OWN)
             for path in list_files_changed_since(tree.path, 0, compile_exclusions(tree.exclude).fullmatch):
-                version = read_version(os.path.join(self._root, path))
-                ctime_ns = read_ctime_ns(tree.path, path)
-                # After a boot with a flat clock battery, older files are from the future.
-                if version is None or since_ns <= ctime_ns <= time.time_ns():
-                    self.versions[path] = _OWN
-                else:
-                    self.versions[path] = _EARLIER + version if ctime_ns > common_ns else version
+                self.versions[path] = _OWN
+                with suppress(FileNotFoundError, NotADirectoryError):
+                    status = os.lstat(os.path.join(self._root, path))
+                    version = _format_version(status)
+                    if copies.get(path) == make_file_stamp(status):  # the last copies arrive as the term begins
+                        self.versions[path] = version
+                    # After a boot with a flat clock battery, older files are from the future.
+                    elif not since_ns <= status.st_ctime_ns <= time.time_ns():
+                        self.versions[path] = _EARLIER + version if status.st_ctime_ns > common_ns else version
             self.store()
 
     def is_unchanged(self, path: bytes) -> bool:

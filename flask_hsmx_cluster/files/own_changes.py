@@ -18,7 +18,7 @@ from .peer_api import TreeDetails
 from .sync_state import SyncState
 
 log = logging.getLogger(__name__)
-#: Stands for every digest of this gateway: the peer was away, so whatever the directory holds is later than its copy.
+#: Stands for every digest of this gateway: whatever the directory holds is later than the peer's copy.
 _ANY = "*"
 #: Stands for every digest of the peer: it has never had a complete copy.
 NO_COPY = "none"
@@ -30,12 +30,14 @@ class _Digests:
 
     :param common_ns: the latest ``ctime`` of this gateway's files when it had the common digest.
     :param is_offered: the changes are kept until the active gateway has fetched them.
+    :param is_handed_over: the changes are the last of a term whose rows have all reached the peer.
     """
 
     common: str = ""
     written: str = ""
     common_ns: int = 0
     is_offered: bool = False
+    is_handed_over: bool = False
 
 
 class OwnChanges:
@@ -72,23 +74,60 @@ class OwnChanges:
                 is_stuck = own.digest != peer_digest and self._lagging.get(name) == peer_digest is not None
                 self._lagging[name] = None if own.digest == peer_digest else peer_digest
                 written = _ANY if is_alone or is_stuck or known.common == NO_COPY else own.digest
-                trees[name] = replace(known, written=written, is_offered=False) if is_active else known
+                trees[name] = _Digests(known.common, written, known.common_ns) if is_active else known
             self._store(trees)
+
+    def record_end_of_term(self, state: SyncState, is_in_sync: bool) -> None:
+        """Count whatever the directories hold as own changes, because the last digests may predate the last write.
+
+        :param is_in_sync: the peer has every row that was confirmed in the term.
+        """
+        with self._lock:
+            trees = dict(self._trees)
+            for name, known in self._trees.items():
+                common = known.common
+                peer_digest = state.peer_digests.get(name, "")
+                # A busy directory may not have been equal for long, or ever, although one gateway copied all of it.
+                has_peer_copy = state.details.get(name, TreeDetails()).complete
+                is_first_term = not common and name in state.report.complete
+                if state.matches(name) or (is_in_sync and peer_digest and (has_peer_copy or is_first_term)):
+                    common = peer_digest
+                trees[name] = _Digests(common, _ANY, known.common_ns, is_handed_over=is_in_sync)
+            self._store(trees)
+
+    def record_pull(self, names: Iterable[str], own: Mapping[str, str]) -> list[str]:
+        """Note that these directories get the peer's files, which are no own changes.
+
+        Return those whose last changes were to be fetched, and are now archived.
+        """
+        changed = self.list_changed(own)
+        lost = []
+        for name in self._trees.keys() & names:
+            known = self._trees[name]
+            if known.is_handed_over and name in changed:
+                lost.append(name)
+            if known.is_handed_over or (known.written == _ANY and name not in changed):
+                self.release(name)
+        return lost
+
+    def list_handed_over(self) -> list[str]:
+        return [name for name, known in self._trees.items() if known.is_handed_over]
 
     def offer(self, own: Mapping[str, str]) -> None:
         """Keep the own changes until the active gateway has fetched them."""
         with self._lock:
-            offered = {name: replace(self._trees[name], is_offered=True) for name in self.list_changed(own)}
+            names = (*self.list_changed(own), *self.list_handed_over())  # an open request may yet save a file
+            offered = {name: replace(self._trees[name], is_offered=True) for name in names}
             self._store(self._trees | offered)
 
     def list_offered(self, own: Mapping[str, str]) -> list[str]:
         return [name for name in self.list_changed(own) if self._trees[name].is_offered]
 
     def release(self, name: str) -> bool:
-        """Let the peer's files replace a directory's changes. Return whether they were made without the peer."""
+        """Let the peer's files replace a directory's changes. Return whether the peer may have lacked some."""
         with self._lock:
             known = self._trees[name]
-            self._store(self._trees | {name: replace(known, written=known.common, is_offered=False)})
+            self._store(self._trees | {name: _Digests(known.common, known.common, known.common_ns)})
         return known.written == _ANY
 
     def _store(self, trees: dict[str, _Digests]) -> None:

@@ -5,14 +5,13 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Mapping
-from contextlib import suppress
 
 from ..core.linux.clock import boot_time_s
 from ..core.values import read
 from ..services.interface import Participant, Stage, Transition
 from ..services.orchestrator import BEFORE_STAGE_TIMEOUT_S
+from .steps import request_step
 from .worker_api import FILE_SYNC, FileSyncSetup
 
 #: The timeout of one role change step, in seconds. It is shorter than the orchestrator's own timeout.
@@ -53,12 +52,8 @@ class FileSync(Participant):
         self._request_step(b"before_active", STEP_TIMEOUT_S)
 
     def _request_step(self, step: bytes, limit_s: float) -> None:
-        if self._socket:  # Errors are ignored, because a dead or hanging files worker raises its own alarm.
-            with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
-                connection.settimeout(limit_s)
-                connection.connect(self._socket)
-                connection.send(step)
-                connection.recv(1)
+        if self._socket:
+            request_step(self._socket, step, limit_s)
 
 
 def create_participants(transition: Transition) -> list[Participant]:

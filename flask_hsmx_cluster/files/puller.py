@@ -45,6 +45,8 @@ _MAX_LINE_LENGTH = 16384
 MAX_PATHS = 2000
 #: At most this many directories are copied at once. Each uses up to two of the 8 connections that the peer accepts.
 MAX_CONCURRENT_PASSES = 4
+#: An aborted pass gets this many seconds to record what it has copied.
+ABORT_TIMEOUT_S = 0.5
 #: These rsync errors are harmless: a file truncated during the transfer is copied again later.
 #: Errors about the permissions of rsync's backup directories are harmless too.
 _HARMLESS = re.compile(
@@ -171,9 +173,11 @@ class Puller:
                 self._archives[name].confirm(stamps, during_pass=name in self._running)
                 self._arrived[name].difference_update(stamps)
 
-    def list_copies(self, name: str) -> list[bytes]:
-        """Return the files that are known to have come from the peer."""
-        return self._archives[name].list_replicas()
+    def list_copies(self, name: str) -> dict[bytes, FileVersionStamp | None]:
+        """Return the files that are known to have come from the peer, also in a pass that was just aborted."""
+        with self._lock:
+            self._lock.wait_for(lambda: name not in self._running, ABORT_TIMEOUT_S)
+            return self._archives[name].list_copies()
 
     @property
     def busy(self) -> bool:
@@ -334,6 +338,9 @@ class Puller:
         mode_problem = self._apply_file_permissions(tree, changes) if mode_problem or received or plan.files else ""
         result.partly = result.partly or mode_problem
         _remove_staging_directories(tree)
+        if tree.name in self._fresh:
+            is_excluded = compile_exclusions(tree.exclude).fullmatch
+            self._archives[tree.name].record_listing(moves.list_files_changed_since(tree.path, 0, is_excluded))
         with self._lock:
             if not moved and not asks:  # The dry run would have shown the old names of these files.
                 self._arrived[tree.name] -= arrived_before | {item.path for item in changes}
@@ -456,8 +463,8 @@ class Puller:
             with self._lock:
                 self._arrived[tree.name].update(received)
             result.aside = archive.archive_replaced_and_deleted_files(tree.path) or result.aside
-        for path in received:
-            archive.record_file_copied_from_peer(tree.path, path, since_ns)
+            for path in received:
+                archive.record_file_copied_from_peer(tree.path, path, since_ns)
 
     def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> list[dry_run.RsyncItem]:
         """Return the changes that a full synchronisation would make, as found by an rsync dry run.

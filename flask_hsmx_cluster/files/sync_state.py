@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
+from enum import Enum, auto
 
 from ..core.i18n.sentence import Sentence
 from .api import LastSyncPass, TreeStatus
@@ -20,6 +21,14 @@ NOTICE_S = 0.1
 BUSY_AFTER_S = 0.5
 
 
+class Delivery(Enum):
+    """What has become of the changes that a gateway had not delivered at the end of its term."""
+
+    FETCHED = auto()
+    REFUSED = auto()  #: the active gateway has the files open, or its version cannot fetch
+    INTERRUPTED = auto()  #: this gateway was stopped before the fetch
+
+
 @dataclass
 class SyncState:
     """The last known state of both gateways' files.
@@ -31,7 +40,7 @@ class SyncState:
     :param synchronised: the trees that were equal at the last comparison, and have not changed since.
     :param synchronised_at: the wall time at which each tree was last equal.
     :param offered_at: on the active gateway, since when each tree is to be fetched, on the boot clock.
-    :param delivered: the trees that this passive gateway changed alone, and whether the peer could fetch them all.
+    :param delivered: on the passive gateway, what has become of the last changes to each tree.
     """
 
     report: WorkerReport = field(default_factory=WorkerReport)
@@ -42,7 +51,7 @@ class SyncState:
     synchronised: set[str] = field(default_factory=set)
     synchronised_at: dict[str, str] = field(default_factory=dict)
     offered_at: dict[str, float] = field(default_factory=dict)
-    delivered: dict[str, bool] = field(default_factory=dict)
+    delivered: dict[str, Delivery] = field(default_factory=dict)
     _changed_at: dict[str, float] = field(default_factory=dict)
     _unreadable_since: dict[str, float] = field(default_factory=dict)
 

@@ -11,7 +11,7 @@ from ..core.linux.clock import boot_time_s
 from .config import Tree
 from .dry_run import MAX_DELETED_FRACTION, MAX_DELETIONS
 from .peer_api import TreeDetails
-from .sync_state import ACCESS_REMEDY, SyncState, build_tree_status
+from .sync_state import ACCESS_REMEDY, Delivery, SyncState, build_tree_status
 from .worker_api import Summary
 
 
@@ -98,15 +98,12 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             ACCESS_REMEDY,
             subject=tree.name,
         )
-    if sync_state.delivered.get(tree.name) is False and state["aside"] and Path(state["aside"]).is_dir():
+    delivery = sync_state.delivered.get(tree.name, Delivery.FETCHED)
+    if delivery is not Delivery.FETCHED and state["aside"] and Path(state["aside"]).is_dir():
         yield Alarm(
             "files_unfetched_*",
             "warning",
-            Sentence(
-                "Changes in directory %(name)s were archived. The active gateway has these files open, or its "
-                "version cannot fetch them.",
-                name=tree.name,
-            ),
+            _describe_failed_delivery(tree.name, delivery),
             Sentence(
                 "Copy the files that you need from %(path)s to the active gateway. Then remove that archive.",
                 path=state["aside"],
@@ -146,6 +143,20 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             Sentence("Give both gateways the same firmware and configuration."),
             subject=tree.name,
         )
+
+
+def _describe_failed_delivery(name: str, delivery: Delivery) -> Sentence:
+    if delivery is Delivery.INTERRUPTED:
+        return Sentence(
+            "Changes in directory %(name)s were archived. The passive gateway was stopped before the active one had "
+            "fetched them.",
+            name=name,
+        )
+    return Sentence(
+        "Changes in directory %(name)s were archived. The active gateway has these files open, or its "
+        "version cannot fetch them.",
+        name=name,
+    )
 
 
 def _list_unreplicated_paths(summary: Summary, details: TreeDetails | None) -> list[str]:

@@ -135,6 +135,9 @@ class FilesWorker:
             listen_for_role_change_steps(self._state.home / STEPS_SOCKET, offered)
         if role != self._role:
             self._confirmed.clear()
+        if (self._role, role) == ("active", "passive"):  # the agent waits for digests that cover the whole term
+            for name in self._trackers:
+                threading.Thread(target=self._report_finished_sync_pass, args=(name,), name="scan", daemon=True).start()
         self._transport = request.way
         self._role = role
         if declared != self._files:
@@ -186,10 +189,10 @@ class FilesWorker:
         report = self._puller.report() if self._puller else WorkerReport()
         if self._fetcher and self._role == "active":
             report = replace(self._fetcher.report(), complete=report.complete)
+        report.checked_at = {name: tracker.checked_at for name, tracker in self._trackers.items()}
         # Report no tree until all are scanned, because a missing tree would seem not to be replicated at all.
         if all(tracker.known.is_set() for tracker in self._trackers.values()):
             report.trees = {name: tracker.summary for name, tracker in self._trackers.items()}
-        report.checked_at = {name: tracker.checked_at for name, tracker in self._trackers.items()}
         return cast_reply(request, write(report))
 
     def _record_files_identical_to_peer(self, digests: dict[str, str]) -> None:

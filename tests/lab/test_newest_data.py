@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
+import psycopg
 import pytest
 
 from sample_app.lab import Gateway, Lab, form, forming
@@ -169,6 +172,49 @@ def test_gateway_that_is_behind_fetches_rows_and_files_from_one_that_cannot_serv
         assert (portal / f"{history}.pdf").read_bytes() == b"before"
     same(older, newer)
     assert [gateway.call("quarantine")["rows"] for gateway in lab.gateways] == [[], []]
+
+
+def upload_until_refused(gateway: Gateway, prefix: str, confirmed: list[str], stop: threading.Event) -> None:
+    """Save files, and confirm each with a commit."""
+    with contextlib.suppress(psycopg.Error), connect(gateway) as connection:
+        while not stop.wait(0.02):
+            name = f"{prefix}-{len(confirmed)}.pdf"
+            put(gateway.files / "portal" / name, name.encode())
+            sell(connection)
+            confirmed.append(name)
+
+
+@pytest.mark.parametrize("event", ["cable", "stop", pytest.param("stop without ssh", marks=pytest.mark.thorough)])
+def test_confirmed_uploads_survive_a_handover(lab: Lab, event: str) -> None:
+    former = wait_until_ready(lab)
+    new = lab.other(former)
+    confirmed: list[str] = []
+    stop = threading.Event()
+    with ThreadPoolExecutor() as pool, contextlib.ExitStack() as undo:
+        undo.callback(stop.set)
+        if event == "stop without ssh":
+            rules = "table ip closed { chain input { type filter hook input priority 0; tcp dport 22 reject; }; }"
+            former.namespace.run("nft", "-f", "-", stdin=rules)
+            undo.callback(former.namespace.run, "nft", "delete table ip closed")
+        pool.submit(upload_until_refused, former, event, confirmed, stop)
+        wait_until(lambda: len(confirmed) >= 10)
+        if event == "cable":
+            lab.faults.pull(former, "lan")
+            undo.callback(lab.faults.plug, former, "lan")
+        else:
+            lab.faults.stop_agent(former)
+            undo.callback(former.start_agent)
+        with connect(new) as connection:
+            wait_until(lambda: writable(connection))
+            sell(connection)
+    former.wait_until_ready()
+    assert wait_until_ready(lab) is new
+    served = {path.name for path in (new.files / "portal").glob("*.pdf") if path.read_text() == path.name}
+    if missing := set(confirmed) - served:
+        assert event != "cable", "only a gateway that stops has a time limit"
+        wait_until(lambda: "files_unfetched_portal" in list_alarms(former))
+        assert missing <= {path.name for path in (former.state / "files" / "aside").rglob("*")}
+        shutil.rmtree(former.state / "files" / "aside")
 
 
 @pytest.mark.thorough

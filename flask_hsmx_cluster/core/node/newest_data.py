@@ -7,6 +7,8 @@ active gateway that has all its rows may keep the role. The returning one then f
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
 from enum import Enum, auto
 
 from ...errors import ClusterError
@@ -15,6 +17,7 @@ from ..rpc.dispatch import UnknownRequest, handles
 from .api import GetIntent, Intent
 from .manager import DORMANT_INTERVAL_S, Manager
 from .part import AgentCore, AgentPart
+from .peer import Recipient
 from .scheduler import Periodic
 
 COMPARE_JOB = "newest data"
@@ -48,12 +51,15 @@ class NewestDataManager(AgentPart, Manager):
         self.offer_files: Callable[[], bool] = lambda: False
         #: Returns at once whether the peer still copies files that were saved up to a time on the boot clock.
         self.are_files_under_way: Callable[[float], bool] = lambda _since: False
+        #: Gives the peer so many seconds to fetch the last files of a gateway that stops.
+        self.deliver_files: Callable[[Recipient, float], None] = lambda _peer, _timeout_s: None
         #: the jobs that wait for :meth:`may_follow`
         self.waiting_jobs: list[str] = []
         self._follows_after: int | None = None  # this gateway's last term, once its writes need no protection
         self._files_known_at = boot_time_s()
         self._is_due = True
         self._was_active = False  # since the agent's start, so the disk has not been restored since
+        self._last_delivery: tuple[Recipient, float] | None = None
 
     def periodic_jobs(self) -> Periodic:
         return {COMPARE_JOB: (lambda: COMPARE_INTERVAL_S if self._is_due else DORMANT_INTERVAL_S, self.compare)}
@@ -89,6 +95,16 @@ class NewestDataManager(AgentPart, Manager):
             for job in self.waiting_jobs:
                 self._wake(job)
         return {None: "waiting for the files", True: "this gateway's data is newer", False: "following"}[newer]
+
+    def prepare_stop(self, timeout_s: float) -> None:
+        """Look up the way to the peer for :meth:`finish_stop`, while the heartbeat still runs."""
+        with suppress(ClusterError, TimeoutError):
+            self._last_delivery = replace(self._rpc.peer(), has_direct_channel=False), timeout_s
+
+    def finish_stop(self) -> None:
+        """Deliver the last files. The heartbeat has ended, so no write waits for this, and the role cannot return."""
+        if self._last_delivery and self._has_delivered(Rows.OUTDATED):
+            self.deliver_files(*self._last_delivery)
 
     @handles(GetIntent)
     def get_intent(self) -> Intent:

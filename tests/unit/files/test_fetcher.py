@@ -11,6 +11,8 @@ import pytest
 
 from flask_hsmx_cluster.files import moves
 from flask_hsmx_cluster.files.fetcher import Fetcher
+from flask_hsmx_cluster.files.manifest import make_file_stamp
+from flask_hsmx_cluster.files.merge_base import Copies
 
 from .gateway import NAME, RSYNC, Gateway
 
@@ -48,9 +50,9 @@ class Active(Gateway):
         self.become_active()
         self.record_base()
 
-    def record_base(self, since_ns: int = 2**63, common_ns: int = 2**63, copies: tuple[bytes, ...] = ()) -> None:
+    def record_base(self, since_ns: int = 2**63, common_ns: int = 2**63, copies: Copies | None = None) -> None:
         assert isinstance(self.puller, Fetcher)
-        self.puller.record_base(self.tree, since_ns, common_ns, copies)
+        self.puller.record_base(self.tree, since_ns, common_ns, copies or {})
 
     def fetch(self) -> dict[str, str]:
         result = self.pull()
@@ -99,8 +101,35 @@ def test_own_changes_from_before_the_record_stay(active: Active, limit: str) -> 
     active.state_files.forget_merge_base(NAME)
     change(active.here, {"new": "ours", "page": None})
     expected = read(active.here)
-    active.record_base(**{limit: (active.here / "new").stat().st_ctime_ns - 1}, copies=(b"page",))
+    active.record_base(**{limit: (active.here / "new").stat().st_ctime_ns - 1}, copies={b"page": None})
     assert active.fetch() == expected
+
+
+def test_copy_that_arrived_as_the_term_began_is_no_own_change(active: Active) -> None:
+    active.state_files.forget_merge_base(NAME)
+    copies = {name.encode(): make_file_stamp((active.here / name).stat()) for name in COMMON}
+    change(active.here, {"many/1": "ours"})
+    active.record_base(since_ns=0, copies=copies)
+    change(active.there, {"page": "theirs", "folder": None, "many/1": "theirs"})
+    assert active.fetch() == read(active.there) | {"many/1": "ours"}
+
+
+def test_files_that_needed_no_transfer_count_as_copies_until_the_peer_deletes_them(tmp_path: Path) -> None:
+    passive = Gateway(tmp_path)
+    change(passive.active_root, {"one": "1", "two": "2"})
+    shutil.copytree(passive.active_root, passive.passive_root, dirs_exist_ok=True)
+    passive.pull()
+    change(passive.active_root, {"two": None})
+    passive.pull()
+    assert list(passive.puller.list_copies(NAME)) == [b"one"]
+
+
+def test_deleting_a_few_short_lived_files_needs_no_approval(active: Active, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("flask_hsmx_cluster.files.dry_run.DELETION_WINDOW_S", 86400)
+    active.state_files.forget_merge_base(NAME)
+    change(active.here, {f"spool/{number}": "job" for number in range(8)})
+    active.record_base()
+    assert active.fetch() == COMMON
 
 
 def test_undelivered_file_of_an_earlier_term_yields_only_to_a_later_version(active: Active) -> None:

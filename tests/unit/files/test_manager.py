@@ -13,8 +13,10 @@ import pytest
 
 from flask_hsmx_cluster.core.heartbeat.interface import Standing
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.files.config import Files, Tree
+from flask_hsmx_cluster.files.config import DIGESTS_FILE, Files, Tree
 from flask_hsmx_cluster.files.manager import FilesManager
+from flask_hsmx_cluster.files.own_changes import OwnChanges
+from flask_hsmx_cluster.files.peer_api import DigestsReply
 from flask_hsmx_cluster.files.process import FilesProcess
 from flask_hsmx_cluster.files.worker_api import Pull
 from tests.support.waiting import within
@@ -74,19 +76,50 @@ def test_identical_directories_show_as_synchronised_and_a_later_change_is_copied
     assert within(20, lambda: active.report_changes() and expected in [(p.routes, p.trees, p.repair) for p in pulls])
 
 
-def test_file_saved_at_the_very_end_of_a_lone_term_is_offered(
-    world: World, workers: list[OfflineWorker], tmp_path: Path
+@pytest.mark.parametrize(
+    ("standing", "is_offered"),
+    [
+        (Standing(is_strict=True, served_alone=True), True),
+        (Standing(is_strict=True, served_in_step=True), True),
+        pytest.param(Standing(), False, id="writes never wait"),
+    ],
+)
+def test_file_saved_at_the_very_end_of_a_term_is_offered(
+    world: World, workers: list[OfflineWorker], tmp_path: Path, standing: Standing, is_offered: bool
+) -> None:
+    former = start_manager(world.a, workers[0], tmp_path / "former")
+    other = start_manager(world.b, workers[1], tmp_path / "other")
+    world.a.agent.heartbeat.peer_revision = lambda: 1
+    assert within(20, lambda: other.compare() and get_tree_state(former) == "synchronised")
+    former.set_up()
+    (tmp_path / "former" / "new").write_text("x")
+    with (
+        mock.patch.object(world.a.agent.cluster, "role", return_value="passive"),
+        mock.patch.object(world.a.agent.heartbeat, "read_standing", return_value=standing),
+    ):
+        former.set_up()
+        assert former.offer_own_changes() is is_offered, "also before the worker has seen the file"
+        assert within(20, lambda: former.compare() and former.status()["trees"][0]["files"] == 2)
+        assert former.offer_own_changes() is is_offered
+
+
+@pytest.mark.parametrize("is_fetched", [True, False])
+def test_gateway_that_stops_offers_its_last_file_without_storing_the_offer(
+    world: World, workers: list[OfflineWorker], tmp_path: Path, is_fetched: bool
 ) -> None:
     former = start_manager(world.a, workers[0], tmp_path / "former")
     other = start_manager(world.b, workers[1], tmp_path / "other")
     assert within(20, lambda: other.compare() and get_tree_state(former) == "synchronised")
+    former.set_up()
     (tmp_path / "former" / "new").write_text("x")
-    with (
-        mock.patch.object(world.a.agent.cluster, "role", return_value="passive"),
-        mock.patch.object(world.a.agent.heartbeat, "read_standing", return_value=Standing(served_alone=True)),
-    ):
-        former.set_up()
-        assert within(20, lambda: former.compare() and former.offer_own_changes())
+    waiting = DigestsReply("active", {"portal": "1" * 64}, fetched=())
+    last = replace(waiting, fetched=("portal",)) if is_fetched else RequestRefused("gone")
+    with mock.patch.object(world.a.agent.rpc, "send", side_effect=[waiting, waiting, last]) as send:
+        former.deliver_at_stop(world.a.agent.rpc.peer(), 60)
+    assert [call.args[0].offers for call in send.call_args_list] == [(), ("portal",), ("portal",)]
+    restarted = OwnChanges(Path(world.a.config.state_dir, "files", DIGESTS_FILE))
+    assert restarted.list_offered({}) == []
+    assert restarted.record_pull(["portal"], {}) == ([] if is_fetched else ["portal"])
 
 
 def test_directory_shows_as_undeclared_if_the_peer_replicates_no_files(

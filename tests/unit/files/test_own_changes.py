@@ -91,3 +91,25 @@ def test_offer_outlasts_a_restart_until_it_is_released(tmp_path: Path) -> None:
     assert restarted.list_offered(own) == ["portal"]
     restarted.release("portal")
     assert OwnChanges(tmp_path / "digests.json").list_changed(own) == {}
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "at_end", "is_changed"),
+    [
+        pytest.param("old", make_state("old", "old"), "new", True, id="saved after the last comparison"),
+        pytest.param("old", make_state("new", "new"), "new", False, id="copied in time"),
+        pytest.param("old", make_state("old", "new", complete=True), "old", True, id="copied, and deleted again"),
+        pytest.param("", make_state("newer", "new", complete=True), "newest", True, id="too busy ever to be equal"),
+        pytest.param("", make_state("half", "all"), "half", False, id="its own copy is unfinished"),
+    ],
+)
+def test_changes_at_the_end_of_a_term(
+    tmp_path: Path, first: str, last: SyncState, at_end: str, is_changed: bool
+) -> None:
+    changes = OwnChanges(tmp_path / "digests.json")
+    changes.record(make_state("old", first), is_active=True, is_alone=False)
+    changes.record_end_of_term(last, is_in_sync=True)
+    restarted = OwnChanges(tmp_path / "digests.json")
+    assert bool(restarted.list_changed({"portal": at_end})) is is_changed
+    assert bool(restarted.record_pull(["portal"], {"portal": at_end})) is is_changed
+    assert restarted.list_changed({"portal": "with the peer's files"}) == {}

@@ -8,6 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.core.heartbeat.interface import Standing
 from flask_hsmx_cluster.core.node.newest_data import NewestDataManager, Rows
+from flask_hsmx_cluster.core.node.peer import Recipient
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
 
 ALONE = Standing(is_strict=True, served_alone=True)
@@ -47,3 +48,27 @@ def test_files_share_the_fate_of_the_rows(
         agent.heartbeat.snapshot.return_value = {"node": {"role": own, "term": 1}, "peer": {"role": peer}}
         manager.compare()
     assert (manager.may_follow(), offer.called) == (follows, offers)
+
+
+@pytest.mark.parametrize(
+    ("standing", "role", "delivers"),
+    [
+        (IN_STEP, "active", True),
+        (ALONE, "active", False),
+        pytest.param(IN_STEP, "passive", False, id="its disk may have been restored"),
+        pytest.param(Standing(), "active", False, id="writes never wait"),
+    ],
+)
+def test_gateway_that_stops_delivers_its_files_if_the_peer_has_its_rows(
+    standing: Standing, role: str, delivers: bool
+) -> None:
+    agent = mock.Mock()
+    agent.heartbeat.read_standing.return_value = standing
+    agent.heartbeat.snapshot.return_value = {"node": {"role": role, "term": 1}, "peer": None}
+    agent.rpc.peer.return_value = Recipient("peer", 80, (), (), True)
+    manager = NewestDataManager(agent)
+    manager.deliver_files = deliver = mock.Mock()
+    manager.compare()
+    manager.prepare_stop(5.0)
+    manager.finish_stop()
+    assert deliver.called is delivers
