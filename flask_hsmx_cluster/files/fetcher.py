@@ -38,16 +38,19 @@ class Fetcher(Puller):
 
     RUNS_WHILE_PASSIVE = False
 
-    def record_base(self, tree: Tree, since_ns: int, common_ns: float, copies: Copies) -> None:
+    def record_base(
+        self, tree: Tree, since_ns: int, common_ns: float, copies: Copies, tombstones: Mapping[bytes, int]
+    ) -> None:
         """Record the files with which a term began: see :class:`.RecordMergeBases`."""
         with _recording, suppress(OSError, ClusterError):  # a fetch tries again, and reports the error
-            MergeBase(self._state.get_merge_base_path(tree.name), self._state.locate(tree), since_ns, common_ns, copies)
+            file = self._state.get_merge_base_path(tree.name)
+            MergeBase(file, self._state.locate(tree), since_ns, common_ns, copies, tombstones)
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
         result.of = self._file_count(tree.name)
         common_ns = self.common_ns.get(tree.name, 0)
         with _recording:  # Without a record, every file since the last common one is this gateway's own.
-            base = MergeBase(self._state.get_merge_base_path(tree.name), tree, common_ns + 1, common_ns, {})
+            base = MergeBase(self._state.get_merge_base_path(tree.name), tree, common_ns + 1, common_ns, {}, {})
         rules = self._get_rule_files(tree)
         dry = pull(self._rsync, source, tree, *rules, dry=True, max_deletions=10**9, checksum=repair, exact=True)
         changes = list(dry_run.items(self._run_rsync(dry, b"", result)))
@@ -131,7 +134,7 @@ def _is_wanted(tree: Tree, base: MergeBase, item: dry_run.RsyncItem) -> bool:
             return True  # the deletions may clear its place
         if not item.is_received and compute_permissions_of_copy(mode) == compute_permissions_of_copy(item.mode):
             return False
-    return base.is_unchanged(item.path) or base.is_from_earlier_term(item.path)
+    return base.is_unchanged(item.path) or base.is_from_earlier_term(item.path) or base.has_tombstone(item.path)
 
 
 def _is_idle(path: bytes, version: str) -> bool:

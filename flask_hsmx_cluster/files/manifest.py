@@ -15,6 +15,7 @@ import hashlib
 import os
 import stat
 import time
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -33,6 +34,7 @@ _DIRECTORY = b"d"
 _UNREADABLE = b"?"
 _EXAMPLES = 5
 _MAX_UNREADABLE_PATHS = 50
+_MAX_TOMBSTONES = 1000
 #: For more changes than this, one flush of the whole file system is faster than one for each.
 _MAX_SINGLE_FLUSHES = 100
 
@@ -69,6 +71,8 @@ class Manifest:
         self.unreadable: set[bytes] = set()
         self._unwritable: set[bytes] = set()
         self.directories: set[bytes] = set()
+        #: The files that were deleted last, each with its ``mtime`` in nanoseconds.
+        self.tombstones: deque[tuple[bytes, int]] = deque(maxlen=_MAX_TOMBSTONES)
 
     def is_excluded(self, name: bytes) -> bool:
         """Return whether a file or directory of this name is never sent."""
@@ -95,6 +99,7 @@ class Manifest:
                 path = above + b"/" + name if above else name
                 if self._add_path_to_index(path, status, former.get(path)):
                     waiting.append(path)
+        self._record_deletions(former)
         self._flush_changes({**dict.fromkeys(self._entries), **former})
 
     def update(self, paths: set[bytes]) -> set[bytes]:
@@ -105,8 +110,14 @@ class Manifest:
             self.unreadable.discard(path)
             with contextlib.suppress(OSError):  # the directory was deleted during the scan
                 self._add_path_to_index(path, os.stat(self._full_path(path), follow_symlinks=False), None)
+        self._record_deletions(former)
         self._flush_changes(former)
         return {path for path in paths if _get_content(former[path]) != _get_content(self._entries.get(path))}
+
+    def _record_deletions(self, former: Mapping[bytes, _ManifestEntry | None]) -> None:
+        for path, entry in former.items():
+            if entry and entry.stamp and path not in self._entries:
+                self.tombstones.append((path, entry.stamp.mtime_ns))
 
     def _flush_changes(self, former: Mapping[bytes, _ManifestEntry | None]) -> None:
         """Flush the entries that differ from their former state, and the directories that name them."""

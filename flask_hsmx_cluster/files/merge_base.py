@@ -21,6 +21,8 @@ Copies = Mapping[bytes, FileVersionStamp | None]
 _OWN = "own"
 #: Precedes the version of a file that this gateway saved in an earlier term, and may not have delivered.
 _EARLIER = "earlier "
+#: Precedes the ``mtime`` of a file that it deleted in such a term.
+_DELETED = "deleted "
 
 
 def read_version(path: bytes) -> str | None:
@@ -44,16 +46,20 @@ class MergeBase:
     :param since_ns: when this gateway became active, on the wall clock.
     :param common_ns: a file with a later ``ctime`` may never have reached the peer.
     :param copies: the files that were copied from the peer. Some may be deleted by now.
+    :param tombstones: the ``mtime`` of each file whose deletion may never have reached the peer.
     """
 
-    def __init__(self, file: Path, tree: Tree, since_ns: float, common_ns: float, copies: Copies) -> None:
+    def __init__(
+        self, file: Path, tree: Tree, since_ns: float, common_ns: float, copies: Copies, tombstones: Mapping[bytes, int]
+    ) -> None:
         self._file = file
         self._root = os.fsencode(tree.path)
         try:
             stored = values.read(dict[str, str], json.loads(file.read_bytes()))
             self.versions = {bytes.fromhex(path): version for path, version in stored.items()}
         except (OSError, ValueError):
-            self.versions = dict.fromkeys(copies, _OWN)
+            self.versions = {path: f"{_DELETED}{saved_ns}" for path, saved_ns in tombstones.items()}
+            self.versions |= dict.fromkeys(copies, _OWN)
             for path in list_files_changed_since(tree.path, 0, compile_exclusions(tree.exclude).fullmatch):
                 self.versions[path] = _OWN
                 with suppress(FileNotFoundError, NotADirectoryError):
@@ -73,10 +79,15 @@ class MergeBase:
     def is_from_earlier_term(self, path: bytes) -> bool:
         return self.versions.get(path) == f"{_EARLIER}{read_version(os.path.join(self._root, path))}"
 
+    def has_tombstone(self, path: bytes) -> bool:
+        return self.versions.get(path, "").startswith(_DELETED)
+
     def yield_to(self, path: bytes, saved_ns: int) -> None:
         """Count a file of an earlier term as unchanged, if the peer has saved it again since."""
         if self.is_from_earlier_term(path) and saved_ns > os.lstat(os.path.join(self._root, path)).st_ctime_ns:
             self.versions[path] = self.versions[path].removeprefix(_EARLIER)
+        elif self.has_tombstone(path) and self.versions[path] != f"{_DELETED}{saved_ns}":
+            del self.versions[path]
 
     def store(self) -> None:
         file_io.write(self._file, json.dumps({path.hex(): version for path, version in self.versions.items()}))

@@ -159,6 +159,8 @@ class Tracker:
         #: Set once the first scan has finished.
         self.known = threading.Event()
         self.summary = Summary()
+        #: The deletions that the peer may not have made yet.
+        self.tombstones = self._manifest.tombstones
 
     def run(self) -> None:
         """Track changes until :meth:`end`."""

@@ -160,7 +160,10 @@ class FilesWorker:
         if self._files and self._puller and self._fetcher:
             for tree in self._files.trees:
                 common_ns = request.common_ns.get(tree.name, float("inf"))
-                arguments = tree, since_ns, common_ns, self._puller.list_copies(tree.name)
+                tombstones = self._trackers[tree.name].tombstones
+                if tree.name not in request.common_ns:
+                    tombstones.clear()
+                arguments = tree, since_ns, common_ns, self._puller.list_copies(tree.name), dict(tombstones)
                 threading.Thread(target=self._fetcher.record_base, args=arguments, name="base", daemon=True).start()
 
     @handles(RevokeAccess)
@@ -201,6 +204,7 @@ class FilesWorker:
             summary = tracker.summary
             if self._state and summary.digest and summary.digest == tracker.peer_digest:
                 self._state.forget_merge_base(name)
+                tracker.tombstones.clear()
             is_new = self._role == "passive" and summary is not self._confirmed.get(name)
             if is_new and self._puller and (stamps := tracker.get_file_stamps_if_digest_matches(tracker.peer_digest)):
                 self._puller.confirm(name, stamps)

@@ -11,7 +11,7 @@ import pytest
 
 from flask_hsmx_cluster.files import moves
 from flask_hsmx_cluster.files.fetcher import Fetcher
-from flask_hsmx_cluster.files.manifest import make_file_stamp
+from flask_hsmx_cluster.files.manifest import Manifest, make_file_stamp
 from flask_hsmx_cluster.files.merge_base import Copies
 
 from .gateway import NAME, RSYNC, Gateway
@@ -47,12 +47,13 @@ class Active(Gateway):
         for name in COMMON:
             os.utime(self.there / name, (1000, 1000))
         shutil.copytree(self.there, self.here, dirs_exist_ok=True)
+        self.manifest = Manifest(self.tree)
         self.become_active()
         self.record_base()
 
     def record_base(self, since_ns: int = 2**63, common_ns: int = 2**63, copies: Copies | None = None) -> None:
         assert isinstance(self.puller, Fetcher)
-        self.puller.record_base(self.tree, since_ns, common_ns, copies or {})
+        self.puller.record_base(self.tree, since_ns, common_ns, copies or {}, dict(self.manifest.tombstones))
 
     def fetch(self) -> dict[str, str]:
         result = self.pull()
@@ -140,6 +141,17 @@ def test_undelivered_file_of_an_earlier_term_yields_only_to_a_later_version(acti
     later_ns = (active.here / "page").stat().st_ctime_ns + 1
     os.utime(active.there / "page", ns=(later_ns, later_ns))
     assert active.fetch() == COMMON | {"page": "theirs", "folder/page": "ours"}
+
+
+def test_undelivered_deletion_of_an_earlier_term_yields_only_to_a_new_file(active: Active) -> None:
+    active.state_files.forget_merge_base(NAME)
+    active.manifest.read()
+    change(active.here, {"page": None, "folder/page": None})
+    active.manifest.read()
+    active.record_base(common_ns=0)
+    change(active.there, {"page": "theirs"})
+    expected = read(active.here) | {"page": "theirs"}
+    assert active.fetch() == expected
 
 
 def test_repeated_fetch_undoes_no_change_to_a_fetched_file(active: Active) -> None:
