@@ -101,6 +101,8 @@ def role() -> Response:
 
 def _get_cached_status() -> Status | None:
     """Return the status. Return None without an agent."""
+    if state().client.is_simulated:  # one app serves both gateways, whose time is not the cache's
+        return _fetch_status()[0]
     cache: Expiring[Status | None] = current_app.extensions.setdefault(_CACHE_KEY, Expiring())
     return cache.get(_fetch_status)
 

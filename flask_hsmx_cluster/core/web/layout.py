@@ -11,11 +11,16 @@ from __future__ import annotations
 from collections import ChainMap
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from html import escape
 from typing import Any
 
 from flask import Blueprint, Flask, before_render_template, render_template
 from jinja2 import Template, pass_context
 from jinja2.runtime import Context, TemplateReference
+
+from ..i18n.sentence import Sentence
+from ..i18n.translate import gettext as _
+from .state import warn_once
 
 #: Optional variables of our templates. A host variable that happens to have one of these names must not reach them.
 OPTIONAL_NAMES = frozenset(
@@ -44,8 +49,19 @@ def add_template_names(blueprint: Blueprint, build: Callable[[], Mapping[str, ob
 
 
 def render_page(template: str, /, **names: Any) -> str:
-    """Render a template that extends the layout."""
-    return render_template(f"{_FOLDER}{template}.html", hsmx_names=names)
+    """Render a template that extends the layout. If the layout leaves the content out, say so in its place."""
+    empty_layouts: set[str] = set()
+    page = render_template(f"{_FOLDER}{template}.html", hsmx_names=names, hsmx_empty_layouts=empty_layouts)
+    if not empty_layouts:
+        return page
+    cause = Sentence(
+        "This page is empty, because the layout %(layout)s does not show the block `content`. Add that block to it, "
+        "or name another layout in HSMX_CLUSTER_BASE_TEMPLATE.",
+        layout=empty_layouts.pop(),
+    )
+    warn_once(cause)
+    before, end, after = page.partition("</body>")
+    return f'{before}<p role="alert">{escape(_(cause))}</p>{end}{after}'
 
 
 def _add_page_variables(app: Flask, template: Template, context: dict[str, Any], **_extra: Any) -> None:
@@ -82,6 +98,8 @@ def _bind_blocks_to_page_variables(context: Context) -> Callable[..., TemplateRe
             own = [block for block in chain if block is not inherited.get(name)]
             if own and not name.startswith("hsmx_"):
                 chain.insert(0, partial(_render_with_names, contested, name, own))
+    if "content" in context.blocks:  # the host's version of a page may fill another block
+        _watch_content(context)
 
     @pass_context
     def blocks(layout: Context) -> TemplateReference:
@@ -92,6 +110,19 @@ def _bind_blocks_to_page_variables(context: Context) -> Callable[..., TemplateRe
         return TemplateReference(isolated)
 
     return blocks
+
+
+def _watch_content(context: Context) -> None:
+    """Count the layout as empty until it renders ``content``. Its source cannot tell, as it may extend any template."""
+    empty_layouts: set[str] = context.get("hsmx_empty_layouts", set())
+    empty_layouts.add(context["hsmx_base"])
+    content = context.blocks["content"][0]
+
+    def render(layout: Context) -> Iterator[str]:
+        empty_layouts.clear()
+        return content(layout)
+
+    context.blocks["content"].insert(0, render)
 
 
 def _render_with_names(names: dict[str, Any], name: str, own: list[Block], layout: Context) -> Iterator[str]:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Sized
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
+from types import NoneType
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
 from blinker import Signal
@@ -34,6 +35,7 @@ EXTENSION_KEY = "hsmx_cluster"
 #: The keys of any simulated pair, and of one that ``simulate()`` has started outside a test.
 PAIR_KEY = "hsmx_cluster.simulated_pair"
 DEVELOPMENT_KEY = "hsmx_cluster.development_pair"
+_WARNINGS_KEY = "hsmx_cluster.warnings"
 
 #: Sent after the agent has carried out a request that changes something. This signal is internal.
 change_requested = Signal()
@@ -90,7 +92,15 @@ class AppState:
 
     def allows(self, action: Action) -> bool:
         """Return whether the current user has this permission. The host's callable must return exactly ``True``."""
-        return self.permission is None or self.permission(action) is True
+        answer: object = self.permission is None or self.permission(action)
+        # Other objects are not asked for their truth, because an SQL expression raises then.
+        is_plain_no = isinstance(answer, NoneType | int | Sized) and not answer
+        if answer is not True and not is_plain_no:
+            warn_once(
+                f"Access is refused: `permission` returned a value of type {type(answer).__name__}, and only True "
+                "grants access. If it is a method, call it. If it is a flag such as 1, return bool(flag)."
+            )
+        return answer is True
 
     def send(self, request: ControlRequest[Reply]) -> Reply:
         """Send a request to the agent on behalf of the current user, then emit the matching Flask signal."""
@@ -113,6 +123,14 @@ class AppState:
 def get_app() -> Flask:
     """Return the current app itself. Its proxy can neither be a signal's sender nor outlive the context."""
     return current_app._get_current_object()  # type: ignore[attr-defined, no-any-return]
+
+
+def warn_once(message: str) -> None:
+    """Log a mistake in the current app, which every request would repeat."""
+    logged: set[str] = current_app.extensions.setdefault(_WARNINGS_KEY, set())
+    if message not in logged:
+        logged.add(message)
+        log.warning("%s", message)
 
 
 def is_development_pair() -> bool:
