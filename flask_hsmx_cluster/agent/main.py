@@ -47,10 +47,12 @@ from ..core.store.background_writer import StoreWriter
 from ..core.store.sqlite import StoreDamaged, StoreError
 from ..errors import ClusterError
 from ..files.process import FilesProcess
-from ..replication.manager import database_is_prepared
+from ..replication.local_tables import LocalTables
+from ..replication.manager import ReplicationManager, database_is_prepared
 from ..replication.process import ReplicatorProcess
 from ..services.process import ServicesProcess
 from ..startup.config import LAST_GOOD, AppConfig
+from ..startup.join_check import JoinCheck
 from ..startup.loader import JOB as STARTUP_JOB
 from ..startup.loader import Launch
 from ..startup.manager import StartupManager
@@ -213,7 +215,13 @@ def run(
     if launch is not None and (launch.failure or launch.loader):
         # Allow as much time as an upgrade gets, because a machine that is still booting may be busy.
         restart_agent = partial(agent.failover.restart_agent, RestartAgent(within_s=MAX_RESTART_S))
-        startup = agent.add(StartupManager(launch, app_config, restart_agent, agent.status.get_summary, election.watch))
+        startup = agent.add(
+            StartupManager(
+                launch, app_config, restart_agent, agent.status.get_summary, election.watch, agent.get(LocalTables)
+            )
+        )
+    if launch is not None:
+        agent.add(JoinCheck(agent, launch, agent.get(ReplicationManager), startup, election.watch))
 
     def on_role_changed() -> None:
         for manager in agent.managers:

@@ -202,6 +202,8 @@ def _build_output(work: Setup, options: Options, steps: list[dict[str, object]])
             echo(f"  {_build_join_command(options)}")
         elif not failed:
             echo("The two gateways are a pair.")
+        else:
+            echo("This gateway stays in the cluster. Mend what has failed, then run: flask cluster check")
 
     return Output(reply, print_result, failed)
 

@@ -18,6 +18,8 @@ import click
 from click.core import ParameterSource
 from flask import Flask, current_app
 from flask.cli import NoAppException, ScriptInfo
+from sqlalchemy import Engine, event
+from sqlalchemy.engine import ExceptionContext
 
 from .. import extension, jobs
 from ..config import DEFAULT_STATE_DIR, ConfigVars
@@ -33,8 +35,8 @@ from ..core.web.state import DEVELOPMENT_KEY, EXTENSION_KEY
 from ..entry_point import NAME
 from ..errors import ClusterError, ConfigError, Finding
 from ..startup.config import LAST_GOOD, AppConfig, read_saved_config
-from ..startup.loader import APP_TIMEOUT_S, Failure
-from ..web.read_only import is_refused_write
+from ..startup.loader import APP_TIMEOUT_S, REFUSED_WRITE_REMEDY, Failure
+from ..web.read_only import MESSAGE_PREFIX, is_refused_write
 from . import environment_file, unit, web_app
 from .app_process import AppProcess, ChildExit
 from .app_proxy import Answers, make_proxy_app
@@ -58,10 +60,7 @@ _FAILURE_KEY = "hsmx_cluster.load_failure"
 WEB_APP_KEY = "hsmx_cluster.web_app"
 #: Their frames lead to the host's code in a traceback.
 _LOADERS = ("flask", "click", "flask_hsmx_cluster")
-_GUARD_REMEDY = (
-    "The app writes shared data as it starts, and this gateway is not active. Put that write under "
-    "`if flask_hsmx_cluster.may_write(db.session):`."
-)
+_GUARD_REMEDY = f"The app writes shared data as it starts, and this gateway is not active. {REFUSED_WRITE_REMEDY}"
 _LOGIN_REMEDY = (
     "The app uses its database as it starts, so it must be loaded as its own user. Start its web server, or run: "
     "flask cluster agent install --web-unit NAME. Or let other users log in as its role, with pg_ident.conf."
@@ -97,12 +96,24 @@ def load(load_app: Callable[[], Flask]) -> Flask:
 
     :raises AppNotLoaded: names the failing line of the host's code.
     """
+    refusals: list[str] = []
+
+    def note_refusal(context: ExceptionContext) -> None:
+        if is_refused_write(context.original_exception):
+            refusals[:] = [_redacted_first_line(str(context.original_exception))]
+
+    event.listen(Engine, "handle_error", note_refusal)
     try:
         return load_app()
     except (Exception, SystemExit) as error:
-        if _has_user_friendly_message(error):
+        failure = describe_failure(error)
+        if refusals and not failure.refused_write:  # the app has caught the refusal, and has failed later
+            failure = Failure(f"{refusals[0]}; then {failure.cause}", refused_write=True)
+        if _has_user_friendly_message(error) and not failure.refused_write:
             raise
-        raise AppNotLoaded(describe_failure(error)) from error
+        raise AppNotLoaded(failure) from error
+    finally:
+        event.remove(Engine, "handle_error", note_refusal)
 
 
 def _has_user_friendly_message(error: BaseException) -> bool:
@@ -115,11 +126,11 @@ def describe_failure(error: BaseException) -> Failure:
     """Describe why the app failed to load, in one line without secrets, for pages and e-mails."""
     if isinstance(error, AppNotLoaded):
         return error.failure
-    if _has_user_friendly_message(error):
+    refusal = next(filter(is_refused_write, _walk_exception_causes(error)), None)
+    if refusal is None and _has_user_friendly_message(error):
         return Failure(_redacted_first_line(f"{getattr(error, 'message', '')} {getattr(error, 'remedy', '')}"))
     if isinstance(error, click.ClickException):
         error = error.__context__ or error
-    refusal = next(filter(is_refused_write, _walk_exception_causes(error)), None)
     frames = [frame for each in (error, refusal) if each for frame in extract_tb(each.__traceback__)]
     if isinstance(error, SyntaxError) and error.filename:
         frames.append(FrameSummary(error.filename, error.lineno, ""))
@@ -127,7 +138,7 @@ def describe_failure(error: BaseException) -> Failure:
     error = refusal or error
     # SQLAlchemy's own message would quote row values.
     detail = _redacted_first_line(str(getattr(error, "orig", None) or error))
-    return Failure(f"{type(error).__name__}: {detail}{place}", refusal is not None)
+    return Failure(f"{type(error).__name__}: {detail}{place}", refusal is not None or MESSAGE_PREFIX in detail)
 
 
 def _select_hosts_frames(frames: Sequence[FrameSummary]) -> list[FrameSummary]:
@@ -137,12 +148,14 @@ def _select_hosts_frames(frames: Sequence[FrameSummary]) -> list[FrameSummary]:
     return [frame for frame, package in owners if package in ("", owners[0][1])]
 
 
-def _walk_exception_causes(error: BaseException | None) -> Iterator[BaseException]:
-    for _depth in range(10):
-        if error is None:
-            return
-        yield error
-        error = error.__cause__ or error.__context__
+def _walk_exception_causes(error: BaseException) -> Iterator[BaseException]:
+    """Yield an error, the errors that led to it, and those that it wraps."""
+    found = [error]
+    for each in found:
+        yield each
+        wrapped = each.exceptions if isinstance(each, BaseExceptionGroup) else each.args
+        causes = (each.__cause__, each.__context__, *wrapped)
+        found.extend(cause for cause in causes if isinstance(cause, BaseException) and cause not in found)
 
 
 def _redacted_first_line(text: str) -> str:

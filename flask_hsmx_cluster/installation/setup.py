@@ -36,6 +36,7 @@ from ..replication.manager import CREDENTIALS
 from ..settings import rules
 from ..settings.api import GetSettings, ListPeerPorts
 from ..settings.client import ClusterMemberSettings, Send, get_peer_id, get_settings_if_clustered
+from ..startup.loader import is_start_untested
 from . import checks, comparison, environment_file, links, machine, unit
 from .processes import find_entry, list_processes
 from .web_app import NO_USER_SITE, WebApp
@@ -406,9 +407,21 @@ class Setup:
             yield "Waiting until a failover would work."
             while not wait_until(self._is_ready, READY_TIMEOUT_S, checks.POLL_INTERVAL_S) and self._is_copying():
                 yield "The data is still being copied. That goes on if you end this command."
+            yield from self._await_start_test()
         self.report = checks.check_machine(self._options.web)
         if self.invitation is not None:
             self.report = list(map(_excuse_missing_peer, self.report))
+
+    def _await_start_test(self) -> Iterator[str]:
+        """This command's copy of the app was loaded before the join, so the agent loads another one."""
+
+        def has_result() -> bool:
+            return not is_start_untested(self._send(GetStatus()))
+
+        if not has_result():
+            yield "Testing whether the app can start on a passive gateway."
+            if not wait_until(has_result, READY_TIMEOUT_S, checks.POLL_INTERVAL_S):
+                yield "That has no result yet. If it fails, `flask cluster status` will show an alarm."
 
     def _is_ready(self) -> bool:
         return self._send(GetStatus())["readiness"]["ready"]

@@ -379,6 +379,8 @@ class JoinManager(AgentPart, Manager):
                     self._rpc.send(peer_api.AnnounceLeave(), timeout_s=4.0, to=peer_recipient)
                 raise
             self._store.finish_joining(revision_state)
+        for manager in self._managers:
+            manager.on_join()
         peer = self._store.peer()
         self._store.record(
             "joined",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ..core.node.agent import Agent
 from ..settings.sync import SettingsSync
+from .local_tables import LocalTables
 from .manager import FOLLOW_JOB, NoReplication, ReplicationManager
 from .process import ReplicatorProcess
 from .row_comparison import RowComparison
@@ -20,6 +21,7 @@ def register(agent: Agent) -> None:
     manager = agent.add(
         ReplicationManager(agent, worker, agent.heartbeat.listen_to_workers, newest.may_follow, agent.status.registry)
     )
+    agent.add(LocalTables(agent, manager))
     newest.compare_rows = agent.add(RowComparison(agent, worker)).compare
     newest.waiting_jobs.append(FOLLOW_JOB)
     agent.get(SettingsSync).link_checks.append(manager.check_links)

@@ -16,7 +16,7 @@ from ..errors import ClusterError, FindingJson, RequestRefused
 from .api import CheckResult, DatabaseReport
 from .checks.stream_health import StreamHealth
 from .failover.condition import ROWS_LOST
-from .pair_scope import FormerlySharedTables
+from .pair_scope import PairScope
 from .peer_api import MAX_SENT_ALARMS, PeerAlarm, PeerDatabaseInfo
 from .postgres import disk_space
 from .prepare import preflight
@@ -47,9 +47,7 @@ class ReplicationAlarms(AgentPart):
     :param registry: the agent's raised alarms.
     """
 
-    def __init__(
-        self, core: AgentCore, worker: ReplicatorProcess, scope: FormerlySharedTables, registry: AlarmRegistry
-    ) -> None:
+    def __init__(self, core: AgentCore, worker: ReplicatorProcess, scope: PairScope, registry: AlarmRegistry) -> None:
         super().__init__(core)
         self._worker = worker
         self._scope = scope

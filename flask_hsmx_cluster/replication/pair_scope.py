@@ -7,27 +7,38 @@ upgrade, and rows written afterwards would be missing after a failover.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence
 from .prepare.preflight import listed
-from .scope.scope import Scope
+from .scope.scope import Scope, TableScope
 
 
-class FormerlySharedTables:
-    """Keeps tables shared that an older version shared by default, but that today's default rules make local.
+class PairScope:
+    """The host's declarations, with this pair's exceptions.
 
-    They stay shared until the pair of gateways is dissolved, or until the host declares them.
+    Tables that only an older version shared by default stay shared until the pair of gateways is dissolved, or until
+    the host declares them.
 
     :param read_shared: returns the tables that the database shares with a peer, given that peer's node id.
     """
 
     def __init__(self, declared: Scope, read_shared: Callable[[str], Iterable[str]]) -> None:
         self.declared = declared
-        self.current = declared.with_formerly_shared_tables(())
+        #: Schema and name of the tables that count as local until the app has loaded; see :mod:`.local_tables`.
+        self.assumed_local: frozenset[tuple[str, str]] = frozenset()
+        self._own = declared.with_formerly_shared_tables(())
         self._read_shared = read_shared
         self._kept: frozenset[str] = frozenset()
         self._peer_id: str | None = None
+
+    @property
+    def current(self) -> Scope:
+        if not (assumed := self.assumed_local):
+            return self._own
+        others = (table for table in self._own.tables if (table.schema, table.table) not in assumed)
+        return replace(self._own, tables=(*others, *(TableScope(*name, "local") for name in sorted(assumed))))
 
     @property
     def depends_on_peer(self) -> bool:
@@ -45,7 +56,7 @@ class FormerlySharedTables:
             return
         existed = self._peer_id is None and peer_id
         self._kept = frozenset(self._read_shared(peer_id) if existed else ())
-        self.current = self.declared.with_formerly_shared_tables(self._kept)
+        self._own = self.declared.with_formerly_shared_tables(self._kept)
         self._peer_id = peer_id
 
     def alarms(self) -> Iterator[Alarm]:

@@ -82,6 +82,18 @@ class GetDatabaseInfo(PeerRequest[PeerDatabaseInfo], name="data_facts", timeout_
     """Ask how to connect to the other gateway's database, and for its scope and alarms."""
 
 
+_Identifier = Annotated[str, printable(63), matches(".+")]
+
+
+class LocalTablesReply(TypedDict):
+    tables: Annotated[list[tuple[_Identifier, _Identifier]], max_length(MAX_TABLES)]  #: schema and name
+    is_delivered: bool  #: the asking gateway has the rows from the time when they were shared
+
+
+class GetLocalTables(PeerRequest[LocalTablesReply], name="data_local_tables", timeout_s=3.0, direct=True):
+    """Ask which tables the other gateway declares local, and has stopped publishing."""
+
+
 class ReceivedPositions(TypedDict):
     """How far a database has the other gateway's WAL, in the main stream and in the bulk stream."""
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import NoReturn
 
 from ..core.health.status import Status
+from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io
 from ..core.linux.clock import boot_time_s
 from ..core.values import JsonConfig
@@ -31,6 +32,15 @@ NICENESS = 10
 JOB = "load the app"
 LOADING = "the app is loading"
 RESTARTING = "the agent restarts with the app's configuration"
+#: The name of the job that loads the app once more after a join, and its result before it can begin.
+JOIN_JOB = "test the app's start"
+AWAITS_COPY = "waits until this gateway is passive and has the data"
+REFUSED_WRITE_REMEDY = Sentence(
+    "In the app on both gateways, put that write under `if flask_hsmx_cluster.may_write(db.session):`. Or, if each "
+    'gateway may keep such rows for itself, add `cluster.scope("TABLE", "local")` on both. They then do not survive a '
+    "failover. After either change, run `flask cluster agent restart` on the active gateway, then on the passive one. "
+    "When the alarm has ended, restart the passive gateway's web app."
+)
 
 
 def is_agent_waiting_for_app(status: Status) -> bool:
@@ -38,6 +48,13 @@ def is_agent_waiting_for_app(status: Status) -> bool:
     return any(
         job["name"] == JOB and (job["took_ms"] is None or job["result"] in (LOADING, RESTARTING))
         for job in status.get("jobs", ())
+    )
+
+
+def is_start_untested(status: Status) -> bool:
+    """Return whether the agent has yet to find out if the app can start on this gateway, which has joined."""
+    return is_agent_waiting_for_app(status) or any(
+        job["name"] == JOIN_JOB and job["result"] in (AWAITS_COPY, LOADING) for job in status.get("jobs", ())
     )
 
 

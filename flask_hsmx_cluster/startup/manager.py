@@ -12,8 +12,9 @@ from ..core.linux.clock import boot_time_s
 from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
 from ..errors import ClusterError, PeerUnavailable, cause_of
+from ..replication.local_tables import LocalTables
 from .config import NEXT, AppConfig
-from .loader import JOB, LOADING, RESTARTING, Failure, Launch, Loader, Report
+from .loader import JOB, LOADING, REFUSED_WRITE_REMEDY, RESTARTING, Failure, Launch, Loader, Report
 
 POLL_INTERVAL_S = 1.0
 #: The retry interval doubles from the minimum to the maximum, in seconds.
@@ -44,6 +45,7 @@ class StartupManager(Manager):
         restart: Callable[[], object],
         get_summary: Callable[[], Summary],
         watch_seats: Callable[[Sequence[str]], None],
+        local_tables: LocalTables,
         clock: Callable[[], float] = boot_time_s,
     ) -> None:
         self._launch = launch
@@ -51,6 +53,7 @@ class StartupManager(Manager):
         self._restart = restart
         self._get_summary = get_summary
         self._watch_seats = watch_seats
+        self._local_tables = local_tables
         self._clock = clock
         self._failure = launch.failure
         self._loader = launch.loader
@@ -61,6 +64,10 @@ class StartupManager(Manager):
         self._retry_interval_s = MIN_RETRY_INTERVAL_S
         self._kill_at = clock() + MIN_LOAD_TIMEOUT_S
         self._killed = False
+
+    def is_pending(self) -> bool:
+        """Return whether the app has yet to load."""
+        return self._loaded is None
 
     def periodic_jobs(self) -> Periodic:
         return {JOB: (self._interval_s, self.advance)}
@@ -99,7 +106,7 @@ class StartupManager(Manager):
 
     def alarms(self) -> Iterator[Alarm]:
         if self._loaded is None:
-            yield _build_not_loaded_alarm(self._failure)
+            yield build_not_loaded_alarm(self._failure)
         elif (refusal := self._restart_refusal) is not None:
             yield Alarm(
                 "app_changed",
@@ -126,6 +133,8 @@ class StartupManager(Manager):
         return DONE_INTERVAL_S if self._loaded == self._running else self._retry_interval_s
 
     def _start_loader(self) -> None:
+        # Whatever the failure: an app may hide the refusal of its write, or repeat the write without end.
+        self._local_tables.assume_those_of_peer()
         self._increase_retry_interval()
         self._kill_at = self._clock() + self._load_timeout_s
         self._killed = False
@@ -147,12 +156,14 @@ class StartupManager(Manager):
             self._load_timeout_s = min(2 * self._load_timeout_s, MAX_LOAD_TIMEOUT_S)
 
     def _store_loader_result(self, report: Report) -> None:
-        self._loaded = report.config
         self._watch_seats(report.config.seats if report.config else ())
+        if report.config and not self._local_tables.confirm(report.config.agent.scope):
+            return  # it may have loaded only because a fence was lifted
+        self._loaded = report.config
         self._failure = None if self._killed else report.failure
 
 
-def _build_not_loaded_alarm(failure: Failure | None) -> Alarm:
+def build_not_loaded_alarm(failure: Failure | None) -> Alarm:
     """Return the alarm for an app that failed to load. A failure of None means that the app is slow or hangs."""
     if failure is None:
         return Alarm(
@@ -166,11 +177,10 @@ def _build_not_loaded_alarm(failure: Failure | None) -> Alarm:
             "app_writes_at_start",
             "warning",
             Sentence(
-                "The app writes shared data as it starts, so it cannot start on a passive gateway: %(why)s. The agent "
-                "runs with its last good configuration.",
+                "The app writes shared data as it starts, so it cannot start on a passive gateway: %(why)s.",
                 why=failure.cause,
             ),
-            Sentence("In the app, put that write under `if flask_hsmx_cluster.may_write(db.session):`."),
+            REFUSED_WRITE_REMEDY,
         )
     return Alarm(
         "app_not_loaded",

@@ -343,6 +343,7 @@ def _list_calls(gateway: Gateway) -> list[Callable[[], object]]:
         lambda: ask("data_alarms", alarms=[{"key": "k", "severity": "warning", "text": "t", "remedy": "r"}]),
         lambda: ask("data_facts"),
         lambda: ask("data_fork"),
+        lambda: ask("data_local_tables"),
         lambda: ask("data_compare", lsn="0/1", bulk_lsn="0/0"),
         lambda: ask("data_look"),
         lambda: service.quarantine(node=other),

@@ -199,7 +199,7 @@ declare_alarms(
     #: retries.
     AlarmKind("app_not_loaded", Sentence("the app does not load")),
     #: The app writes shared rows as it starts, which a passive gateway refuses. Fix: Guard the write with
-    #: ``may_write``.
+    #: ``may_write``, or declare the table local.
     AlarmKind("app_writes_at_start", Sentence("the app does not load")),
     #: The two web apps have different values of ``SECRET_KEY``, so a failover would log everybody out. Fix: Give both
     #: the same key, and restart the web app whose key has changed. The alarm ends within a minute.

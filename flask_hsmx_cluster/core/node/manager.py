@@ -62,6 +62,9 @@ class Manager:
     def on_role_change(self) -> None:
         """Called when this gateway has become active or passive."""
 
+    def on_join(self) -> None:
+        """Called when this gateway has joined a cluster. It has not copied the data yet."""
+
     def on_leave(self) -> None:
         """Called when this gateway has left its cluster. Clean up at once, because the agent may be stopped next."""
 

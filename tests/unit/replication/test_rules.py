@@ -8,7 +8,7 @@ import pytest
 from sqlalchemy import Column, ForeignKey, Integer, MetaData, String, Table
 
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
-from flask_hsmx_cluster.replication.pair_scope import FormerlySharedTables
+from flask_hsmx_cluster.replication.pair_scope import PairScope
 from flask_hsmx_cluster.replication.rules import Shared
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.patterns import expand
@@ -158,7 +158,7 @@ def test_table_patterns_and_formerly_shared_tables_survive_a_json_round_trip() -
 
 def test_existing_cluster_keeps_sharing_the_same_tables_until_it_is_dissolved() -> None:
     metadata = models("licenses", "languages", "voucher")
-    pair = FormerlySharedTables(read_sharing_declarations(metadata).scope, lambda peer_id: ["public.licenses"])
+    pair = PairScope(read_sharing_declarations(metadata).scope, lambda peer_id: ["public.licenses"])
     pair.update("b")
     assert pair.current.digests() == read_sharing_declarations(metadata, {"licenses": "shared"}).scope.digests()
     (alarm,) = pair.alarms()
@@ -177,7 +177,7 @@ def test_lookup_of_formerly_shared_tables_is_retried_if_the_database_did_not_ans
             raise failures.pop()
         return ["public.licenses"]
 
-    pair = FormerlySharedTables(read_sharing_declarations(models("licenses")).scope, read_shared)
+    pair = PairScope(read_sharing_declarations(models("licenses")).scope, read_shared)
     with pytest.raises(RequestRefused):
         pair.update("b")
     assert pair.depends_on_peer

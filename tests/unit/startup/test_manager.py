@@ -6,6 +6,7 @@ import os
 import sys
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -36,6 +37,7 @@ class Startup:
     refusal: RequestRefused | None = None
     restarts: int = 0
     seats: list[str] = field(default_factory=list)
+    local_tables: Mock = field(default_factory=Mock)
     manager: StartupManager = field(init=False)
 
     def __post_init__(self) -> None:
@@ -44,7 +46,7 @@ class Startup:
         self.report = self.directory / "report"
         launch = Launch((sys.executable, "-S", "-c", LOADER, str(self.report)), {}, {}, Failure("KeyError: 'a'"))
         self.manager = StartupManager(
-            launch, self.running, self.restart, self.get_summary, self.seats.extend, lambda: self.now
+            launch, self.running, self.restart, self.get_summary, self.seats.extend, self.local_tables, lambda: self.now
         )
 
     def restart(self) -> None:
@@ -86,6 +88,13 @@ def test_a_loader_that_ends_without_a_report_is_a_failure(agent: Startup) -> Non
     agent.report.write_text("")
     agent.attempt()
     assert "ended with status 3" in agent.alarms()["app_not_loaded"]
+
+
+def test_load_does_not_count_if_the_app_shares_a_table_that_was_assumed_local(agent: Startup) -> None:
+    agent.local_tables.confirm.return_value = False
+    agent.attempt(Report(agent.changed))
+    assert agent.alarms()
+    assert agent.restarts == 0
 
 
 def test_retry_interval_grows_up_to_a_limit(agent: Startup) -> None:

@@ -1,0 +1,73 @@
+"""Lets a table become local although the app writes it as it starts.
+
+The agent learns a declaration by loading the app, and on a passive gateway the table's write fence prevents that. The
+active gateway can load its app. Once it has stopped sharing the table, the passive gateway assumes the same
+declaration, until its own app confirms or contradicts it.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+
+from ..core.node.part import AgentCore, AgentPart
+from ..core.rpc.dispatch import handles
+from ..errors import ClusterError
+from . import peer_api
+from .manager import ReplicationManager
+from .scope.scope import Scope
+
+log = logging.getLogger(__name__)
+Names = frozenset[tuple[str, str]]
+
+
+class LocalTables(AgentPart):
+    """Exchanges the names of local tables with the other gateway."""
+
+    def __init__(self, core: AgentCore, replication: ReplicationManager) -> None:
+        super().__init__(core)
+        self._replication = replication
+        self._scope = replication.pair_scope
+        self._contradicted: Names = frozenset()
+
+    @handles(peer_api.GetLocalTables)
+    def get_local_tables(self) -> peer_api.LocalTablesReply:
+        data = self._replication.section(self._heartbeat.snapshot())
+        if not data or not data["set_up"]:  # the publications may be those of former declarations
+            return {"tables": [], "is_delivered": False}
+        follower = data["follower"]
+        is_delivered = self._cluster.role() == "active" and follower is not None and follower["caught_up"]
+        return {"tables": sorted(_list_local(self._scope.current)), "is_delivered": is_delivered}
+
+    def assume_those_of_peer(self) -> None:
+        """Lift the write fence of the tables that the active gateway has made local."""
+        try:
+            reply = self._rpc.send(peer_api.GetLocalTables())
+        except ClusterError as error:
+            log.debug("The other gateway's local tables are unknown: %s", error.message)
+            self._assume(frozenset())
+            return
+        assumed = self._scope.assumed_local
+        tables = frozenset(reply["tables"]) - (_list_local(self._scope.current) - assumed) - self._contradicted
+        # Rows that are still under way could collide with the app's.
+        self._assume(tables if reply["is_delivered"] else tables & assumed)
+
+    def confirm(self, scope_json: str) -> bool:
+        """Return whether the loaded app declares all that was assumed. The other tables get their fence back."""
+        assumed = self._scope.assumed_local
+        confirmed = assumed & _list_local(Scope.from_json(scope_json) if scope_json else Scope())
+        self._contradicted |= assumed - confirmed
+        self._assume(confirmed)
+        return confirmed == assumed
+
+    def _assume(self, tables: Names) -> None:
+        if tables != self._scope.assumed_local:
+            names = ", ".join(map(".".join, sorted(tables))) or "none"
+            log.info("Tables that count as local, as on the active gateway, until the app has loaded: %s", names)
+            self._scope.assumed_local = tables
+            with suppress(ClusterError):  # its periodic job tries again
+                self._replication.set_up()
+
+
+def _list_local(scope: Scope) -> Names:
+    return frozenset((table.schema, table.table) for table in scope.tables if table.kind == "local")

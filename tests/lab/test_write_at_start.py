@@ -1,0 +1,67 @@
+"""A join finds an app's write at its start, and a local table repairs it."""
+
+from __future__ import annotations
+
+import psycopg
+import pytest
+
+from flask_hsmx_cluster.errors import AgentUnavailable
+from sample_app.lab import Gateway, Lab, form, wait_for_roles
+
+from ..support.waiting import within
+from .hotel import needs_postgres
+
+pytestmark = needs_postgres
+NOTE_START = "INSERT INTO started DEFAULT VALUES"
+
+
+def release(gateway: Gateway, kind: str) -> None:
+    gateway.environment["KIND_FILE"] = str(path := gateway.directory / "kind")
+    path.write_text(kind)
+
+
+def execute(gateway: Gateway, statement: str) -> int:
+    with gateway.postgres_in_place().connect() as connection:
+        connection.execute("SET ROLE hsmx")
+        return connection.execute(statement).rowcount
+
+
+def read_alarms(gateway: Gateway) -> dict[str, str]:
+    try:
+        return {alarm["key"]: alarm["text"] for alarm in gateway.call("status")["alarms"]}
+    except AgentUnavailable:
+        return {"restart": ""}
+
+
+def restart_agent(gateway: Gateway) -> None:
+    gateway.call("restart", within_s=60)
+    gateway.agent.wait(60)
+    gateway.start_agent()
+    gateway.wait_until_ready(60)
+
+
+def test_join_names_the_table_and_only_its_fence_is_lifted_when_it_becomes_local() -> None:
+    with Lab(app="tests.lab.writing_firmware:create_app", postgres=True) as lab:
+        for gateway in lab.gateways:
+            release(gateway, "shared")
+            gateway.postgres_in_place().start()
+            execute(gateway, "CREATE TABLE started (id serial PRIMARY KEY); CREATE TABLE sale (id serial PRIMARY KEY)")
+        lab.start()
+        form(lab)
+        assert within(20, lambda: "started is shared data" in read_alarms(lab.b).get("app_writes_at_start", ""))
+
+        release(lab.b, "local")
+        restart_agent(lab.b)
+        wait_for_roles(lab, lab.a)
+        with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+            execute(lab.b, NOTE_START)
+
+        release(lab.a, "local")
+        restart_agent(lab.a)
+        execute(lab.a, "INSERT INTO sale DEFAULT VALUES")
+        unfinished = {"app_writes_at_start", "app_not_loaded", "scopes_differ", "restart"}
+        assert within(40, lambda: unfinished.isdisjoint(read_alarms(lab.b)))
+        execute(lab.b, NOTE_START)
+        assert within(10, lambda: execute(lab.b, "TABLE sale") == 1)
+        with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+            execute(lab.b, "INSERT INTO sale DEFAULT VALUES")

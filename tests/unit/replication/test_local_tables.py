@@ -1,0 +1,52 @@
+"""A passive gateway that cannot load its app assumes the local tables of the active one."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+from flask_hsmx_cluster.errors import PeerUnavailable
+from flask_hsmx_cluster.replication.local_tables import LocalTables
+from flask_hsmx_cluster.replication.pair_scope import PairScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+
+VOUCHER = TableScope("public", "voucher", "shared")
+BEFORE = Scope((TableScope("public", "started", "shared"), VOUCHER))
+AFTER = Scope((TableScope("public", "started", "local"), VOUCHER))
+
+
+class Passive:
+    def __init__(self) -> None:
+        self.core = Mock()
+        self.scope = PairScope(BEFORE, Mock())
+        self.tables = LocalTables(self.core, Mock(pair_scope=self.scope))
+
+    def hear(self, *local: str, is_delivered: bool = True) -> list[str]:
+        """Return the tables that are fenced after this answer of the active gateway."""
+        self.core.rpc.send.return_value = {"tables": [("public", name) for name in local], "is_delivered": is_delivered}
+        self.tables.assume_those_of_peer()
+        return [table.table for table in self.scope.current.shared()]
+
+
+def test_fence_is_lifted_only_while_the_active_gateway_is_known_to_keep_the_table_local() -> None:
+    passive = Passive()
+    assert passive.hear() == passive.hear("started", is_delivered=False) == ["started", "voucher"]
+    assert passive.hear("started") == passive.hear("started", is_delivered=False) == ["voucher"]
+    assert passive.hear(is_delivered=False) == ["started", "voucher"]
+    assert passive.hear("started") == ["voucher"]
+    passive.core.rpc.send.side_effect = PeerUnavailable("No answer.")
+    assert passive.hear("started") == ["started", "voucher"]
+
+
+def test_table_stays_local_if_the_app_declares_that() -> None:
+    passive = Passive()
+    passive.hear("started")
+    assert passive.tables.confirm(AFTER.to_json())
+    assert passive.scope.current.shared() == (VOUCHER,)
+
+
+def test_fence_returns_for_good_if_the_app_still_shares_the_table() -> None:
+    passive = Passive()
+    passive.hear("started")
+    assert not passive.tables.confirm(BEFORE.to_json())
+    assert passive.scope.current == BEFORE
+    assert passive.hear("started") == ["started", "voucher"]
