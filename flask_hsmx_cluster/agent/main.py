@@ -34,13 +34,14 @@ from ..core.linux import file_io
 from ..core.linux.clock import boot_time_s
 from ..core.node.agent import Agent
 from ..core.node.api import RestartAgent
+from ..core.node.app_probe import Probe, probe_web_app
 from ..core.node.control_server import ControlServer
 from ..core.node.election import ElectionMonitor
 from ..core.node.health_checks import DISK_JOB
 from ..core.node.readiness import ReadinessManager
 from ..core.node.recovery_mode import RecoveryDispatcher
 from ..core.node.scheduler import Jobs, Periodic
-from ..core.node.web_app import Probe, WebAppMonitor, probe_web_app
+from ..core.node.web_app import WebAppMonitor
 from ..core.rpc.direct_channel import DirectChannel
 from ..core.rpc.http_client import Post, post
 from ..core.store.background_writer import StoreWriter

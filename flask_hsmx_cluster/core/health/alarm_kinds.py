@@ -86,8 +86,8 @@ declare_alarms(
     AlarmKind("hold", Sentence("no heartbeats"), is_threat=True),
     #: The other gateway's agent is restarting. Fix: Wait.
     AlarmKind("restart", Sentence("the other gateway's agent restarts")),
-    #: Warning: the web app has answered no request of its peer for 10 s. Critical: the active gateway's app has been
-    #: dead for 30 s. Fix: Start it, or open the web port between the gateways.
+    #: Warning: the web app has answered no request of its peer for 10 s. Critical: the active gateway's app has
+    #: answered nothing for 30 s. Fix: Restart it, or open the web port between the gateways.
     AlarmKind("web_app", Sentence("the web app does not answer"), stops="some"),
     #: One link carries no heartbeats. Fix: Check its cable, switch port and VLAN.
     AlarmKind("path_*", Sentence("no heartbeats (%(name)s)", name=""), caused_by=DEAD_LINK, is_shared=True),

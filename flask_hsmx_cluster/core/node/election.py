@@ -14,10 +14,11 @@ from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import handles
 from . import api
+from .app_probe import Probe
 from .manager import Manager
 from .part import AgentCore, AgentPart
 from .scheduler import Periodic
-from .web_app import INTERVAL_S, Probe
+from .web_app import INTERVAL_S
 
 JOB = "check the app's election"
 IDLE_INTERVAL_S = 86400.0

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from ...errors import RequestRefused
 from ..i18n.sentence import Sentence
+from ..linux.clock import boot_time_s
 from ..rpc.dispatch import handles
 from . import api
 from .part import AgentCore, AgentPart
@@ -49,6 +50,7 @@ class NodeRequestHandlers(AgentPart):
 
     @handles(api.RelayPeerMessage)
     def relay_peer_message(self, request: api.RelayPeerMessage) -> api.RelayedMessage:
+        self._rpc.relayed_at = boot_time_s()
         reply = answer_relayed_message(request.message, lambda message: self._rpc.answer(message, request.address))
         if salt := self._session_keys.ask_web_app():
             reply["key_salt"] = salt

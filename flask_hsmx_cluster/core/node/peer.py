@@ -90,6 +90,8 @@ class PeerRPC:
         self._post = post
         #: Without this channel, direct requests also pass through the peer's web app.
         self.direct: DirectChannel | None = None
+        #: When this gateway's web app last relayed a request, in seconds on the boot clock.
+        self.relayed_at = float("-inf")
         self._lock = threading.Lock()
         self._receiver: Receiver | None = None
         self._incarnations: dict[str, bytes] = {}

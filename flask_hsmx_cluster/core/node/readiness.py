@@ -72,8 +72,6 @@ class ReadinessManager(AgentPart, Manager):
         self._session_keys = session_keys
         self._list_alarms = list_alarms
         self.last_served = LastServed()
-        #: When the peer's last request for proofs came through this gateway's web app, in seconds on the boot clock.
-        self.asked_at = float("-inf")
         self._answer: _PeerReport | None = None
         self._answered = threading.Event()
         self._requested_at = float("-inf")
@@ -251,7 +249,6 @@ class ReadinessManager(AgentPart, Manager):
 
     @handles(api.GetProofs)
     def get_proofs(self) -> api.ProofReport:
-        self.asked_at = boot_time_s()
         snapshot = self._heartbeat.snapshot()
         node = snapshot["node"]
         evidence = self._collect_own_check_results(boot_time_s())

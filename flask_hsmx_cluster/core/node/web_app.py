@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import http.client
 import math
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from collections import defaultdict
+from collections.abc import Iterator
 
 from ..decision.model import WEB_APP_DOWN
 from ..health.alarms import WEB_APP, Alarm
@@ -14,7 +13,7 @@ from ..health.snapshot import Snapshot
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from ..settings.model import DIRECT_LINKS
-from .api import APP_HEADER
+from .app_probe import Pending, Probe, is_own_address
 from .manager import Manager
 from .part import AgentCore, AgentPart
 from .readiness import ReadinessManager
@@ -26,34 +25,17 @@ SPARE_JOB = "check the spare's web app"
 INTERVAL_S = 5.0
 #: A spare that has been out of reach is asked within this many seconds of its return.
 RETURN_INTERVAL_S = 1.0
-TIMEOUT_S = 2.0
-#: An app is dead after this many seconds of refusals. A restart is faster.
+#: An app is dead after this many seconds without an answer or a relayed request. A restart is faster.
 DEAD_AFTER_S = 30.0
-#: What uWSGI, nginx and Apache answer in place of a dead app.
-_STATUSES_WITHOUT_APP = (500, 502, 503)
 _RESULTS = {True: "it answers", False: "it does not answer", None: "unknown"}
-
-Probe = Callable[[str, int, str], bool | None]
-
-
-def probe_web_app(address: str, port: int, path: str) -> bool | None:
-    """Return False if the web server refuses or reports a dead app, True for any other answer, and None without one."""
-    with closing(http.client.HTTPConnection(address, port, TIMEOUT_S)) as connection:
-        try:
-            connection.request("HEAD", path)
-            with connection.getresponse() as response:
-                return APP_HEADER in response.headers or response.status not in _STATUSES_WITHOUT_APP
-        except ConnectionRefusedError:
-            return False
-        except (OSError, http.client.HTTPException):
-            return None
 
 
 class WebAppMonitor(AgentPart, Manager):
     """Asks each app on a link between the gateways, and tells the decision core.
 
-    An app that relays the agents' requests is alive, whatever the probe gets. A firewall may admit only the peer, and
-    the maintenance page of an app with version 0.5.0 lacks :data:`.APP_HEADER`.
+    The probe can miss a working app: a web server may admit only the peer or strip :data:`.APP_HEADER`, and an app
+    with version 0.5.0 sends none. So an app that relays the peer's requests is alive too. And silence counts only if
+    the probe is known to work, or if the spare's app answers, which shows that the peer's requests can arrive.
     """
 
     def __init__(self, core: AgentCore, readiness: ReadinessManager, status: StatusReporter, probe: Probe) -> None:
@@ -62,8 +44,9 @@ class WebAppMonitor(AgentPart, Manager):
         self._status = status
         self._probe = probe
         self._answers: bool | None = None
-        self._answered_on = ""
-        self._refused_since = math.inf
+        self._answered_on = ""  # the address at which the probe is known to work
+        self._pending: defaultdict[str, Pending] = defaultdict(list)
+        self._silent_since = math.inf
         self._spare_answers: bool | None = None
         self._awaits_spare = False
         self._lacks_fit_spare = False
@@ -81,17 +64,22 @@ class WebAppMonitor(AgentPart, Manager):
         addresses = [route.local for route in self._rpc.peer().routes] if self._cluster.peer() else []
         # The order of the links changes with their health, and the app may not listen on each.
         address = self._answered_on if self._answered_on in addresses else next(iter(addresses), "")
-        can_ask = address and not self._is_migrating()
-        self._answers = self._probe(address, self._config.http_port, self._config.peer_path) if can_ask else None
-        if self._answers:
-            self._answered_on = address
-        is_failing = self._answers is False and (address == self._answered_on or self._spare_answers)
-        self._refused_since = min(self._refused_since, boot_time_s()) if is_failing else math.inf
+        self._answers = self._ask_own_app(address) if address and not self._is_migrating() else None
+        is_silent = self._answers is False and (address == self._answered_on or self._spare_answers)
+        self._silent_since = min(self._silent_since, boot_time_s()) if is_silent else math.inf
         self._report_answers()
         is_dead = self._fails_guests()
         self._lacks_fit_spare = is_dead and not self._is_spare_fit()
         self._heartbeat.report_health(WEB_APP_DOWN, is_dead and not self._lacks_fit_spare)
         return _RESULTS[self._answers]
+
+    def _ask_own_app(self, address: str) -> bool:
+        answers = self._probe(address, self._config.http_port, self._config.peer_path, self._pending[address])
+        if answers:
+            self._answered_on = address
+        elif self._answered_on and (self._rpc.relayed_at > self._silent_since or not is_own_address(address)):
+            self._answered_on = ""  # the probe no longer reaches the app
+        return answers
 
     def check_spare(self) -> str:
         self._awaits_spare = False
@@ -112,9 +100,10 @@ class WebAppMonitor(AgentPart, Manager):
         return answers or self._readiness.reach_peer_app()
 
     def _report_answers(self) -> None:
-        has_answered = bool(self._answered_on) or self._readiness.asked_at > -math.inf
+        has_answered = bool(self._answered_on) or self._rpc.relayed_at > -math.inf
         is_only_app = self._spare_answers is False and has_answered and not self._fails_guests()
-        self._heartbeat.report_app(bool(self._answers) and not self._is_migrating(), is_peer_down=is_only_app)
+        works = bool(self._answers) if self._answered_on else boot_time_s() - self._rpc.relayed_at < DEAD_AFTER_S
+        self._heartbeat.report_app(works and not self._is_migrating(), is_peer_down=is_only_app)
 
     def _is_migrating(self) -> bool:
         return any(manager.is_migrating() for manager in self._managers)
@@ -125,7 +114,7 @@ class WebAppMonitor(AgentPart, Manager):
         )
 
     def _fails_guests(self) -> bool:
-        dead_s = boot_time_s() - max(self._refused_since, self._readiness.asked_at)
+        dead_s = boot_time_s() - max(self._silent_since, self._rpc.relayed_at)
         return dead_s >= DEAD_AFTER_S and self._heartbeat.role == "active"
 
     def amend_snapshot(self, snapshot: Snapshot) -> None:
@@ -135,5 +124,5 @@ class WebAppMonitor(AgentPart, Manager):
 
     def alarms(self) -> Iterator[Alarm]:
         if self._fails_guests():
-            text = Sentence("The active gateway's web app is not running, so guests can neither log in nor buy.")
-            yield Alarm(WEB_APP, "critical", text, Sentence("Start the web app and its web server."))
+            text = Sentence("The active gateway's web app does not answer, so guests can neither log in nor buy.")
+            yield Alarm(WEB_APP, "critical", text, Sentence("Restart the web app and its web server."))

@@ -1,0 +1,60 @@
+"""Asks a web app whether it is alive. Only its own answer counts: a web server may send any status in its place."""
+
+from __future__ import annotations
+
+import select
+import socket
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException
+from typing import Protocol
+
+from .api import APP_HEADER
+
+TIMEOUT_S = 2.0
+#: This many unanswered probes stay open.
+MAX_PENDING = 12
+
+#: The probes that await an answer, the oldest first.
+Pending = list[HTTPConnection]
+
+
+class Probe(Protocol):
+    def __call__(self, address: str, port: int, path: str, pending: Pending | None = None, /) -> bool: ...
+
+
+def probe_web_app(address: str, port: int, path: str, pending: Pending | None = None) -> bool:
+    """Return whether the app answers.
+
+    :param pending: keeps unanswered probes from one call to the next, so that a late answer counts too.
+    """
+    probes = [] if pending is None else pending
+    connection = HTTPConnection(address, port, TIMEOUT_S)
+    try:
+        connection.request("HEAD", path)
+    except (OSError, HTTPException):
+        connection.close()
+    else:
+        probes.append(connection)
+        _await_response(connection, TIMEOUT_S)
+    answers = False
+    for probe in [probe for probe in probes if _await_response(probe, 0)]:
+        probes.remove(probe)
+        with closing(probe), suppress(OSError, HTTPException), probe.getresponse() as response:
+            answers |= APP_HEADER in response.headers
+    if len(probes) > (0 if pending is None else MAX_PENDING):
+        probes.pop(0).close()
+    return answers
+
+
+def is_own_address(address: str) -> bool:
+    """Return whether this machine has an address now. A network manager may remove it with the link's carrier."""
+    with suppress(OSError), socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as unused:
+        unused.bind((address, 0))
+        return True
+    return False
+
+
+def _await_response(connection: HTTPConnection, timeout_s: float) -> bool:
+    poller = select.poll()
+    poller.register(connection.sock, select.POLLIN)
+    return bool(poller.poll(1000 * timeout_s))
