@@ -268,8 +268,11 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         return self.get_participant_report(worker_api.CONNTRACK) or {}
 
     def _get_guest_check_results(self) -> list[api.GuestCheckStatus]:
+        """Return the worker's results. A spare drops outdated ones, which could cause a failover to it."""
         report = self.get_participant_report(worker_api.GUEST_CHECKS)
-        return report["checks"] if report else []
+        ticked_at = self._report.get("ticked_at")
+        is_recent = ticked_at is not None and boot_time_s() - ticked_at <= MAX_TICK_AGE_S
+        return [row for row in report["checks"] if row["active"] or is_recent] if report else []
 
     def proofs(self) -> list[Proof]:
         if not self._needs_proof or self._cluster.role() != "passive":

@@ -42,6 +42,8 @@ MAX_DUE = 4
 MAX_UNTRACED = 32
 #: Seconds before test results are sent again if the peer did not accept them.
 REPORT_RETRY_INTERVAL_S = 30.0
+#: The peer's results are unknown once requests for them have failed for this many seconds.
+REPORT_GRACE_S = 3.0
 #: The steps that depend on routes and firewall rules, which a firmware may load at a takeover.
 _RULE_STEPS = frozenset(Step) - {Step.CARRIER, Step.ROUTER, Step.PEER}
 
@@ -78,6 +80,7 @@ class UplinkManager(AgentPart, Manager):
         self._problem: ClusterError | None = None
         self._sent: UplinkReport | None = None
         self._next_report_at = 0.0
+        self._unanswered_since = math.inf
         self._checked_at = 0.0
 
     def periodic_jobs(self) -> Periodic:
@@ -188,23 +191,33 @@ class UplinkManager(AgentPart, Manager):
         del disputed[MAX_RETRACED:]
         if disputed:
             asked_at = boot_time_s()
-            self._exchange_reports(site, tuple(watch.path.key for watch in disputed))
+            if not self._exchange_reports(site, tuple(watch.path.key for watch in disputed)):
+                return []
             for watch in disputed:
                 self._trace(site, watch)
                 watch.compare(asked_at)
         return disputed
 
-    def _exchange_reports(self, site: Site, retrace: tuple[str, ...] = ()) -> None:
+    def _exchange_reports(self, site: Site, retrace: tuple[str, ...] = ()) -> bool:
+        """Renew the peer's results, or forget them if that is impossible.
+
+        :return: False if the old results remain, because only a single request may have been lost.
+        """
         report = self._build_report(site)
-        self._sent = None
-        if self._heartbeat.peer_revision() != site.revision:  # the peer is silent, or has other paths
-            _record_peer_report(site, None)
-            return
-        try:
-            _record_peer_report(site, self._rpc.send(ExchangeUplinkReports(report=replace(report, retrace=retrace))))
-            self._sent = report
-        except ClusterError:  # includes an older peer that does not know the request
-            self._next_report_at = boot_time_s() + REPORT_RETRY_INTERVAL_S
+        self._sent = answer = None
+        if self._heartbeat.peer_revision() == site.revision:  # otherwise the peer is silent, or has other paths
+            try:
+                answer = self._rpc.send(ExchangeUplinkReports(report=replace(report, retrace=retrace)))
+                self._sent = report
+                self._unanswered_since = math.inf
+            except ClusterError:  # includes an older peer that does not know the request
+                now = boot_time_s()
+                self._next_report_at = now + REPORT_RETRY_INTERVAL_S
+                self._unanswered_since = min(self._unanswered_since, now)
+                if now - self._unanswered_since < REPORT_GRACE_S:
+                    return False
+        _record_peer_report(site, answer)
+        return True
 
     @handles(ExchangeUplinkReports)
     def exchange_uplink_reports(self, request: ExchangeUplinkReports) -> UplinkReport:

@@ -128,6 +128,16 @@ def test_stalled_services_worker_makes_readiness_results_stale_and_raises_an_ala
     assert [alarm.key for alarm in manager.alarms()] == ["services_stalled"]
 
 
+@pytest.mark.parametrize(("age_s", "reported"), [(0, 1), (60, 0)])
+def test_spare_reports_no_guest_check_of_a_stalled_worker(
+    world: World, monkeypatch: pytest.MonkeyPatch, age_s: int, reported: int
+) -> None:
+    manager, _worker = create_manager(world, conntrack="")
+    monkeypatch.setattr("flask_hsmx_cluster.services.manager.boot_time_s", lambda: 100.0)
+    manager._report |= {"ticked_at": 100.0 - age_s, "participants": {"guest_checks": {"checks": [{"active": False}]}}}
+    assert len(manager._get_guest_check_results()) == reported
+
+
 def test_cluster_without_services_has_no_readiness_check_for_services(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from ipaddress import ip_interface, ip_network
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,7 +14,7 @@ from flask_hsmx_cluster.core.linux.injection import CannotInject
 from flask_hsmx_cluster.core.node.peer import NOT_UNDERSTOOD
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
 from flask_hsmx_cluster.core.settings.networks import Network, Route
-from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.uplink import manager, traffic_manager
 from flask_hsmx_cluster.uplink.model import Step, UplinkTestResult, list_guest_paths
 from flask_hsmx_cluster.uplink.peer_api import MAX_SAMPLE, ExchangeUplinkReports, ShareServedGuests
@@ -275,6 +276,41 @@ def test_a_failure_that_an_older_peer_cannot_repeat_counts_with_an_unanswered_gu
     pair.b.result = failing(Step.NAT)
     pair.run(left=[1])
     assert pair.verdicts() == {CheckResult.FAILS_HERE}
+
+
+def lose_requests(pair, monkeypatch):
+    for gateway in (pair.a, pair.b):
+        monkeypatch.setattr(gateway, "send", Mock(side_effect=PeerUnavailable("The cable is out.")))
+
+
+def test_a_test_that_the_peer_passed_before_it_went_out_of_reach_is_no_evidence(pair, monkeypatch):
+    pair.run(served=[1])
+    lose_requests(pair, monkeypatch)
+    pair.a.result = pair.b.result = failing(Step.ROUTER)
+    pair.run(left=[1])
+    assert CheckResult.PASSES_ON_PEER not in pair.verdicts()
+    assert (pair.a.verdict, pair.b.proof().state) == (CheckResult.FAILS_HERE, "untested")
+
+
+@pytest.mark.parametrize(
+    ("on_peer", "verdict"), [(failing(), CheckResult.PASSES_ON_PEER), (failing(Step.ROUTER), CheckResult.FAILS_ON_BOTH)]
+)
+def test_a_comparison_outlasts_one_lost_request_but_not_a_lost_link(pair, monkeypatch, on_peer, verdict):
+    pair.settings = TWELVE
+    pair.run(served=[1])
+    pair.a.result, pair.b.result = failing(Step.ROUTER), on_peer
+    pair.run(40, left=[1])
+    with monkeypatch.context() as briefly:
+        lose_requests(pair, briefly)
+        pair.a.tests.check()
+    pair.run(left=[1])
+    assert pair.verdicts() == {verdict}
+    with monkeypatch.context() as for_long:
+        lose_requests(pair, for_long)
+        pair.run(30, left=[1])
+    assert pair.a.verdict is CheckResult.FAILS_HERE
+    pair.run(30, left=[1])
+    assert pair.a.verdict is verdict
 
 
 # -- the test packets on the passive gateway ------------------------------------------------------------------------
