@@ -32,7 +32,7 @@ class Miss(NamedTuple):
 MISSES = {
     # A gateway that is behind gets a trial only after a failed test. Here the test passes.
     **{
-        f"{state}/dead_wan_port/active": Miss("offline", outage_s=40.5, failovers=0)
+        f"{state}/answers_dropped/active": Miss("offline", outage_s=40.5, failovers=0)
         for state in ("sync_cable_out", "held_by_lock", "joined_without_copy", "one_migrated", "slow_portal")
     },
     # The gateway that is behind wins the split-brain, and gives the role back at once.

@@ -279,7 +279,8 @@ def test_lab_has_every_cell_and_the_simulator_lacks_only_what_the_cores_do_not_d
         {episode.cell for episode in list_cells(1, stage.TABLE_SITE, stage.PACE)} for stage in (lab, simulated)
     )
     assert in_lab >= {f"{state}/{event}/active" for state in STATES for event in EVENTS}
-    lacking = {cell.split("/")[0] for cell in in_lab - in_simulator}
+    lacking = {cell.split("/")[0] for cell in in_lab - in_simulator if "dead_wan_port" not in cell}
+    assert {cell.split("/")[1] for cell in in_simulator - in_lab} == {"answers_dropped"}
     assert lacking == {"unused_port_unplugged", "names_at_gateway", "names_outside", "udp_only", "dead_server"}
 
 

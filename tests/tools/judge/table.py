@@ -60,6 +60,8 @@ EVENTS: dict[str, tuple[str, float | None]] = {
     "modem_restart": ("modem_restart", 15.0),
     "hung_switch": ("hung_switch", 40.0),
 }
+#: What a site without a kind of fault plays instead. The cell is then named for that fault.
+_SUBSTITUTES = {"cut_wan": "answers_dropped"}
 
 
 def list_cells(seed: int, site: Site, pace: Pace) -> list[Episode]:
@@ -67,6 +69,8 @@ def list_cells(seed: int, site: Site, pace: Pace) -> list[Episode]:
     cells = []
     for number, (state, name, role) in enumerate(itertools.product(STATES, EVENTS, ROLES), 1):
         kind, lasts_s = EVENTS[name]
+        if kind not in site.kinds:
+            name = kind = _SUBSTITUTES[kind]
         event = Fault(kind, role, 0.0, lasts_s or min(FOR_GOOD_S, pace.longest_s), amount=0.0)
         faults = STATES[state]
         is_off = any((fault.kind, fault.target) == ("power_off", role) for fault in faults)
