@@ -13,6 +13,7 @@ from ..core.decision.model import Cause, CauseKind
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.health.status import Status, provides
+from ..core.health.verdict import list_unplugged
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.heartbeat.worker_clients import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
 from ..core.i18n.sentence import Sentence
@@ -287,9 +288,12 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 Proof("services", subject, False, Sentence("The passive gateway's services have not reported yet."))
             ]
         text = Sentence("The passive gateway's services follow its role.")
+        unplugged = list_unplugged([alarm["key"] for alarm in self._heartbeat.alarms()])  # these have their own proofs
+        untestable = {f"guests_{check.name}" for check in self._declared.guest_checks if check.port in unplugged}
+        proofs = (Proof(**proof) for status in report["participants"].values() for proof in status.get("proofs", ()))
         return [
             Proof("services", subject, True, text, report.get("ticked_at"), MAX_TICK_AGE_S),
-            *(Proof(**proof) for status in report["participants"].values() for proof in status.get("proofs", ())),
+            *(proof for proof in proofs if proof.holds or proof.key not in untestable),
         ]
 
     def _build_stalled_worker_alarms(self) -> Iterator[Alarm]:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import WEB_APP
-from ..core.health.cause_wording import ACCEPT_ISOLATION, name_port
+from ..core.health.cause_wording import ACCEPT_ISOLATION, advise_removal, name_port
 from ..core.health.status import Status
 from ..core.health.verdict import OUTAGES, get_gateway_name, get_guest_path, get_verdict, is_on_both_gateways
 from ..core.i18n.sentence import Sentence
@@ -33,7 +33,8 @@ def find_repair(status: Status) -> Repair | None:
     name = get_gateway_name(status, alarm)
     has_both = is_on_both_gateways(status, alarm)
     if kind.name == "carrier_*":
-        return _plan_switch(port, status) if has_both else _plan_cable(name, port)
+        title, steps = _plan_switch(port, status) if has_both else _plan_cable(name, port)
+        return Repair(title, steps + advise_removal(port, get_guest_path(status)["ports"]))
     if kind.name == "database":
         return _plan_database(Sentence("both gateways") if has_both else name)
     if kind.name == WEB_APP:

@@ -267,7 +267,10 @@ class UplinkManager(AgentPart, Manager):
             yield Proof(f"port_{port}", Sentence("Interface %(device)s", device=port), carrier, text, observed_at)
         subject = Sentence("Way to the internet")
         if all(watch.is_traced for watch in site.watches):
-            holds, summary = summarise_tests(site.watches)
+            # A port without a carrier has its own proof.
+            unplugged = {port for port, (carrier, _at) in self._carriers.items() if not carrier}
+            testable = [watch for watch in site.watches if watch.path.port not in unplugged]
+            holds, summary = summarise_tests(testable or site.watches)
             observed_at = min((watch.traced_at for watch in site.watches), default=None)
             max_age_s = MAX_AGE_S + 2 * TRACE_INTERVAL_S * max(RUNS_PER_CYCLE, len(site.watches) / MAX_DUE)
             yield Proof("uplink", subject, holds, summary, observed_at, max_age_s)

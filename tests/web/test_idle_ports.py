@@ -1,4 +1,4 @@
-"""A port that never had guests gets a warning, and makes no guest offline."""
+"""A port that never had guests gets a warning, and makes no guest offline. One that both lack bars nothing."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def switch_off(pair: SimulatedPair, link: str) -> list[dict]:
 
 def test_the_switch_of_an_idle_port_is_a_warning_on_both_gateways(pair: SimulatedPair) -> None:
     for status in switch_off(pair, "office"):
-        assert (status["verdict"]["state"], status["verdict"]["alarm"]) == ("unprotected", "carrier_lan1")
+        assert (status["verdict"]["state"], status["verdict"]["alarm"]) == ("protected", "carrier_lan1")
         assert status["verdict"]["cause"].startswith("A switch seems to be off")
         assert {alarm["severity"] for alarm in status["alarms"]} == {"warning"}
         assert {proof["state"] for proof in list_proofs_for_guests(status)} <= {"proven", "untested"}
@@ -96,4 +96,55 @@ def test_both_gateways_remember_a_ports_first_guest_through_a_blackout(pair: Sim
     pair.wait_until_ready()
     for status in switch_off(pair, "office"):
         assert status["verdict"]["state"] == "partly_offline"
-        assert "failed" in {proof["state"] for proof in list_proofs_for_guests(status)}
+        assert evaluate_status(status)[0] is Level.CRITICAL
+
+
+def test_a_closed_wing_bars_neither_failover_nor_maintenance(pair: SimulatedPair) -> None:
+    serve_guest(pair, "lan1")
+    assert all(status["readiness"]["ready"] for status in switch_off(pair, "office"))
+    pair.a.call("failover")
+    pair.wait(30)
+    assert pair.active is pair.b
+    pair.b.call("maintenance", on=True)
+    pair.wait(30)
+    assert pair.active is pair.a
+
+
+def test_a_closed_wing_bars_no_failback(pair: SimulatedPair) -> None:
+    _, spare = switch_off(pair, "office")
+    held = pair.a.call("settings")
+    advanced = {**held["settings"]["advanced"], "preferred": spare["node"]["id"], "preferred_delay_min": 1}
+    pair.a.call("propose", settings={**held["settings"], "advanced": advanced}, base_revision=held["revision"])
+    pair.wait(80)
+    assert pair.active is pair.b
+
+
+@pytest.mark.parametrize("on_both", [True, False], ids=["closed wing", "only the spare"])
+def test_a_dead_app_moves_the_role_unless_guests_would_lose_a_port(
+    pair: SimulatedPair, monkeypatch: pytest.MonkeyPatch, on_both: bool
+) -> None:
+    serve_guest(pair, "lan1")
+    for gateway in (pair.b, pair.a)[: 1 + on_both]:
+        gateway.cut("office")
+    monitor = load("core.node.web_app").WebAppMonitor
+    monkeypatch.setattr(monitor, "_fails_guests", lambda self: self._config.node_name == "gateway-a")
+    pair.wait(30)
+    assert pair.active is (pair.b if on_both else pair.a)
+
+
+@pytest.mark.parametrize("on_both", [True, False], ids=["closed wing", "only the spare"])
+def test_an_unused_network_can_be_removed_as_the_remedy_says(
+    firmware: Flask, pair: SimulatedPair, on_both: bool
+) -> None:
+    for gateway in (pair.b, pair.a)[: 1 + on_both]:
+        gateway.cut("office")
+    pair.wait(12)
+    for status in (gateway.status() for gateway in pair.gateways):
+        assert status["readiness"]["ready"] is on_both
+        for advice in (status["verdict"], *(alarm for alarm in status["alarms"] if "carrier" in alarm["key"])):
+            assert "`flask cluster network remove`" in advice["remedy"]
+    with pair.a.serve():
+        result = firmware.test_cli_runner().invoke(args=["cluster", "network", "remove", "10.6.0.1"])
+    assert result.exit_code == 0, result.output
+    pair.wait(30)
+    assert [gateway.status()["alarms"] for gateway in pair.gateways] == [[], []]

@@ -75,8 +75,12 @@ class Failback:
             return Sentence("the roles are still changing")
         if peer.failed_takeover:
             return Sentence("the last failover to %(peer)s did not work", peer=core.plan.peer_name)
-        unreached = {Cause(CauseKind.UNSEEN, core.plan.ports.index(port)) for port in core.lan.ports_without_peer()}
-        if causes := peer.causes or ({WEB_APP_DOWN} if core.is_peer_app_down else unreached):
+        common = core.guest_ports.list_common_faults()
+        unreached = {
+            Cause(CauseKind.UNSEEN, core.plan.ports.index(port))
+            for port in core.lan.ports_without_peer() - {core.plan.port_name(cause.port) for cause in common}
+        }
+        if causes := peer.causes - common or ({WEB_APP_DOWN} if core.is_peer_app_down else unreached):
             return Sentence(
                 "%(peer)s is not healthy: %(causes)s",
                 peer=core.plan.peer_name,

@@ -59,6 +59,17 @@ class GuestPorts:
             and core.now - self._own_faults.get(cause, core.now) < IDLE_PORT_GRACE_S
         }
 
+    def list_common_faults(self) -> set[Cause]:
+        """Return the carriers that both gateways lack, as in a closed wing. They speak for neither gateway."""
+        core = self.core
+        if core.peer is None or not any(port.carrier for port in core.ports.values()):  # then neither accepts the role
+            return set()
+        return {
+            cause
+            for cause in core.health.causes & core.peer.causes
+            if cause.kind is CauseKind.NO_CARRIER and core.plan.port_name(cause.port) not in core.lan.uplinks
+        }
+
     def _list_own_faults(self) -> set[Cause]:
         core = self.core
         return core.health.causes - core.peer.causes if core.peer else set()

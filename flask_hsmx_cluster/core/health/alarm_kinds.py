@@ -93,7 +93,8 @@ declare_alarms(
     AlarmKind("path_*", Sentence("no heartbeats (%(name)s)", name=""), caused_by=DEAD_LINK, is_shared=True),
     #: One link loses heartbeats. Fix: Check its cable, switch port and VLAN.
     AlarmKind("loss_*", Sentence("heartbeat loss (%(name)s)", name=""), caused_by=DEAD_LINK, is_shared=True),
-    #: The interface has no carrier. A port that never had guests gets only a warning. Fix: Plug it in.
+    #: The interface has no carrier. A port that never had guests gets only a warning. Fix: Plug it in, or remove
+    #: a network that is no longer used.
     AlarmKind("carrier_*", Sentence("no carrier on %(name)s", name=""), caused_by=DEAD_PORT[:1], stops="port"),
     #: The other gateway doesn't reach the virtual IP, and no guest is served there. Fix: Check switch and VLAN.
     AlarmKind("unseen_*", Sentence("virtual IP on %(name)s", name=""), caused_by=DEAD_PORT[:3], is_doubt=True),

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import NamedTuple
 
-from ..i18n.sentence import Sentence
+from ..i18n.sentence import Sentence, join_sentences
 from .alarm_kinds import identify
 from .alarms import attribute_to_gateway, is_relayed
 from .status import AlarmStatus, GuestPathStatus, list_idle_ports
@@ -49,13 +50,24 @@ def _describe_database(name: str, has_both: bool) -> tuple[str, str]:
 
 def _describe_carrier(port: str, name: str, has_both: bool, path: GuestPathStatus | None) -> tuple[str, str]:
     cable, device, _ = name_port(port, path)
+    removal = advise_removal(port, path["ports"] if path else ())
     if has_both:
         cause = Sentence(
             "%(device)s seems to be off: neither gateway has a carrier on %(port)s.", device=device, port=port
         )
-        return cause, Sentence("Check its power, and then both cables.")
+        return cause, join_sentences([Sentence("Check its power, and then both cables."), *removal])
     cause = Sentence("%(cable)s of %(name)s has no carrier (%(port)s).", cable=cable, name=name, port=port)
-    return cause, Sentence("Check the cable and the switch port.")
+    return cause, join_sentences([Sentence("Check the cable and the switch port."), *removal])
+
+
+def advise_removal(port: str, guest_ports: Collection[str]) -> list[str]:
+    """Return how to give up the network of a port without a carrier. An uplink and the only guest port are needed."""
+    advice = Sentence(
+        "If the network on %(port)s is no longer used, remove its addresses with `flask cluster network remove`. "
+        "Remove a virtual IP under Cluster settings.",
+        port=port,
+    )
+    return [advice] if port in guest_ports and len(guest_ports) > 1 else []
 
 
 def name_port(port: str, path: GuestPathStatus | None) -> PortWords:

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 
 from .alarm_kinds import identify
 from .alarms import Alarm
+from .carriers import list_unplugged_guest_ports
 from .status import ProofStatus, Status, list_idle_ports
 from .verdict import list_alarms_of
 
@@ -15,13 +16,15 @@ def downgrade_for_idle_ports(alarms: Iterable[Alarm], idle: Collection[str]) -> 
 
 
 def list_proofs_for_guests(status: Status) -> list[ProofStatus]:
-    """Return the proofs without those that only idle ports can have spoilt.
+    """Return the proofs without those that only idle ports can have spoilt, or ports that both gateways lack.
 
     One proof may cover many ports. The spare's alarms say which of them fail, also in the released versions.
     """
-    idle = list_idle_ports(status.get("guest_path"))
     is_spare = status["node"]["role"] != "active"
     spare = status["node"] if is_spare else status["peer"]
+    active = status["peer"] if is_spare else status["node"]
+    path = status.get("guest_path")
+    idle = list_idle_ports(path) | list_unplugged_guest_ports(path, active["health"] if active else ())
     alarms = list_alarms_of(status, own=is_spare)
     excused = {f"{kind}_{port}" for kind in ("port", "guest_link") for port in idle}
     excused |= {

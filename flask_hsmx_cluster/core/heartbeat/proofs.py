@@ -43,7 +43,7 @@ def list_pair_readiness_checks(core: Core, now: float) -> Iterator[Proof]:
     yield Proof(ROLES, Sentence("Roles"), not obstacles, text, heard_at)
 
     yield _build_health_readiness_check(core, beat, heard_at)
-    if not beat.causes and not core.health.causes:  # a known fault explains the silence
+    if beat.causes | core.health.causes <= core.guest_ports.list_common_faults():  # another fault explains the silence
         yield from _check_heartbeats_on_guest_networks(core, now)
     if core.plan.data and core.plan.synchronous:
         yield _build_confirmed_writes_readiness_check(core, heard_at)
@@ -62,7 +62,7 @@ def _find_role_problems_blocking_failover(core: Core, beat: Heartbeat) -> Iterat
 
 def _build_health_readiness_check(core: Core, beat: Heartbeat, heard_at: float) -> Proof:
     active = core.role is Role.ACTIVE
-    causes = beat.causes if active else frozenset(core.health.causes)
+    causes = (beat.causes if active else frozenset(core.health.causes)) - core.guest_ports.list_common_faults()
     faults = tables.describe_health_faults(causes, core.plan)
     if not causes:
         text = Sentence("The passive gateway reports no fault.")
@@ -83,7 +83,7 @@ def _check_heartbeats_on_guest_networks(core: Core, now: float) -> Iterator[Proo
         if port in core.lan.uplinks:  # a provider may isolate its ports, and the uplink has its own test
             continue
         heard = [path.heard_at for path in core.paths.values() if path.path.port == port and path.heard_at is not None]
-        if heard and now - max(heard) > max_age_s:
+        if heard and core.ports[port].carrier and now - max(heard) > max_age_s:
             subject = Sentence("Heartbeats over %(port)s", port=port)
             yield Proof(f"guest_link_{port}", subject, observed_at=max(heard), max_age_s=max_age_s)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from ipaddress import ip_address
 from itertools import islice
 from typing import NamedTuple
@@ -11,7 +11,8 @@ from typing import NamedTuple
 from ..decision import events
 from ..decision.model import MAX_PORT_INDEX, NOT_FORWARDING, Cause, CauseKind, Role
 from ..health.alarms import Alarm
-from ..i18n.sentence import Sentence
+from ..health.cause_wording import advise_removal
+from ..i18n.sentence import Sentence, join_sentences
 from ..linux.address_lease import SharedAddress
 from ..linux.netlink import KernelAddress
 from ..linux.ports import forwards
@@ -197,15 +198,17 @@ def _list_port_alarms(runtime: NodeRuntime) -> Iterator[Alarm]:
             ),
             subject=port,
         )
-    yield from (build_carrier_alarm(port) for port in _list_dead_further_ports(runtime) if port not in runtime.missing)
+    for port in _list_dead_further_ports(runtime):
+        if port not in runtime.missing:
+            yield build_carrier_alarm(port, guest_ports=runtime.core.guest_ports.all())
 
 
-def build_carrier_alarm(name: str, severity: str = "critical") -> Alarm:
+def build_carrier_alarm(name: str, severity: str = "critical", guest_ports: Collection[str] = ()) -> Alarm:
     return Alarm(
         "carrier_*",
         severity,
         Sentence("Interface %(name)s has no carrier.", name=name),
-        Sentence("Check its cable and switch port."),
+        join_sentences([Sentence("Check its cable and switch port."), *advise_removal(name, guest_ports)]),
         subject=name,
     )
 

@@ -136,7 +136,7 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
                 subject=name,
             )
         if not port.carrier and name not in runtime.missing:
-            yield build_carrier_alarm(name)
+            yield build_carrier_alarm(name, guest_ports=core.guest_ports.all())
         elif Cause(CauseKind.UNSEEN, index) in core.health.causes:
             yield Alarm(
                 "unseen_*",
@@ -310,7 +310,7 @@ def _list_peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
                 "peer_carrier_*",
                 "critical",
                 Sentence("Interface %(name)s of %(peer)s has no carrier.", name=name, peer=peer),
-                Sentence("Check its cable and switch port."),
+                build_carrier_alarm(name, guest_ports=core.guest_ports.all()).remedy,
                 subject=name,
             )
         elif Cause(CauseKind.UNSEEN, index) in causes:

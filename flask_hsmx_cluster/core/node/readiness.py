@@ -12,6 +12,7 @@ from typing import NamedTuple, TypeGuard
 from ...errors import ClusterError, RequestRefused
 from ..decision.events import PortsServed
 from ..health.alarms import Alarm, sort_by_severity
+from ..health.carriers import list_unplugged_guest_ports
 from ..health.last_served import LastServed
 from ..health.proofs import READY_TIMEOUT_S, Evidence, Proof, Readiness
 from ..health.snapshot import Snapshot
@@ -147,7 +148,18 @@ class ReadinessManager(AgentPart, Manager):
             evidence += self._collect_peer_check_results(snapshot["peer"], now)
         else:
             self._answer = None  # Forget the peer's report, because a different machine may come back as the peer.
-        return Readiness(evidence)
+        excused = {f"port_{port}" for port in self._list_ports_that_active_lacks(snapshot)}
+        return Readiness(
+            [replace(line, state="untested") if line.is_obstacle and line.key in excused else line for line in evidence]
+        )
+
+    def _list_ports_that_active_lacks(self, snapshot: Snapshot) -> set[str]:
+        """Return the active gateway's guest ports without a carrier. The spare need not have one there either."""
+        path, peer = snapshot["guest_path"], snapshot["peer"]
+        if peer and peer["role"] == "active":
+            report = self.get_report(peer)
+            return list_unplugged_guest_ports(path, peer["health"], report.alarms if report else ())
+        return list_unplugged_guest_ports(path, snapshot["node"]["health"], snapshot["alarms"])
 
     def watch(self, snapshot: Snapshot) -> Readiness:
         """Return the failover readiness, and refresh the peer's check results in the background for the next call."""

@@ -24,6 +24,7 @@ def test_failover_readiness_is_outdated_when_guest_network_heartbeats_stop(
     paths = Path("sync", "sync", "sync0", True), Path("service", "service", "lan0")
     core = Core(Plan("a" * 32, "b" * 32, "gw-b", paths, ("lan0",), ("10.0.0.100",), Timing()), Start(hold_s=3), 0.0)
     core.health.causes.clear()
+    core.ports["lan0"].set_carrier(True, 0.0)
     core.peer = SimpleNamespace(role=Role.ACTIVE, maintenance=False, listening=False, causes=frozenset())
     core.peer_at = core.paths["sync"].heard_at = NOW
     core.paths["service"].heard_at = heard_at

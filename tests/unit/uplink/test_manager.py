@@ -417,6 +417,15 @@ def test_each_port_has_its_own_proof(pair):
     assert [pair.b.proof(f"port_lan{number}").state for number in range(12)] == ["proven"] * 11 + ["failed"]
 
 
+def test_a_port_without_a_carrier_spoils_only_its_own_proof(pair):
+    pair.settings = TWELVE
+    pair.run(30, 10, served=[1])
+    pair.b.dead_ports = {"lan10"}
+    pair.b.results_by_port = {"lan10": failing(Step.PEER)}
+    pair.run(15)
+    assert (pair.b.proof("port_lan10").state, pair.b.proof().state) == ("failed", "proven")
+
+
 def test_a_kernel_that_cannot_inject_packets_leaves_the_path_untested(pair):
     pair.b.result = CannotInject("No filter.")
     pair.run()
