@@ -9,7 +9,6 @@ import pytest
 
 from flask_hsmx_cluster import jobs, seats
 from flask_hsmx_cluster.core.agent_config import AgentConfig
-from flask_hsmx_cluster.core.node import election
 from flask_hsmx_cluster.installation import checks
 from flask_hsmx_cluster.installation.footprint import Footprint
 from flask_hsmx_cluster.installation.web_app import WebApp
@@ -111,6 +110,6 @@ def test_the_alarm_stands_while_the_app_answers_and_nobody_is_elected(make_app, 
 
         pair.a.call("watch_seats", won=[f"lock:{tmp_path}/start-up"])
         assert list_alarms(reports=2)
-        monkeypatch.setattr(jobs, "_loaded_at", election.boot_time_s())
+        monkeypatch.setattr(jobs, "_loaded_at", pair.a.machine.scheduler.now)
         assert not list_alarms(reports=1), "the restarted app does not want the lock"
         assert not pair.a.call("watch_seats", won=[f"lock:{tmp_path}/start-up"])["seats"]

@@ -69,6 +69,7 @@ class Moment:
         :raises ValueError: ``wall`` is invalid.
         """
         if self.boot_id == machine_boot_id():
-            return self.boot_s - boot_time_s()
+            # In floating point, (now + 60) - now can be more than 60. That would look like a clock that was set back.
+            return round(self.boot_s - boot_time_s(), 6)
         *start, end = map(datetime.fromisoformat, self.wall.split("/"))
         return (end - max([datetime.now(UTC), *start])).total_seconds()

@@ -341,10 +341,11 @@ def test_leaving_clears_the_alarm_about_unapplied_settings(world: World) -> None
     assert status["node"].get("phase") != "out_of_force"
 
 
-def test_maintenance_survives_a_restart_and_expires(world: World) -> None:
+def test_maintenance_survives_a_restart_and_expires(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(clock, "boot_time_s", lambda: 100.0)
     assert world.b.service.maintenance(True, 600) == {"on": True, "left_s": 600}
     world.restart("B")
-    assert 590 < world.b.heartbeat.maintenance_left_s <= 600
+    assert world.b.heartbeat.maintenance_left_s == 600
     world.b.store.set_maintenance_until(Moment.after(-5))
     world.restart("B")
     assert world.b.heartbeat.maintenance_left_s == 0

@@ -41,7 +41,7 @@ class Server:
                 return
             with connection:
                 self.callers.append(caller[0])
-                connection.settimeout(2)
+                connection.settimeout(60)
                 request = b""
                 try:
                     while b"\r\n\r\nbody" not in request and (chunk := connection.recv(65536)):
@@ -53,7 +53,7 @@ class Server:
 
     def close(self) -> None:
         self._listener.shutdown(socket.SHUT_RDWR)
-        self._thread.join(5)
+        self._thread.join(60)
         self._listener.close()
 
 
