@@ -6,7 +6,6 @@ The heartbeat loop and the managers' jobs run under one APScheduler.
 from __future__ import annotations
 
 import fcntl
-import gc
 import logging
 import math
 import os
@@ -21,7 +20,7 @@ from pathlib import Path
 from .. import features
 from ..arbiter.config import ArbiterConfig
 from ..arbiter.process import ArbiterProcess
-from ..core import logs
+from ..core import garbage_collection, logs
 from ..core.agent_config import AgentConfig
 from ..core.decision.model import MAX_RESTART_S
 from ..core.health.alarm_journal import AlarmJournal
@@ -308,9 +307,9 @@ def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
 
 def freeze_modules() -> None:
     """Import the features, and keep all modules out of garbage collections. A full one stops the heartbeat too."""
-    features.load("api")
-    features.load("agent")
-    gc.freeze()
+    with garbage_collection.paused():
+        features.load("api")
+        features.load("agent")
 
 
 def main() -> None:

@@ -9,16 +9,22 @@ from flask import current_app
 from flask.cli import ScriptInfo
 
 from .. import jobs
+from ..core import garbage_collection
 from ..entry_point import build_cluster_command
 from ..installation import host_app
 from .agent import prepare_process
 from .group import cluster
 
+#: These commands run the host's code in the background.
+_SERVICES = ("watch", "hooks", "load-app")
+
 
 def choose_command(context: click.Context, args: list[str]) -> click.Command:
     if host_app.is_own_command(args) and host_app.is_program(args):
-        jobs.skip_in_background(logs=args[0] in ("watch", "hooks", "load-app"))
+        jobs.skip_in_background(logs=args[0] in _SERVICES)
         sys.addaudithook(jobs.note_awaited_lock)
+        if args[0] not in ("agent", *_SERVICES):
+            garbage_collection.collect_rarely()
     if prepare_process(context.ensure_object(ScriptInfo), args):
         return cluster
     app = host_app.try_load_app(context, args)
