@@ -54,7 +54,7 @@ prepare_python() {
         [[ ! -e $venv/stamp-$stamp ]] || return 0
         if [[ $extras == sample ]] && compgen -G "$venv/stamp-*" >/dev/null; then
             # The tests' extras include the demo's. An older installation must do if this user can make none.
-            [[ ! -e $venv/stamp-tests,long-tests-${stamp##*-} && -w $(dirname "$venv") && -w $repository ]] || return 0
+            [[ -z $(compgen -G "$venv/stamp-tests*-${stamp##*-}") && -w $(dirname "$venv") && -w $repository ]] || return 0
         fi
         venv=$venv-$EUID
     fi

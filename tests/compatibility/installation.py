@@ -9,6 +9,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from sample_app.lab import Gateway
 from sample_app.lab.privileges import REPOSITORY
 
@@ -28,6 +30,8 @@ def list_released_commits() -> list[str]:
 
 def extract_release(commit: str, target: Path) -> Path:
     """Extract a released version's package and sample firmware from the git history into a new directory."""
+    if not (REPOSITORY / ".git").exists():
+        pytest.skip("needs the released versions, which a clone has and a source archive lacks")
     git = ["git", "-c", f"safe.directory={REPOSITORY}", "-C", str(REPOSITORY)]
     archive = subprocess.run([*git, "archive", commit, PACKAGE, "sample_app", "setup.cfg"], capture_output=True)
     assert archive.returncode == 0, (

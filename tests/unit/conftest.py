@@ -5,13 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from hypothesis import HealthCheck, settings
 
 from .gateways import World, start_formed_world
-
-# Hypothesis must not fail a test because a busy machine generates its input slowly. Each run has the same inputs.
-settings.register_profile("repeatable", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True)
-settings.load_profile("repeatable")
 
 
 @pytest.fixture
