@@ -20,7 +20,6 @@ from .looks import VIEWS, flaws
 
 pytestmark = needs_lab
 
-TOO_BUSY = ("confirm", "in time", "does not answer", "stalled", "start-up delay")
 ENDS = {"sync": "sync0", "backup": "backup0", "service": "lan0"}
 
 
@@ -167,23 +166,13 @@ def fail_over(a: Any, virtual: Any) -> None:
 
 
 def press_fail_over(a: Any, name: str) -> None:
-    """Press the button until it is done. A machine that is too busy to answer in time asks to repeat it."""
     done = a.get_by_text(f"{name} is active now.")
     refused = a.get_by_text("This was not done")
-    for _ in range(5):
-        a.wait_for_selector(".hsmx-ready.hsmx-ok")  # else the data is not on both yet
-        a.click("a:has-text('Fail over')")
-        a.wait_for_selector(f"dialog[open]:has-text('{name} takes over 10.0.0.100')")
-        a.click("dialog[open] button:has-text('Fail over')")
-        if "is active now" in done.or_(refused).first.inner_text():
-            return
-        why = a.inner_text("main")
-        assert any(reason in why for reason in TOO_BUSY), why
-        a.click("text=Back to the status")
-        a.wait_for_selector(".hsmx-ready.hsmx-ok")
-        if f"{name} is active" in a.inner_text("[data-key=role]"):  # it has taken over late
-            return
-    raise AssertionError(f"refused again and again: {why}")
+    a.wait_for_selector(".hsmx-ready.hsmx-ok")  # else the data is not on both yet
+    a.click("a:has-text('Fail over')")
+    a.wait_for_selector(f"dialog[open]:has-text('{name} takes over 10.0.0.100')")
+    a.click("dialog[open] button:has-text('Fail over')")
+    assert "is active now" in done.or_(refused).first.inner_text(), a.inner_text("main")
 
 
 def bring_to_harm(lab: Any, a: Any, virtual: Any, demo: SimpleNamespace) -> None:

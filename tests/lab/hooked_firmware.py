@@ -18,7 +18,7 @@ def create_app() -> Flask:
 
 
 def register(cluster: HSMXCluster) -> None:
-    @cluster.hook("before_active", order=5)
+    @cluster.hook("before_active", order=5, limit_s=10)
     def python_first(change: RoleChange) -> None:
         note(change)
 
@@ -27,12 +27,12 @@ def register(cluster: HSMXCluster) -> None:
         note(change)
         time.sleep(3600)
 
-    @cluster.hook("after_active")
+    @cluster.hook("after_active", limit_s=10)
     def python_crashes(change: RoleChange) -> None:
         note(change)
         os.abort()
 
-    @cluster.hook("after_active", order=9)
+    @cluster.hook("after_active", order=9, limit_s=10)
     def python_last(change: RoleChange) -> None:
         note(change)
 

@@ -16,6 +16,10 @@ def last_event(gateway: Gateway) -> int:
     return max((event["id"] for event in gateway.call("events", limit=1)["events"]), default=0)
 
 
+def users(gateway: Gateway, kind: str) -> list[str]:
+    return [event["user"] for event in gateway.call("events")["events"] if event["kind"] == kind]
+
+
 def alarm_keys(gateway: Gateway) -> set[str]:
     return {alarm["key"] for alarm in gateway.call("status")["alarms"]}
 

@@ -13,7 +13,7 @@ import struct
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -21,12 +21,14 @@ import pytest
 
 from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
 from flask_hsmx_cluster.core.linux.packet_socket import PortSocket
+from flask_hsmx_cluster.core.rpc import user
 from sample_app.lab import AddressWatch, ArpWatch, Gateway, Lab, Pinger, neighbour, roles, wait_for_roles
 from sample_app.lab.namespace import TIMEOUT_S, Namespace
 
 from ..fuzz.targets.frame import arp
 from ..support.waiting import wait_until, within
-from .queries import alarm_keys, events_since, last_event
+from .patience import a_lease_of
+from .queries import alarm_keys, events_since, last_event, users
 
 #: A lease, the kernel's delay and the probes (the bound that is stated).
 LEASE_S = 2.0
@@ -111,28 +113,6 @@ def test_a_killed_agent_causes_a_failover(lab: Lab, watch: AddressWatch) -> None
     assert wait_for_roles(lab) is lab.b, "the restarted one yields"
 
 
-@contextmanager
-def a_lease_of(lab: Lab, lease_s: int) -> Iterator[None]:
-    """Let addresses be leased for longer than a busy machine takes to start an agent."""
-
-    def change(seconds: int) -> None:
-        current = lab.a.call("settings")
-        settings = {**current["settings"], "advanced": {**current["settings"]["advanced"], "lease_s": seconds}}
-        lab.a.call("propose", settings=settings, base_revision=current["revision"])
-        assert within(20, lambda: {lease(gateway) for gateway in lab.gateways} == {seconds})
-
-    def lease(gateway: Gateway) -> int:
-        return int(gateway.call("settings")["settings"]["advanced"]["lease_s"])
-
-    before = lease(lab.a)
-    change(lease_s)
-    time.sleep(1)  # each address is renewed with it
-    try:
-        yield
-    finally:
-        change(before)
-
-
 def test_an_agent_restarted_within_its_lease_stays_active(lab: Lab, watch: AddressWatch) -> None:
     with a_lease_of(lab, 30):
         term = lab.a.call("status")["node"]["term"]
@@ -179,6 +159,14 @@ def test_a_failover_can_be_requested_on_either_gateway(lab: Lab, watch: AddressW
     lab.a.call("failover")  # asked on the passive: it is relayed to the active
     assert within(1, lambda: roles(lab) == {"a": "active", "b": "passive"})
     assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
+
+
+def test_both_gateways_record_which_user_requested_the_failover(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    passive = lab.other(active)
+    with user.act_as("anna"):
+        passive.call("failover")
+    assert within(3, lambda: users(active, "passive")[:1] == users(passive, "active")[:1] == ["anna"])
 
 
 def test_ipv6_that_is_disabled_on_both_gateways_causes_one_trial_and_its_return(lab: Lab, watch: AddressWatch) -> None:

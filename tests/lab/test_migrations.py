@@ -15,9 +15,10 @@ from typing import Any
 
 import pytest
 
-from sample_app.lab import CommandFailed, Gateway, Lab, form, wait_for_roles
+from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.postgres import MIN_VERSION, binaries
 from sample_app.lab.privileges import NO_CAPABILITIES, WEB_UID
+from sample_app.machines import APP
 from tests.support.waiting import wait_until
 
 from ..migrations import Migrations
@@ -50,7 +51,8 @@ def make_tables(lab: Lab) -> None:
 
 @pytest.fixture(scope="module")
 def unformed() -> Iterator[Lab]:
-    with Lab(sync="switch", backup="switch", app="sample_app.firmware.app:create_app", postgres=True) as lab:
+    """The databases lie in memory, because a disk that stalls ends synchronous commits just as a bad migration does."""
+    with Lab(sync="switch", backup="switch", app=APP, postgres=True, database_disk_mb=1000) as lab:
         lab.start()
         make_tables(lab)
         yield lab
@@ -68,15 +70,6 @@ def migrate(migrations: Migrations, gateway: Gateway, revision: str) -> None:
 
 def alarms(gateway: Gateway) -> dict[str, dict[str, Any]]:
     return {alarm["key"]: alarm for alarm in gateway.call("status")["alarms"]}
-
-
-def handed_over(active: Gateway) -> bool:
-    """Ask for a hand-over; on a busy machine it is refused if the last write is not confirmed in time."""
-    try:
-        active.cli("failover")
-    except CommandFailed:
-        return False
-    return True
 
 
 def advises(gateway: Gateway, key: str, remedy: str) -> bool:
@@ -111,7 +104,7 @@ def test_databases_that_are_prepared_after_forming_are_shared_without_a_restart(
     assert {before, after} <= vouchers(lab.b)
     with connect(lab.b) as connection:
         assert not writable(connection)
-    wait_until(partial(handed_over, lab.a), described(lab))
+    wait_for_roles(lab, active=lab.a).cli("failover")
     wait_for_roles(lab, active=lab.b)
 
 

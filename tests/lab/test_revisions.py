@@ -9,23 +9,15 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.core.rpc import user
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.machines import APP, Machines
 
 from ..support.waiting import within
+from .queries import users
 
 FORMER = Lab.virtual_ip
 NEW = "10.0.0.111"
 CLUSTER = "/network/cluster/"
-
-
-@pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
-    with Lab(sync="switch", backup="switch") as lab:
-        lab.start()
-        form(lab)
-        yield lab
 
 
 @pytest.fixture(scope="module")
@@ -41,18 +33,6 @@ def move(gateway: Gateway, address: str, **how: int) -> dict[str, Any]:
     current = gateway.call("settings")
     current["settings"]["virtual_ips"][0]["address"] = f"{address}/24"
     return gateway.call("propose", settings=current["settings"], base_revision=current["revision"], **how)
-
-
-def users(gateway: Gateway, kind: str) -> list[str]:
-    return [event["user"] for event in gateway.call("events")["events"] if event["kind"] == kind]
-
-
-def test_both_gateways_record_which_user_requested_the_failover(lab: Lab) -> None:
-    active = wait_for_roles(lab)
-    passive = lab.other(active)
-    with user.act_as("anna"):
-        passive.call("failover")
-    assert within(3, lambda: users(active, "passive")[:1] == users(passive, "active")[:1] == ["anna"])
 
 
 @pytest.mark.thorough

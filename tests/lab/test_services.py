@@ -17,6 +17,7 @@ from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.privileges import AGENT_UID, GROUP
 
 from ..support.waiting import within
+from .patience import a_lease_of, wait_longer_for_services
 from .queries import alarm_keys, events_since, last_event
 
 #: Notes: who, what, and whether the virtual IP was there.
@@ -87,7 +88,7 @@ def hooks(directory: Path) -> list[dict[str, Any]]:
     record = str(directory / "record")
     steps = ("before_active", "after_active", "before_passive", "after_passive")
     return [
-        *({"name": "noted", "step": step, "command": [record, step]} for step in steps),
+        *({"name": "noted", "step": step, "limit_s": 10, "command": [record, step]} for step in steps),
         {"name": "fails", "step": "before_active", "order": -2, "command": ["/bin/false"]},
         {"name": "hangs", "step": "before_active", "order": -1, "limit_s": 0.2, "command": ["/bin/sleep", "3600"]},
     ]
@@ -112,6 +113,7 @@ def formed() -> Iterator[Pair]:
                 "HSMX_CLUSTER_HOOKS": json.dumps(hooks(directory)),
                 "LAB_RECORD": str(directory / "record"),
             }
+        wait_longer_for_services(lab)
         lab.start()
         form(lab)
         yield Pair(lab, record)
@@ -147,7 +149,7 @@ def running(gateway: Gateway) -> set[str]:
 
 def test_services_run_in_order_on_failover_and_a_failing_one_blocks_nothing(pair: Pair) -> None:
     lab = pair.lab
-    for _ in range(5):  # on a busy machine something may take longer than it is waited for
+    with a_lease_of(lab, 30):
         former = wait_for_roles(lab)
         other = lab.other(former)
         since = pair.mark()
@@ -156,12 +158,9 @@ def test_services_run_in_order_on_failover_and_a_failing_one_blocks_nothing(pair
         wait_for_roles(lab, other)
         pair.wait_for(other.name, "leases-start", since)
         events = [event for gateway in lab.gateways for event in events_since(gateway, last[gateway.name])]
-        if not any(
-            event["kind"] == "services_late" or "continued without it" in str(event["text"]) for event in events
-        ):
-            break
-    else:
-        pytest.fail("The addresses never waited long enough")
+    assert not any(
+        event["kind"] == "services_late" or "continued without it" in str(event["text"]) for event in events
+    ), events
     for what in ("after_active", "dhcp-up-alone", "leases-start"):
         pair.wait_for(other.name, what, since)
     for what in ("after_passive", "leases-stop"):

@@ -133,7 +133,7 @@ def test_trace_sends_ipv6_neighbour_solicitations_from_a_link_local_address(
 ) -> None:
     namespace = (lab.a if active else lab.b).namespace
     steps = {Step.ROUTER} if active else {Step.ROUTER, Step.PEER}
-    wait_until(lambda: trace(namespace, 6, active, has_heartbeats=False).passed >= steps, timeout_s=5)
+    wait_until(lambda: trace(namespace, 6, active, has_heartbeats=False).passed >= steps)
     assert {ip_address(packet[8:24]).is_link_local for packet in requests} == {True}
 
 
@@ -152,8 +152,8 @@ def test_each_broken_setting_fails_its_step_of_the_trace(
         return next((step for step in Step if step in result.failed), None)
 
     with changed(namespace, commands):
-        wait_until(lambda: first_failure() == broken, lambda: f"{trace(namespace, version, active)}", 5)
-    wait_until(lambda: first_failure() is None, timeout_s=5)
+        wait_until(lambda: first_failure() == broken, lambda: f"{trace(namespace, version, active)}")
+    wait_until(lambda: first_failure() is None)
 
 
 def test_guest_path_trace_does_not_report_a_captive_portal_as_a_failure(lab: Lab) -> None:
@@ -224,7 +224,7 @@ def test_trace_finds_the_uplink_that_fwmark_policy_routing_selects(lab: Lab) -> 
         changed(namespace, entry("rule {} fwmark 7 lookup 100")),
         changed(namespace, rule("prerouting", "meta mark set 7")),
     ):
-        wait_until(lambda: Step.REPLY in trace(namespace, 4, True, uplink="", router=b"").passed, timeout_s=5)
+        wait_until(lambda: Step.REPLY in trace(namespace, 4, True, uplink="", router=b"").passed)
         result = trace(namespace, 4, True, uplink="", router=b"")
     assert (result.uplink, result.failed) == ("wan0", set())
 

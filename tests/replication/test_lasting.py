@@ -63,34 +63,61 @@ def test_renewal_does_not_undo_a_revocation_that_is_not_committed_yet(site: Site
     assert not site.ask("SELECT hsmx_cluster.writable()")
 
 
+class Turnstile(threading.Event):
+    """Stands in for the event that wakes the commit control, and holds it back after each successful check."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.arrived = threading.Semaphore(0)
+        self.admitted = threading.Semaphore(0)
+
+    def wait(self, timeout: float | None = None) -> bool:
+        if timeout != commit_control.PROBE_INTERVAL_S:
+            return super().wait(timeout)
+        self.arrived.release()
+        return self.admitted.acquire()
+
+
 def test_commits_are_tested_again_only_after_a_commit_a_reload_or_a_failed_write(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(commit_control, "PROBE_INTERVAL_S", 0.01)
     control = site.replicator.commits
+    turnstile = Turnstile()
+    monkeypatch.setattr(control, "_wake", turnstile)
     reports: list[bool] = []
-    thread = threading.Thread(target=control.run, args=(reports.append,), daemon=True)
-    thread.start()
-    control.request(site.active.connection, True)
 
-    def is_quiet() -> bool:
+    def reload() -> None:
+        before = site.ask("SELECT pg_conf_load_time()")
+        site.ask("SELECT pg_reload_conf()")
+        wait_until(lambda: site.ask("SELECT pg_conf_load_time()") != before)
+        site.active.server.connect().close()  # the server accepts it only when it has told every session
+
+    def next_check_commits() -> bool:
         before = site.ask(NEXT_TRANSACTION)
         reports.clear()
-        wait_until(lambda: reports.count(True) >= 5)
-        return site.ask(NEXT_TRANSACTION) == before
+        turnstile.admitted.release()
+        assert turnstile.arrived.acquire(timeout=TIMEOUT_S)
+        assert reports[-1]
+        return site.ask(NEXT_TRANSACTION) != before
 
-    for statement in ("SELECT pg_current_xact_id()", "SELECT pg_reload_conf()"):
-        wait_until(is_quiet)
-        before = int(str(site.ask(NEXT_TRANSACTION)))
-        site.ask(statement)
-        own = "xact" in statement
-        wait_until(lambda before=before, own=own: int(str(site.ask(NEXT_TRANSACTION))) > before + own)
-    wait_until(is_quiet)
-    monkeypatch.setattr(commit_control, "_TEST_WRITE", "touch missing/file")
-    assert not is_quiet()
-    control.request(site.active.connection, False)
-    control.stop()
-    thread.join(TIMEOUT_S)
+    site.active.connection.execute("ALTER SYSTEM SET autovacuum = off")  # it commits, too
+    reload()
+    wait_until(lambda: not site.ask("SELECT count(*) FROM pg_stat_activity WHERE backend_type ~ 'autovacuum'"))
+    control.request(site.active.connection, True)
+    thread = threading.Thread(target=control.run, args=(reports.append,), daemon=True)
+    thread.start()
+    try:
+        assert turnstile.arrived.acquire(timeout=TIMEOUT_S)
+        for disturb in (lambda: site.ask("SELECT pg_current_xact_id()"), reload):
+            disturb()
+            assert [next_check_commits() for _ in range(6)] == [True] + [False] * 5
+        monkeypatch.setattr(commit_control, "_TEST_WRITE", "touch missing/file")
+        assert next_check_commits()
+    finally:
+        control.request(site.active.connection, False)
+        control.stop()
+        turnstile.admitted.release()
+        thread.join(TIMEOUT_S)
 
 
 def test_frozen_worker_of_an_idle_pair_falls_behind(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
