@@ -17,13 +17,19 @@ from tests.support.waiting import wait_until
 
 from .conftest import Pair
 from .gateway_database import GatewayDatabase
-from .tables import NUMBERED, connect_as_host, read_contents, read_rows, two_gateways
+from .tables import connect_as_host, list_numbered_tables, read_contents, read_rows, two_gateways
 
 
 @pytest.fixture
-def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
+def numbered() -> int:
+    """How many numbered tables there are. Only some tests need many, which take long to set up."""
+    return 8
+
+
+@pytest.fixture
+def gateways(pair: Pair, numbered: int) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     """Two databases, both passive."""
-    with two_gateways(pair) as gateways:
+    with two_gateways(pair, numbered) as gateways:
         yield gateways
 
 
@@ -48,7 +54,7 @@ def draw_numbers(gateway: GatewayDatabase, times: int = 5) -> dict[str, set[int]
             assert row is not None
             return int(row[0])
 
-        return {name: {number(name) for _ in range(times)} for name in ("t", *NUMBERED)}
+        return {name: {number(name) for _ in range(times)} for name in ("t", *list_numbered_tables(gateway))}
 
 
 def assert_disjoint(*drawn: dict[str, set[int]]) -> None:
@@ -72,6 +78,7 @@ def test_subscription_is_changed_while_another_session_changes_it(
     assert not any(stream.enabled for stream in subscriptions.read_subscription_states(b.connection))
 
 
+@pytest.mark.parametrize("numbered", [60])
 def test_promotion_with_a_frozen_peer_reuses_no_sequence_number(
     following: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
@@ -238,6 +245,7 @@ def test_writes_before_a_repeated_promotion_reach_the_peer(
     ) == [(True,)]
 
 
+@pytest.mark.parametrize("numbered", [60])
 def test_promotion_uses_and_keeps_its_prepared_statements(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = following
     draw_numbers(a)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 
 import psycopg
@@ -13,10 +13,11 @@ from psycopg import errors
 
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
+from sample_app.lab.postgres import PostgresServer
 
-from .conftest import OWNER, Pair
-from .gateway_database import GatewayDatabase, boot_time_s
-from .tables import SCOPE, connect_as_host, fill, read_contents, read_rows, two_gateways
+from .conftest import OWNER
+from .gateway_database import NODE_IDS, GatewayDatabase, boot_time_s
+from .tables import SCOPE, TABLES, connect_as_host, fill, read_contents, read_rows
 
 #: Every kind of statement that writes shared data. The superuser inserts the rows that they need.
 SHARED_WRITES = (
@@ -57,10 +58,10 @@ WHERE tgname ~ '^hsmx_cluster_guard' AND tgparentid = 0 ORDER BY 1"""
 
 
 @pytest.fixture
-def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
-    """Two databases, both passive."""
-    with two_gateways(pair) as gateways:
-        yield gateways
+def gateway(server: PostgresServer) -> Iterator[GatewayDatabase]:
+    """A passive database."""
+    with closing(GatewayDatabase(server, *NODE_IDS, SCOPE, TABLES)) as gateway:
+        yield gateway
 
 
 def write(connection: psycopg.Connection[tuple[Any, ...]], statement: str) -> None:
@@ -72,10 +73,7 @@ def write(connection: psycopg.Connection[tuple[Any, ...]], statement: str) -> No
 
 
 @pytest.mark.parametrize("lease", ["never had one", "lapsed", "revoked", "of a server that was restarted"])
-def test_without_a_lease_only_local_tables_are_writable(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], lease: str
-) -> None:
-    gateway, _ = gateways
+def test_without_a_lease_only_local_tables_are_writable(gateway: GatewayDatabase, lease: str) -> None:
     fill(gateway)
     if lease != "never had one":
         gateway.promote(1)
@@ -95,8 +93,7 @@ def test_without_a_lease_only_local_tables_are_writable(
             write(connection, statement)
 
 
-def test_all_writes_succeed_while_the_write_lease_is_valid(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
-    gateway, _ = gateways
+def test_all_writes_succeed_while_the_write_lease_is_valid(gateway: GatewayDatabase) -> None:
     fill(gateway)
     gateway.promote(1)
     with connect_as_host(gateway) as connection:
@@ -105,10 +102,7 @@ def test_all_writes_succeed_while_the_write_lease_is_valid(gateways: tuple[Gatew
                 write(connection, statement)
 
 
-def test_sequences_that_a_power_cut_has_left_unreadable_are_made_again(
-    gateways: tuple[GatewayDatabase, GatewayDatabase],
-) -> None:
-    gateway, _ = gateways
+def test_sequences_that_a_power_cut_has_left_unreadable_are_made_again(gateway: GatewayDatabase) -> None:
     files = read_rows(
         gateway, "SELECT pg_relation_filepath(oid) FROM pg_class WHERE (relkind, relpersistence) = ('S', 'u')"
     )
@@ -125,11 +119,8 @@ def test_sequences_that_a_power_cut_has_left_unreadable_are_made_again(
         connection.execute(SHARED_WRITES[0])
 
 
-def test_partition_can_be_truncated_only_together_with_its_whole_table(
-    gateways: tuple[GatewayDatabase, GatewayDatabase],
-) -> None:
+def test_partition_can_be_truncated_only_together_with_its_whole_table(gateway: GatewayDatabase) -> None:
     """PostgreSQL does not publish the TRUNCATE of a single partition, so the peer would keep the rows."""
-    gateway, _ = gateways
     gateway.promote(1)
     with connect_as_host(gateway) as connection:
         connection.execute("""
@@ -150,9 +141,8 @@ def test_partition_can_be_truncated_only_together_with_its_whole_table(
             connection.execute("DELETE FROM bulk")
 
 
-def test_detached_partition_can_be_truncated_on_its_own(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_detached_partition_can_be_truncated_on_its_own(gateway: GatewayDatabase) -> None:
     """Cleanup jobs remove old data this way."""
-    gateway, _ = gateways
     gateway.promote(1)
     with connect_as_host(gateway) as connection:
         connection.execute("""
@@ -182,9 +172,8 @@ def test_detached_partition_can_be_truncated_on_its_own(gateways: tuple[GatewayD
 )
 @pytest.mark.parametrize("end", ["lapsed", "revoked"])
 def test_transaction_begun_during_the_write_lease_cannot_commit_after_the_lease_expires(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str, end: str
+    gateway: GatewayDatabase, statement: str, end: str
 ) -> None:
-    gateway, _ = gateways
     fill(gateway)
     gateway.promote(1)
     before = read_contents(gateway)
@@ -199,10 +188,7 @@ def test_transaction_begun_during_the_write_lease_cannot_commit_after_the_lease_
     assert read_contents(gateway) == before
 
 
-def test_transaction_on_local_tables_can_commit_after_the_write_lease_expires(
-    gateways: tuple[GatewayDatabase, GatewayDatabase],
-) -> None:
-    gateway, _ = gateways
+def test_transaction_on_local_tables_can_commit_after_the_write_lease_expires(gateway: GatewayDatabase) -> None:
     gateway.promote(1)
     with connect_as_host(gateway, autocommit=False) as late:
         late.execute("INSERT INTO local (v) VALUES ('late')")
@@ -222,9 +208,8 @@ def test_transaction_on_local_tables_can_commit_after_the_write_lease_expires(
     ],
 )
 def test_unprivileged_user_cannot_commit_shared_rows_after_the_write_lease_expires(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], trick: str
+    gateway: GatewayDatabase, trick: str
 ) -> None:
-    gateway, _ = gateways
     gateway.promote(1)
     with connect_as_host(gateway, autocommit=False) as late:
         late.execute(trick.encode())
@@ -253,9 +238,8 @@ CHECKED_AT_ONCE = (
 
 @pytest.mark.parametrize("end", ["lapsed", "revoked", "goes on"])
 def test_set_constraints_immediate_does_not_bypass_the_lease_check_at_commit(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], end: str
+    gateway: GatewayDatabase, end: str
 ) -> None:
-    gateway, _ = gateways
     for statements in CHECKED_AT_ONCE:
         gateway.promote(1)
         with connect_as_host(gateway, autocommit=False) as late:
@@ -282,9 +266,8 @@ def test_set_constraints_immediate_does_not_bypass_the_lease_check_at_commit(
     ],
 )
 def test_lease_check_that_cannot_detect_the_commit_still_refuses_writes_without_a_lease(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str
+    gateway: GatewayDatabase, statement: str
 ) -> None:
-    gateway, _ = gateways
     gateway.promote(1)
     with connect_as_host(gateway) as connection:
         connection.execute(statement.encode())
@@ -296,9 +279,8 @@ def test_lease_check_that_cannot_detect_the_commit_still_refuses_writes_without_
 
 @pytest.mark.parametrize("end", ["lapsed", "revoked"])
 def test_commit_after_lease_expiry_is_refused_even_right_after_a_successful_commit(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], end: str
+    gateway: GatewayDatabase, end: str
 ) -> None:
-    gateway, _ = gateways
     gateway.promote(1)
     with connect_as_host(gateway) as early, connect_as_host(gateway, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
@@ -313,11 +295,8 @@ def test_commit_after_lease_expiry_is_refused_even_right_after_a_successful_comm
     assert read_rows(gateway, "SELECT DISTINCT v FROM t") == [("early",)]
 
 
-def test_promotion_resets_the_cached_clock_reading_of_the_write_lease(
-    gateways: tuple[GatewayDatabase, GatewayDatabase],
-) -> None:
+def test_promotion_resets_the_cached_clock_reading_of_the_write_lease(gateway: GatewayDatabase) -> None:
     """The cached reading survives a clean restart, while boot time may restart from 0."""
-    gateway, _ = gateways
     gateway.promote(1)
     with connect_as_host(gateway) as early:
         early.execute("INSERT INTO t (v) VALUES ('early')")
@@ -326,8 +305,7 @@ def test_promotion_resets_the_cached_clock_reading_of_the_write_lease(
     assert read_rows(gateway, "SELECT last_value FROM hsmx_cluster.lease_seen") == [(0,)]
 
 
-def test_a_transaction_may_be_made_read_only_after_it_wrote(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
-    gateway, _ = gateways
+def test_a_transaction_may_be_made_read_only_after_it_wrote(gateway: GatewayDatabase) -> None:
     gateway.promote(1)
     with connect_as_host(gateway, autocommit=False) as connection:
         connection.execute("INSERT INTO t (v) VALUES ('x')")
@@ -336,13 +314,14 @@ def test_a_transaction_may_be_made_read_only_after_it_wrote(gateways: tuple[Gate
     assert read_rows(gateway, "SELECT v FROM t") == [("x",)]
 
 
-def test_continuous_commits_stop_when_the_lease_ends(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
-    gateway, _ = gateways
-    until_s = boot_time_s() + 1
-    write_fence.grant_lease(gateway.connection, 1, until_s)
-    began_s = []
+def test_continuous_commits_stop_when_the_lease_ends(gateway: GatewayDatabase) -> None:
+    write_fence.grant_lease(gateway.connection, 1, boot_time_s() + 1000)
+    began_s = [boot_time_s()]
     with connect_as_host(gateway) as connection, suppress(errors.ReadOnlySqlTransaction):
-        while not began_s or began_s[-1] < until_s + 60:
+        connection.execute("INSERT INTO t (v) VALUES ('x')")
+        until_s = boot_time_s() + 1
+        assert write_fence.renew_lease(gateway.connection, 1, until_s)
+        while began_s[-1] < until_s + 60:
             began_s.append(boot_time_s())
             connection.execute("INSERT INTO t (v) VALUES ('x')")
     assert len(read_rows(gateway, "SELECT v FROM t")) == len(began_s) - 1
@@ -350,10 +329,7 @@ def test_continuous_commits_stop_when_the_lease_ends(gateways: tuple[GatewayData
 
 
 @pytest.mark.parametrize("step_s", [-3600, -1, 1, 3600])
-def test_wall_clock_step_does_not_extend_the_lease(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], step_s: int
-) -> None:
-    gateway, _ = gateways
+def test_wall_clock_step_does_not_extend_the_lease(gateway: GatewayDatabase, step_s: int) -> None:
     gateway.promote(1)
     with connect_as_host(gateway, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
@@ -370,9 +346,8 @@ def test_wall_clock_step_does_not_extend_the_lease(
 
 @pytest.mark.parametrize("level", list(psycopg.IsolationLevel))
 def test_lease_changes_apply_regardless_of_the_transactions_snapshot(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], level: psycopg.IsolationLevel
+    gateway: GatewayDatabase, level: psycopg.IsolationLevel
 ) -> None:
-    gateway, _ = gateways
     gateway.promote(1, lease_s=0.3)
     with connect_as_host(gateway, autocommit=False) as early:
         early.isolation_level = level
@@ -388,10 +363,7 @@ def test_lease_changes_apply_regardless_of_the_transactions_snapshot(
     assert read_rows(gateway, "SELECT v FROM t") == [("within",)]
 
 
-def test_lease_is_not_renewed_after_a_server_restart(
-    gateways: tuple[GatewayDatabase, GatewayDatabase],
-) -> None:
-    gateway, _ = gateways
+def test_lease_is_not_renewed_after_a_server_restart(gateway: GatewayDatabase) -> None:
     gateway.promote(1)
     assert write_fence.renew_lease(gateway.connection, 1, boot_time_s() + 1000)
     gateway.close()
@@ -412,9 +384,8 @@ def test_lease_is_not_renewed_after_a_server_restart(
     ],
 )
 def test_two_phase_transaction_prepared_during_the_lease_cannot_commit_after_it_expires(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str
+    gateway: GatewayDatabase, statement: str
 ) -> None:
-    gateway, _ = gateways
     gateway.connection.execute("ALTER SYSTEM SET max_prepared_transactions = 2")
     gateway.close()
     gateway.server.stop()
@@ -428,13 +399,10 @@ def test_two_phase_transaction_prepared_during_the_lease_cannot_commit_after_it_
     assert read_rows(gateway, "SELECT gid FROM pg_prepared_xacts") == []
 
 
-def test_transaction_has_one_commit_check_row_even_after_a_savepoint_rollback(
-    gateways: tuple[GatewayDatabase, GatewayDatabase],
-) -> None:
-    a = gateways[0]
-    a.promote(1)
+def test_transaction_has_one_commit_check_row_even_after_a_savepoint_rollback(gateway: GatewayDatabase) -> None:
+    gateway.promote(1)
     left = b"SELECT count(*) FROM hsmx_cluster.commit_check WHERE xmin = pg_current_xact_id()::xid"
-    with a.server.connect(autocommit=False) as late:
+    with gateway.server.connect(autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('one'); INSERT INTO some_rows VALUES ('shared', 1)")
         late.execute("UPDATE t SET v = 'two'; INSERT INTO part VALUES (1)")
         assert late.execute(left).fetchone() == (1,)
@@ -442,10 +410,10 @@ def test_transaction_has_one_commit_check_row_even_after_a_savepoint_rollback(
         late.execute("SAVEPOINT before; INSERT INTO t (v) VALUES ('gone'); ROLLBACK TO before")
         assert late.execute(left).fetchone() == (0,)
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        write_fence.revoke_lease(a.connection)
+        write_fence.revoke_lease(gateway.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
-    assert read_rows(a, "SELECT v FROM t WHERE v IN ('one', 'two', 'gone', 'late')") == []
+    assert read_rows(gateway, "SELECT v FROM t WHERE v IN ('one', 'two', 'gone', 'late')") == []
 
 
 @pytest.mark.parametrize(
@@ -462,20 +430,17 @@ def test_transaction_has_one_commit_check_row_even_after_a_savepoint_rollback(
     ],
 )
 def test_unprivileged_user_cannot_change_the_write_lease_or_the_write_fence(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str
+    gateway: GatewayDatabase, statement: str
 ) -> None:
-    with connect_as_host(gateways[0]) as connection, pytest.raises(errors.InsufficientPrivilege):
+    with connect_as_host(gateway) as connection, pytest.raises(errors.InsufficientPrivilege):
         connection.execute(statement.encode())
 
 
 @pytest.mark.parametrize("role", [OWNER, PEER_ROLE])
-def test_user_defined_fence_trigger_grants_no_privileges(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], role: str
-) -> None:
+def test_user_defined_fence_trigger_grants_no_privileges(gateway: GatewayDatabase, role: str) -> None:
     """The fence's condition is a trigger argument, which any table owner can choose."""
-    a = gateways[0]
-    a.promote(1)
-    with a.server.connect() as connection:
+    gateway.promote(1)
+    with gateway.server.connect() as connection:
         connection.execute(f"SET SESSION AUTHORIZATION {role}".encode())
         connection.execute(
             b"CREATE TEMP TABLE mine (a int); CREATE TEMP TABLE seen (role name);"
@@ -488,13 +453,10 @@ def test_user_defined_fence_trigger_grants_no_privileges(
 
 
 @pytest.mark.parametrize("role", [OWNER, PEER_ROLE])
-def test_user_cannot_forge_the_row_that_triggers_the_lease_check_at_commit(
-    gateways: tuple[GatewayDatabase, GatewayDatabase], role: str
-) -> None:
+def test_user_cannot_forge_the_row_that_triggers_the_lease_check_at_commit(gateway: GatewayDatabase, role: str) -> None:
     """A forged value would be cast to a number by that role's function, with the cluster's rights."""
-    a = gateways[0]
-    a.promote(1)
-    with a.server.connect() as connection:
+    gateway.promote(1)
+    with gateway.server.connect() as connection:
         connection.execute(f"SET SESSION AUTHORIZATION {role}".encode())
         connection.execute(
             b"CREATE TEMP TABLE seen (role name); CREATE TYPE pg_temp.cheat AS (x int);"
@@ -511,20 +473,18 @@ def test_user_cannot_forge_the_row_that_triggers_the_lease_check_at_commit(
         assert connection.execute("SELECT role FROM seen WHERE role <> session_user").fetchall() == []
 
 
-def test_intact_fence_trigger_is_not_recreated(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_intact_fence_trigger_is_not_recreated(gateway: GatewayDatabase) -> None:
     """Recreating the trigger would wait for the longest reader of a shared table."""
-    a = gateways[0]
-    a.connection.execute("SET lock_timeout = '50ms'")
-    with a.server.connect(autocommit=False) as reader:
+    gateway.connection.execute("SET lock_timeout = '50ms'")
+    with gateway.server.connect(autocommit=False) as reader:
         reader.execute("LOCK t, part, part_low, some_rows, some_columns IN ACCESS SHARE MODE")
-        write_fence.arm(a.connection, SCOPE)
+        write_fence.arm(gateway.connection, SCOPE)
 
 
-def test_altered_fence_trigger_is_recreated(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
-    a = gateways[0]
-    armed = read_rows(a, TRIGGERS)
+def test_altered_fence_trigger_is_recreated(gateway: GatewayDatabase) -> None:
+    armed = read_rows(gateway, TRIGGERS)
     assert len(armed) > 5
-    a.connection.execute("""
+    gateway.connection.execute("""
         ALTER TABLE t DISABLE TRIGGER hsmx_cluster_guard; DROP TRIGGER hsmx_cluster_guard ON part_low;
         CREATE TRIGGER hsmx_cluster_guard BEFORE INSERT ON local FOR EACH STATEMENT
             EXECUTE FUNCTION hsmx_cluster.guard();
@@ -537,8 +497,8 @@ def test_altered_fence_trigger_is_recreated(gateways: tuple[GatewayDatabase, Gat
             FOR EACH STATEMENT EXECUTE FUNCTION guard();
         CREATE OR REPLACE TRIGGER hsmx_cluster_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON mirror
             FOR EACH STATEMENT WHEN (false) EXECUTE FUNCTION hsmx_cluster.guard()""")
-    assert read_rows(a, TRIGGERS) != armed
-    write_fence.arm(a.connection, SCOPE)
-    assert read_rows(a, TRIGGERS) == armed
-    write_fence.disarm(a.connection)
-    assert read_rows(a, TRIGGERS) == []
+    assert read_rows(gateway, TRIGGERS) != armed
+    write_fence.arm(gateway.connection, SCOPE)
+    assert read_rows(gateway, TRIGGERS) == armed
+    write_fence.disarm(gateway.connection)
+    assert read_rows(gateway, TRIGGERS) == []
