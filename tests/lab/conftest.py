@@ -17,8 +17,27 @@ from tests.support.leftovers import busy_fixtures
 from .hotel import SharedHotel
 
 _HERE = Path(__file__).parent
-#: It runs first, so that no worker is left alone with it at the end.
-_SLOWEST = _HERE / "test_upgrade.py"
+#: The longest groups run first, so that no worker is left alone with one of them at the end.
+_LONGEST = (
+    "hotel",
+    "test_upgrade",
+    "test_manual",
+    "test_cluster",
+    "test_migrations",
+    "test_newest_data",
+    "test_data_faults",
+    "test_files",
+    "test_contract",
+    "test_live_changes",
+    "test_conntrack",
+    "test_power_cuts",
+    "test_uplink",
+    "test_services",
+    "test_router_advertisements",
+    "test_shared_networks",
+)
+#: Its test leaves the shared hotel changed, so a later test would have to form it again.
+_LAST_IN_HOTEL = "test_replace"
 _HOTEL = pytest.StashKey[SharedHotel]()
 _PROGRAMS = ("ip", "bridge", "nft", "setpriv", "ss")
 
@@ -59,15 +78,26 @@ def pytest_unconfigure(config: pytest.Config) -> None:
         config.stash[_HOTEL].close()
 
 
+def _get_group(item: pytest.Item) -> str:
+    """Return the name of the tests that share a pair, and hence run in one process."""
+    return "hotel" if _shares_hotel(item) else item.path.stem
+
+
+def _rank(item: pytest.Item) -> tuple[int, bool]:
+    group = _get_group(item)
+    if item.path.parent != _HERE or group not in _LONGEST:
+        return len(_LONGEST), False
+    return _LONGEST.index(group), item.path.stem == _LAST_IN_HOTEL
+
+
 @pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    items.sort(key=lambda item: (item.path != _SLOWEST, not _shares_hotel(item)))
+    items.sort(key=_rank)
     reason = _missing()
     for item in items:
         if _HERE in item.path.parents:
             item.add_marker(pytest.mark.lab)
-            # Tests that share a pair run in one process.
-            item.add_marker(pytest.mark.xdist_group("hotel" if _shares_hotel(item) else item.path.stem))
+            item.add_marker(pytest.mark.xdist_group(_get_group(item)))
             if reason:
                 item.add_marker(pytest.mark.skip(reason=reason))
 
@@ -77,7 +107,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
     """Show with a failure what both gateways knew and wrote: a lab that failed once may not fail again."""
     report: Any = yield
     if report.failed:
-        lab = getattr(item, "funcargs", {}).get("lab")
+        fixtures = getattr(item, "funcargs", {})
+        lab = fixtures.get("lab") or fixtures.get("shared_hotel")
         if isinstance(lab, Lab):
             report.sections += [(f"{gateway!r} at the end", _describe_gateway(gateway)) for gateway in lab.gateways]
     return report

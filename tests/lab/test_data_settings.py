@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import pytest
+
 from flask_hsmx_cluster.replication.server_proofs import assess_server_readiness, assess_synchronous_commits
-from sample_app.lab import Gateway, wait_for_roles
+from sample_app.lab import Gateway, Lab, wait_for_roles
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, alarms, hotel, in_order, needs_postgres, vouchers, wait_until_in_step
+from .hotel import Writers, alarms, in_order, needs_postgres, vouchers, wait_until_in_step
 
 pytestmark = needs_postgres
+
+
+@pytest.fixture
+def lab(shared_hotel: Lab) -> Lab:
+    return shared_hotel
 
 
 def proven(active: Gateway, passive: Gateway) -> bool:
@@ -29,23 +36,22 @@ def reset_settings(gateway: Gateway) -> None:
         wait_until(lambda: connection.execute(query).fetchone() is not None)
 
 
-def test_no_voucher_sale_is_lost_after_both_postgresql_servers_were_reset() -> None:
-    with hotel() as lab:
-        first = in_order(lab)
-        second = lab.other(first)
-        with Writers(lab) as writers:
-            wait_until(lambda: proven(first, second))
-            first.cli("failover")
-            assert wait_for_roles(lab) is second
-            wait_until(lambda: proven(second, first))
-            for gateway in lab.gateways:
-                reset_settings(gateway)
-            wait_until(lambda: proven(second, first) and not alarms(first) | alarms(second))
-            wait_until_in_step(lab, second)
-            lab.faults.power_off(second)
-            wait_until(lambda: first.role() == "active")
-            sold = len(writers.acknowledged)
-            wait_until(lambda: len(writers.acknowledged) > sold + 10)
-        assert set(writers.acknowledged) <= vouchers(first)
-        lab.faults.power_on(second)
-        wait_until(lambda: second.role() == "passive" and proven(first, second))
+def test_no_voucher_sale_is_lost_after_both_postgresql_servers_were_reset(lab: Lab) -> None:
+    first = in_order(lab)
+    second = lab.other(first)
+    with Writers(lab) as writers:
+        wait_until(lambda: proven(first, second))
+        first.cli("failover")
+        assert wait_for_roles(lab) is second
+        wait_until(lambda: proven(second, first))
+        for gateway in lab.gateways:
+            reset_settings(gateway)
+        wait_until(lambda: proven(second, first) and not alarms(first) | alarms(second))
+        wait_until_in_step(lab, second)
+        lab.faults.power_off(second)
+        wait_until(lambda: first.role() == "active")
+        sold = len(writers.acknowledged)
+        wait_until(lambda: len(writers.acknowledged) > sold + 10)
+    assert set(writers.acknowledged) <= vouchers(first)
+    lab.faults.power_on(second)
+    wait_until(lambda: second.role() == "passive" and proven(first, second))

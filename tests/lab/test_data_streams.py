@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 import re
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +18,7 @@ from sample_app.lab.gateway import CommandFailed
 from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, alarms, connect, hotel, in_order, needs_postgres, same, sell, vouchers
+from .hotel import Writers, alarms, connect, in_order, needs_postgres, same, sell, vouchers
 
 pytestmark = needs_postgres
 _SESSIONS = itertools.count()
@@ -28,10 +27,9 @@ SELECT %s, n, '', 0, 0, now() FROM generate_series(1, %s::int) n"""
 _DROP_SLOTS = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots"
 
 
-@pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
-    with hotel() as lab:
-        yield lab
+@pytest.fixture
+def lab(shared_hotel: Lab) -> Lab:
+    return shared_hotel
 
 
 @pytest.fixture

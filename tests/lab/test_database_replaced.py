@@ -60,8 +60,13 @@ def recreate_database(gateway: Gateway, *, new_server: bool = False) -> None:
 
 
 @pytest.mark.parametrize("new_server", first_and_thorough(False, True), ids=["dropped", "initdb"])
-def test_an_active_gateway_with_an_empty_database_gets_the_rows_of_the_other(lab: Lab, new_server: bool) -> None:
+def test_an_active_gateway_with_an_empty_database_gets_the_rows_of_the_other(
+    shared_hotel: Lab, new_server: bool
+) -> None:
+    lab = shared_hotel
     first = in_order(lab)
+    with connect(first) as connection:
+        sell(connection)
     sold = vouchers(first)
     recreate_database(first, new_server=new_server)
     wait_until(lambda: first.role() == "passive", timeout_s=RECOVERY_TIMEOUT_S)

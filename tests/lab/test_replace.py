@@ -75,7 +75,9 @@ def test_lone_gateway_that_missed_writes_waits_then_becomes_active_and_reports_s
     assert "stale" not in alarms(lab.b)
 
 
-def test_new_machine_can_replace_a_dead_gateway(lab: Lab) -> None:
+def test_new_machine_can_replace_a_dead_gateway(shared_hotel: Lab) -> None:
+    lab = shared_hotel
+    wait_until(lambda: all(map(joined, lab.gateways)))
     survivor = wait_for_roles(lab)
     dead = lab.other(survivor)
     with pytest.raises(LabError, match="is still running"):
@@ -92,7 +94,7 @@ def test_new_machine_can_replace_a_dead_gateway(lab: Lab) -> None:
         lab.faults.pull(dead, cable)
     lab.faults.wrong_vlan(dead)
     lab.faults.power_on(dead)  # it knows of nothing, and reaches nobody
-    wait_until(lambda: dead.role() == "active", timeout_s=60 + WAIT_S)
+    wait_until(lambda: dead.role() == "active")
     with AddressWatch(lab.a.namespace, lab.b.namespace) as watch:
         met = lab.faults.wrong_vlan(dead, on=False)
         wait_until(lambda: dead.role() == "standalone")
