@@ -6,6 +6,8 @@ import os
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 #: ``axe.min.js`` of the npm package axe-core.
 AXE = Path(os.environ.get("AXE_JS", ""))
 VIEWS: dict[str, dict[str, Any]] = {
@@ -14,6 +16,11 @@ VIEWS: dict[str, dict[str, Any]] = {
     "phone, light": {"viewport": {"width": 360, "height": 740}, "color_scheme": "light"},
     "phone, dark": {"viewport": {"width": 360, "height": 740}, "color_scheme": "dark"},
 }
+#: The views as a test's cases. Continuous integration has each width and each theme once.
+VIEW_CASES = [
+    view if view in ("desktop, light", "phone, dark") else pytest.param(view, marks=pytest.mark.thorough)
+    for view in VIEWS
+]
 
 #: Texts whose contrast with the nearest background below them is less than WCAG AA asks for.
 _FAINT = """() => {

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.browser.looks import VIEWS, flaws
+from tests.browser.looks import VIEW_CASES, VIEWS, flaws
 
 from ..web.conftest import PREFIX
 from ..web.database import make_change, make_conflict, make_row
@@ -40,7 +40,7 @@ PAGES = {
 }
 
 
-@pytest.mark.parametrize("view", VIEWS)
+@pytest.mark.parametrize("view", VIEW_CASES)
 def test_data_pages_pass_the_contrast_width_and_label_checks(page: Any, with_database: RealAgent, view: str) -> None:
     set_up_data_pages(with_database)
     with_database.amend("status", peer={"role": "unknown"})

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ..web.real_agent import PEER_ID
-from .looks import VIEWS, flaws
+from .looks import VIEW_CASES, VIEWS, flaws
 from .sample_firmware import CLUSTER, PAGES, logged_in
 
 ROW = f"quarantine/row?id=1&node={PEER_ID}"
@@ -36,7 +36,7 @@ def page(browser: Any, firmware: str) -> Iterator[Any]:
     page.context.close()
 
 
-@pytest.mark.parametrize("view", VIEWS)
+@pytest.mark.parametrize("view", VIEW_CASES)
 def test_every_firmware_page_renders_without_layout_faults(browser: Any, firmware: str, view: str) -> None:
     page = logged_in(browser, firmware, **VIEWS[view])
     complaints: list[str] = []

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from .conftest import FakeBench
-from .looks import VIEWS, flaws
+from .looks import VIEW_CASES, VIEWS, flaws
 
 
 @pytest.fixture
@@ -21,7 +21,7 @@ def page(browser: Any, lab_page: str) -> Iterator[Any]:
     context.close()
 
 
-@pytest.mark.parametrize("view", VIEWS)
+@pytest.mark.parametrize("view", VIEW_CASES)
 def test_the_lab_page_has_no_layout_faults(browser: Any, lab_page: str, view: str) -> None:
     context = browser.new_context(**VIEWS[view])
     page = context.new_page()

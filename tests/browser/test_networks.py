@@ -55,6 +55,7 @@ def page(browser: Any, pair: SimpleNamespace) -> Iterator[Any]:
     assert not errors
 
 
+@pytest.mark.thorough
 def test_networks_are_added_changed_removed_and_moved_in_the_browser(page: Any, pair: SimpleNamespace) -> None:
     lab = pair.lab
     paste_aliases(page, pair)

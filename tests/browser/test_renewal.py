@@ -40,6 +40,7 @@ def pair() -> Iterator[SimpleNamespace]:
         yield SimpleNamespace(bench=f"http://127.0.0.1:{port}", lab=lab, **links)
 
 
+@pytest.mark.thorough
 def test_both_certificates_are_renewed_by_clicks_alone(browser: Any, pair: SimpleNamespace) -> None:
     lab: Lab = pair.lab
 

@@ -15,6 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.marks import first_and_thorough
+
 from . import targets
 from .corpus import corpus
 from .mutate import _serialise, mutate_input
@@ -109,7 +111,7 @@ def test_a_fuzz_input_can_be_timed_on_a_fresh_target() -> None:
         given.close()
 
 
-@pytest.mark.parametrize("name", ["datagram", "router_message"])
+@pytest.mark.parametrize("name", first_and_thorough("datagram", "router_message"))
 def test_atheris_fuzzing_engine_runs_on_a_fuzz_target(name: str, tmp_path: Path) -> None:
     pytest.importorskip("atheris", reason="has wheels for x86_64 only")
     report = tmp_path / "report.json"

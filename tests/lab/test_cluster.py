@@ -92,6 +92,7 @@ def test_powering_off_the_active_gateway_causes_a_failover_and_no_failback(lab: 
     assert holders(lab) == ["b"]
 
 
+@pytest.mark.thorough
 def test_an_ipv6_virtual_ip_fails_over(lab: Lab) -> None:
     with Pinger(lab.client, lab.virtual_ip6) as pinger:
         pinger.wait_for_reply(0)

@@ -72,6 +72,7 @@ def test_the_pair_recovers_when_postgresql_is_killed_on_the_active_gateway(lab: 
     assert "database" not in alarms(active)
 
 
+@pytest.mark.thorough
 def test_the_pair_recovers_when_postgresql_is_killed_on_the_passive_gateway(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     with Writers(lab) as writers:

@@ -67,6 +67,7 @@ def active(name: str) -> Callable[[dict[str, Any]], bool]:
     return lambda state: state["gateways"][name]["role"] == "active" and state["gateways"][name]["holds"]
 
 
+@pytest.mark.thorough
 def test_the_lab_page_reports_power_off_and_repair(bench: Bench) -> None:
     wait(bench, active("a"))
     bench.act("power_off", "a")
@@ -88,6 +89,7 @@ def test_the_lab_page_reports_power_off_and_repair(bench: Bench) -> None:
     assert active("b")(bench.snapshot())  # No fail-back.
 
 
+@pytest.mark.thorough
 def test_the_lab_page_controls_cables_and_agents(bench: Bench) -> None:
     wait(bench, active("b"))
     bench.act("pull", "b", "lan")
@@ -115,10 +117,12 @@ def test_the_lab_page_controls_cables_and_agents(bench: Bench) -> None:
         ("form",),
     ],
 )
+@pytest.mark.thorough
 def test_the_lab_page_refuses_invalid_actions(bench: Bench, asked: tuple[str, ...]) -> None:
     with pytest.raises(Refused):
         bench.act(*asked)
 
 
+@pytest.mark.thorough
 def test_chart_on_the_demo_page_has_a_fixed_size(bench: Bench) -> None:
     assert len(bench.snapshot()["client"]["columns"]) == COLUMNS

@@ -113,6 +113,7 @@ def assert_lossless_failover(lab: Lab, translation: str) -> None:
     assert within(10, lambda: "hsmx_drain" not in new.namespace.run("nft", "list", "tables"))
 
 
+@pytest.mark.thorough
 def test_planned_failover_loses_no_packet_with_many_aliases_and_no_ipv6_network_on_the_wan() -> None:
     def change(settings: Any) -> None:
         settings["aliases"] = [*_ALIASES, settings["networks"].pop()]

@@ -58,6 +58,7 @@ def test_saved_addresses_replace_old_ones_and_leased_addresses_stay(machines: Ma
     assert "default via" in gateway.namespace.run("ip", "route", "show")
 
 
+@pytest.mark.thorough
 def test_saved_addresses_survive_a_loss_of_power(machines: Machines) -> None:
     gateway = machines.lab.b
     save(gateway, sync0=("10.99.0.8/24",), lan0=("10.0.0.7/24",))

@@ -75,6 +75,7 @@ def changed(gateway: Gateway, do: str, undo: str) -> Iterator[None]:
             connection.execute(undo)
 
 
+@pytest.mark.thorough
 def test_joining_refuses_an_incompatible_database_and_accepts_a_compatible_one(lab: Lab) -> None:
     with changed(lab.a, "ALTER TABLE voucher RENAME TO gone", "ALTER TABLE gone RENAME TO voucher"):
         with pytest.raises(ChecksFailed, match="voucher does not exist"):

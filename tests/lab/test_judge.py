@@ -1,4 +1,4 @@
-"""A short run of the judge in the lab. Only its simulated stage judges times in continuous integration."""
+"""A short run of the judge in the lab. Continuous integration has only its simulated stage."""
 
 from __future__ import annotations
 
@@ -23,13 +23,8 @@ STEPS = (
 BY_LOAD = {"offline", "moved for nothing", "swings", "false alarm", "wrong headline", "file out of service"}
 
 
-@pytest.mark.parametrize(
-    "site",
-    [
-        pytest.param(site, id=site.name, marks=() if site.name == "default_drop" else pytest.mark.thorough)
-        for site in stage.SITES
-    ],
-)
+@pytest.mark.parametrize("site", stage.SITES, ids=lambda site: site.name)
+@pytest.mark.thorough
 def test_pair_becomes_whole_after_each_step_and_loses_no_write(site: Site, tmp_path: Path) -> None:
     result = play_episode(stage.open_pair, Episode(1, 1, site, STEPS), tmp_path)
     assert "error" not in result, result

@@ -124,6 +124,7 @@ def data_host(gateway: Gateway) -> str:
     return str(row[0]).split()[0] if row else ""
 
 
+@pytest.mark.thorough
 def test_virtual_ips_can_be_changed_moved_and_swapped_from_either_gateway(lab: Lab) -> None:
     active = in_order(lab)
     other = lab.other(active)

@@ -14,6 +14,7 @@ import pytest
 
 from sample_app.lab import Gateway
 from sample_app.lab.concentrator import Concentrator
+from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
 from . import manual_checks as check
@@ -572,7 +573,7 @@ def test_a_table_is_replicated_unless_it_is_local(pair: Pair) -> None:
     check.copied(pair, "Foyer for both")
 
 
-@pytest.mark.parametrize("reading", ["wan", "lan"])
+@pytest.mark.parametrize("reading", first_and_thorough("wan", "lan"))
 def test_one_kind_of_interface_stays_local(pair: Pair, reading: str) -> None:
     """One kind of interface stays local. Virtual IPs and aliases never do.
 

@@ -31,6 +31,7 @@ def steps(gateway: Gateway) -> list[str]:
     return [f"{step['key']} {step['state']} {step['note']}".strip() for step in gateway.call("renewal")["steps"]]
 
 
+@pytest.mark.thorough
 def test_both_certificates_are_renewed_and_guests_never_see_a_bad_one() -> None:
     with Lab(sync="switch", backup="switch") as lab:
         for gateway in lab.gateways:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from tests.support.waiting import wait_until
 
@@ -16,6 +18,7 @@ def describe_uplink_test(gateway: Gateway) -> str:
     return " ".join(line["text"] for line in gateway.call("status")["readiness"]["proofs"] if line["key"] == "uplink")
 
 
+@pytest.mark.thorough
 def test_guests_and_the_passive_gateway_reach_the_internet_through_a_single_address() -> None:
     with Lab(sync="switch", backup="switch", wan=True) as lab:
         lab.router.ip(

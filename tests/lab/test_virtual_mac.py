@@ -132,12 +132,14 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
+@pytest.mark.thorough
 def test_deleted_virtual_mac_device_is_recreated(lab: Lab) -> None:
     lab.b.namespace.ip("link del vm-lan0")
     wait_until(lambda: "vm-lan0" in lab.b.namespace.run("ip", "link"))
     wait_for_roles(lab, lab.a)
 
 
+@pytest.mark.thorough
 def test_failover_with_a_virtual_mac_leaves_the_clients_neighbour_cache_unchanged(lab: Lab) -> None:
     with Pinger(lab.client, lab.virtual_ip) as pinger, ArpWatch(lab.client, lab.virtual_ip) as arp:
         pinger.wait_for_reply(0)
@@ -155,6 +157,7 @@ def test_failover_with_a_virtual_mac_leaves_the_clients_neighbour_cache_unchange
         wait_for_roles(lab, lab.a)
 
 
+@pytest.mark.thorough
 def test_a_killed_agent_fails_over_with_a_virtual_mac(lab: Lab) -> None:
     lab.faults.kill_agent(lab.a)
     wait_until(lambda: lab.b.role() == "active", lambda: lab.b.log("agent")[-1500:])

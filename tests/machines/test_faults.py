@@ -123,7 +123,7 @@ FAULTS: dict[str, Fault] = {
         "apt-get install --reinstall -y $(dpkg-query -W -f '${Package}\\n' | grep -x 'postgresql-[0-9]*')"
     ),
 }
-OFTEN = list(FAULTS)[1:4]  # the existing app has the power-off
+OFTEN = list(FAULTS)[2:4]  # these need systemd; the existing app has the power-off
 
 
 @pytest.mark.parametrize("name", [name if name in OFTEN else pytest.param(name, marks=thorough) for name in FAULTS])

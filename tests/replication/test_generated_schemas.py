@@ -92,7 +92,7 @@ def reapply_quarantines(gateways: HostSchemaPair) -> int:
     return made
 
 
-@pytest.mark.parametrize("seed", make_seed_params(4, SEEDS))
+@pytest.mark.parametrize("seed", make_seed_params(2, SEEDS))
 def test_random_schemas_converge_on_both_gateways(pair: Pair, seed: int) -> None:
     schema = Schema(seed)
     for server in (pair.a, pair.b):

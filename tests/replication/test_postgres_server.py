@@ -9,6 +9,7 @@ import psycopg
 import pytest
 
 from sample_app.lab.postgres import PostgresServer, ended
+from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
 from .conftest import Pair
@@ -23,7 +24,7 @@ def _count(server: PostgresServer) -> int:
     return int(row[0])
 
 
-@pytest.mark.parametrize("end", ["kill", "immediate", "fast", "smart"])
+@pytest.mark.parametrize("end", first_and_thorough("kill", "immediate", "fast", "smart"))
 def test_committed_rows_survive_every_kind_of_shutdown(pair: Pair, end: str) -> None:
     with pair.a.connect() as connection:
         connection.execute("CREATE TABLE t (id int)")

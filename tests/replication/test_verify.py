@@ -19,6 +19,7 @@ from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.resync import verify as verify_module
 from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, TableResult
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from tests.support.marks import first_and_thorough
 
 from .conftest import Pair
 from .diverging import G1, filled
@@ -42,7 +43,7 @@ def one_table(pair: Pair, definition: str) -> TwoGateways:
     return TwoGateways(pair, definition, Scope((TableScope("public", "note", "shared"),)))
 
 
-@pytest.mark.parametrize("chunk", [1, 7, 50, 10_000])
+@pytest.mark.parametrize("chunk", first_and_thorough(7, 1, 50, 10_000))
 def test_comparison_reports_identical_tables_as_equal_for_every_chunk_size(gateways: TwoGateways, chunk: int) -> None:
     reports: list[ComparisonProgress] = []
     result = gateways.verify(gateways.a, gateways.b, chunk=chunk, progress=reports.append)

@@ -11,6 +11,7 @@ import pytest
 from flask_hsmx_cluster.core.decision import events, tables
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import ArbiterReply, ArbiterUse, MessageType, Role, Timing
+from tests.support.repeats import make_seed_params
 
 from .arbiter import ArbiterWorld
 from .scenarios import form_cluster
@@ -315,7 +316,7 @@ def test_commits_stay_synchronous_until_the_arbiter_allows_serving_alone() -> No
     assert not database.synchronous
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", make_seed_params(4, range(12)))
 def test_required_arbiter_prevents_split_brain_under_random_faults(seed: int) -> None:
     world = form_cluster(REQUIRED, seed)
     dice = random.Random(seed)

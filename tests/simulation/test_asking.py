@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.core.decision.model import Phase, Timing
+from tests.support.repeats import make_seed_params
 
 from .scenarios import hear_clone, max_per_second
 from .world import World, active
@@ -27,7 +28,7 @@ def test_waiting_gateway_probes_below_the_arp_rate_limit(probes: int) -> None:
     assert max_per_second(machine.asked) <= max(5, probes)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", make_seed_params(5, range(20)))
 def test_waiting_gateway_probes_rarely_except_around_the_lease_end(seed: int) -> None:
     world = World(seed, timing=Timing(lease_s=5))
     world.form()

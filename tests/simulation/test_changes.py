@@ -19,6 +19,7 @@ from flask_hsmx_cluster.core.decision.model import (
     Timing,
 )
 from flask_hsmx_cluster.core.heartbeat.status import alarms
+from tests.support.repeats import make_seed_params
 
 from .machine import Machine
 from .world import ALL_PATHS, World, active
@@ -169,7 +170,7 @@ def test_port_fault_does_not_pass_to_the_port_that_replaces_it(world: World) -> 
     assert not core.health.causes, "wan0 has its carrier"
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", make_seed_params(4, range(12)))
 def test_peer_takes_over_if_the_kernel_rejects_the_address(seed: int) -> None:
     """The gateway that cannot add the address must not win every tie-break."""
     world = World(seed)
@@ -272,7 +273,7 @@ def test_takeover_is_retried_soon_after_both_kernels_rejected_the_addresses(inte
     assert len(world.holders()) == 1, world.log[-5:]
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", make_seed_params(4, range(10)))
 def test_kernel_that_accepts_addresses_again_causes_only_one_failover(seed: int) -> None:
     """After the kernel recovers, the role must not return to the gateway whose agent is stopping."""
     world = World(seed, Timing(interval_s=1.0))

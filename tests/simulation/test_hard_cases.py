@@ -7,6 +7,7 @@ import pytest
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Phase
 from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim
+from tests.support.repeats import make_seed_params
 
 from .kernel import max_expiry_delay_s
 from .machine import MACS, Machine
@@ -113,7 +114,7 @@ def test_lost_probes_do_not_end_the_wait_for_the_peers_lease_early(seed: int) ->
     assert world.both < max_expiry_delay_s(world.timing.lease_s), world.log
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", make_seed_params(10, range(40)))
 def test_packet_loss_raises_the_number_of_required_probes(seed: int) -> None:
     """Hard case ``leaving_hold``: the loss is measured before A's agent dies. Five probes are too few."""
     world = World(seed)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from fnmatch import fnmatch
 from pathlib import Path
 from typing import NamedTuple
 
@@ -38,15 +37,27 @@ MISSES = {
     # The gateway that is behind wins the split-brain, and gives the role back at once.
     "sync_cable_out/dead_lan_port/passive": Miss("moved for nothing", outage_s=0.5, failovers=2),
 }
-#: These cells are more of the kind of ``after_provider_outage`` and ``in_step``.
-THOROUGH = ("after_modem_restart/*/passive", "after_hung_switch/*/passive", "empty_night/*/passive")
+#: These states vary ``after_provider_outage`` and ``in_step`` only in what is known of the guests' traffic. Continuous
+#: integration plays them with the events that are judged by this traffic.
+TRAFFIC_STATES = (
+    "after_modem_restart",
+    "after_hung_switch",
+    "empty_night",
+    "names_at_gateway",
+    "names_outside",
+    "udp_only",
+    "dead_server",
+)
+TRAFFIC_EVENTS = ("dead_lan_port", "answers_dropped", "failover", "provider_outage", "modem_restart", "hung_switch")
 
 
 def list_marks(episode: Episode) -> list[pytest.MarkDecorator]:
-    return [pytest.mark.thorough for pattern in THOROUGH if fnmatch(episode.cell, pattern)]
+    state, event, role = episode.cell.split("/")
+    is_variation = state in TRAFFIC_STATES and not (event in TRAFFIC_EVENTS and role == "active")
+    return [pytest.mark.thorough] if is_variation else []
 
 
-@pytest.mark.parametrize("number", make_seed_params(6, range(1, 61)))
+@pytest.mark.parametrize("number", make_seed_params(4, range(1, 61)))
 def test_guests_are_served_whenever_either_gateway_could_serve(number: int, tmp_path: Path) -> None:
     result = play_episode(simulated.open_pair, draw_episode(1, number, simulated.SITES, SHORT), tmp_path)
     assert result["faults"]

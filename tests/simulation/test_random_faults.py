@@ -10,7 +10,7 @@ from .scenarios import MAX_BOTH_S, inject_random_fault, repair_all_faults
 from .world import World, active
 
 
-@pytest.mark.parametrize("seed", make_seed_params(30, range(100)))
+@pytest.mark.parametrize("seed", make_seed_params(15, range(100)))
 def test_random_faults_end_with_one_active_gateway(seed: int) -> None:
     world = World(seed)
     world.form()

@@ -8,6 +8,7 @@ from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Role
 from flask_hsmx_cluster.core.decision.takeover import SERVICES_TIMEOUT_S
 from flask_hsmx_cluster.core.heartbeat.worker_clients import DRAIN_S
+from tests.support.repeats import make_seed_params
 
 from .scenarios import MAX_BOTH_S, inject_random_fault, repair_all_faults, run_with_follower
 from .services import SILENT_LEASES
@@ -264,7 +265,7 @@ def test_check_that_fails_on_both_gateways_causes_no_failover() -> None:
     assert world.machines["a"].handovers == []
 
 
-@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.parametrize("seed", make_seed_params(8, range(24)))
 def test_random_faults_with_hanging_hooks_end_with_one_active_gateway(seed: int) -> None:
     world = World(seed=seed, data=seed % 2 == 1, services=True)
     world.form()
