@@ -206,6 +206,7 @@ def test_changing_the_replication_link_requires_both_databases_to_be_reachable(
 def test_join_reports_why_replication_has_not_started_before_the_request_times_out(
     replication: ReplicationManager, replicator: FakeReplicator, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    replication.on_join()
     replicator.frozen = True
     assert [entry.key for entry in replication.await_replication_start()] == ["not_following"]
     assert clock.now - 100 == manager.REPLICATION_START_TIMEOUT_S, "a database that does not answer is not waited for"
