@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from sample_app.lab import Gateway, Lab, form, forming
+from sample_app.lab import CommandFailed, Gateway, Lab, form, forming
 from tests.support.waiting import wait_until
 
 from .hotel import connect, in_order, needs_postgres, put, same, sell, synchronous, vouchers, writable
@@ -118,8 +118,14 @@ def test_returning_gateway_catches_up_and_gets_the_role_while_no_web_worker_is_f
     os.killpg(busy.web.pid, signal.SIGSTOP)
     try:
         lab.faults.power_on(returning)
-        wait_until(lambda: synchronous(busy) and busy.call("status")["readiness"]["ready"])
+        # If this takes more than 30 s, the app counts as dead, and the role moves without the request.
+        wait_until(
+            lambda: busy.role() == "passive" or (synchronous(busy) and busy.call("status")["readiness"]["ready"])
+        )
         returning.cli("failover")
+    except CommandFailed:
+        if returning.role() != "active":
+            raise
     finally:
         os.killpg(busy.web.pid, signal.SIGCONT)
     assert_in_service(lab, returning, sold, b"busy")
