@@ -16,7 +16,7 @@ from ..settings.model import DIRECT_LINKS
 from .app_probe import Pending, Probe, is_own_address
 from .manager import Manager
 from .part import AgentCore, AgentPart
-from .readiness import ReadinessManager
+from .readiness import POLL_INTERVAL_S, ReadinessManager
 from .scheduler import Periodic
 from .status import StatusReporter
 
@@ -75,9 +75,10 @@ class WebAppMonitor(AgentPart, Manager):
 
     def _ask_own_app(self, address: str) -> bool:
         answers = self._probe(address, self._config.http_port, self._config.peer_path, self._pending[address])
+        only_relays = self._rpc.relayed_at > self._silent_since + DEAD_AFTER_S
         if answers:
             self._answered_on = address
-        elif self._answered_on and (self._rpc.relayed_at > self._silent_since or not is_own_address(address)):
+        elif self._answered_on and (only_relays or not is_own_address(address)):
             self._answered_on = ""  # the probe no longer reaches the app
         return answers
 
@@ -114,7 +115,9 @@ class WebAppMonitor(AgentPart, Manager):
         )
 
     def _fails_guests(self) -> bool:
-        dead_s = boot_time_s() - max(self._silent_since, self._rpc.relayed_at)
+        # An app that the probe misses can show no life until the peer's next request.
+        alive_until = self._rpc.relayed_at + (0.0 if self._answered_on else POLL_INTERVAL_S)
+        dead_s = boot_time_s() - max(self._silent_since, alive_until)
         return dead_s >= DEAD_AFTER_S and self._heartbeat.role == "active"
 
     def amend_snapshot(self, snapshot: Snapshot) -> None:

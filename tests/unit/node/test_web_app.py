@@ -64,7 +64,8 @@ def test_own_app_is_dead_after_30_s_of_silence(answers, situation, alarmed, move
     monitor, heartbeat = watch(answers, situation, monkeypatch)
     assert [alarm.key for alarm in monitor.alarms()] == ["web_app"] * alarmed
     heartbeat.report_health.assert_called_with(WEB_APP_DOWN, moves)
-    heartbeat.report_app.assert_called_with(answers[-1] or situation == "only relays", is_peer_down=False)
+    works = answers[-1] if any(answers) else situation == "only relays"
+    heartbeat.report_app.assert_called_with(works, is_peer_down=False)
     snapshot = {"node": {}, "peer": {"name": "gateway-b", "role": "passive"}}
     monitor.amend_snapshot(snapshot)
     assert ("why_stays" in snapshot["node"]) == (alarmed and not moves)
@@ -83,14 +84,15 @@ def test_spare_cannot_sell_while_only_the_own_app_is_alive(answers, situation, i
 @pytest.mark.parametrize("situation", ["no cable", "spare off"])
 @pytest.mark.parametrize("at_first", [False, True], ids=["always blocked", "blocked later"])
 def test_app_that_the_probe_misses_is_unknown_without_the_peer(at_first, situation, monkeypatch) -> None:
-    monitor, heartbeat = watch([at_first, *[False] * 20], situation, monkeypatch, relays=4)
+    monitor, heartbeat = watch([at_first, *[False] * 30], situation, monkeypatch, relays=10)
     assert not list(monitor.alarms())
     heartbeat.report_health.assert_called_with(WEB_APP_DOWN, False)
 
 
 @pytest.mark.parametrize("situation", ["no cable", "spare off"])
-def test_dead_app_raises_its_alarm_without_the_peer(situation, monkeypatch) -> None:
-    monitor, _ = watch(DIES, situation, monkeypatch, relays=1)
+@pytest.mark.parametrize("relays", [1, 4], ids=["dies", "revives briefly"])
+def test_dead_app_raises_its_alarm_without_the_peer(situation, relays, monkeypatch) -> None:
+    monitor, _ = watch([True, *[False] * 9], situation, monkeypatch, relays)
     assert [alarm.key for alarm in monitor.alarms()] == ["web_app"]
 
 
@@ -98,3 +100,9 @@ def test_dead_app_raises_its_alarm_without_the_peer(situation, monkeypatch) -> N
 def test_spare_whose_probe_is_blocked_may_step_in_while_its_app_relays(answers, works, monkeypatch) -> None:
     _, heartbeat = watch(answers, "passive", monkeypatch, relays=1)
     heartbeat.report_app.assert_called_with(works, is_peer_down=False)
+
+
+@pytest.mark.parametrize(("probes", "moves"), [(9, False), (10, True)])
+def test_app_that_the_probe_misses_has_30_s_from_the_peers_next_request(probes, moves, monkeypatch) -> None:
+    _, heartbeat = watch([False] * probes, "", monkeypatch, relays=1)
+    heartbeat.report_health.assert_called_with(WEB_APP_DOWN, moves)
