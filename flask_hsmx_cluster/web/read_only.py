@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator
-from ipaddress import ip_interface
 from typing import Any
 from wsgiref.types import StartResponse, WSGIEnvironment
 
@@ -26,6 +25,7 @@ from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 from werkzeug.routing import RequestRedirect
 
+from ..core.health.status import Status
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import language
 from ..core.node.api import GetStatus
@@ -38,6 +38,7 @@ from ..replication.scope.host_app import host_database
 from ..replication.storage.migration_config import PAUSED_MESSAGE
 from ..signals import send_safely, write_refused
 from .app_config import get_config
+from .retry_links import build_http_url, find_retry_links
 
 log = logging.getLogger(__name__)
 
@@ -86,12 +87,13 @@ def refused_write(error: BaseException) -> Response | None:
         return None
     roll_back()
     refusal_answered.send(get_app(), error=error)
-    refused = _build_not_active_error()
+    status = _fetch_status()
+    refused = _build_not_active_error(status)
     send_safely(write_refused, get_app(), active=refused.active)
     if request.is_json or wants_json() or _is_flask_restful_view():
         answer = build_json_error(refused)
     else:
-        answer = make_response(_render_refused_write_page(refused), get_http_status(refused))
+        answer = make_response(_render_refused_write_page(refused, status), get_http_status(refused))
     answer.headers["Cache-Control"] = "no-store"
     return answer
 
@@ -225,11 +227,14 @@ def roll_back() -> None:
         log.warning("The session of a refused write cannot be rolled back: %s", error)
 
 
-def _build_not_active_error() -> NotActive:
+def _fetch_status() -> Status | None:
     try:
-        status = state().send(GetStatus())
+        return state().send(GetStatus())
     except ClusterError:
-        status = None
+        return None
+
+
+def _build_not_active_error(status: Status | None) -> NotActive:
     if status and status["node"]["role"] == "active":
         return NotActive(
             _("This gateway is active, but its database does not accept changes at the moment. Nothing was saved."),
@@ -238,17 +243,19 @@ def _build_not_active_error() -> NotActive:
     return NotActive(
         _("This gateway is passive. Shared data can only be changed on the active gateway. Nothing was saved."),
         _("Open the active gateway and try again there."),
-        [_build_http_url(vip["address"]) for vip in status["virtual_ips"]] if status else [],
+        [build_http_url(vip["address"]) for vip in status["virtual_ips"]] if status else [],
     )
 
 
-def _build_http_url(address: str) -> str:
-    ip = ip_interface(address).ip
-    return f"http://[{ip}]/" if ip.version == 6 else f"http://{ip}/"
-
-
-def _render_refused_write_page(refused: NotActive) -> str:
-    context = {"error": refused, "_": _, "hsmx_stranger": _is_stranger(), "hsmx_language": language()}
+def _render_refused_write_page(refused: NotActive, status: Status | None) -> str:
+    is_stranger = _is_stranger()
+    context = {
+        "error": refused,
+        "_": _,
+        "hsmx_stranger": is_stranger,
+        "hsmx_language": language(),
+        "hsmx_retry": find_retry_links(status, is_guest=is_stranger),
+    }
     stylesheet = _find_stylesheet_url()
     for layout in (get_config().base_template, _OWN_LAYOUT):
         try:

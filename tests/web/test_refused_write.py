@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -242,3 +243,45 @@ def test_a_stranger_gets_the_hosts_own_page(make_app: Callable[..., Flask], pass
     text = host(app, refused()).post("/voucher").text
     assert text.startswith("Sorry: http://10.0.0.100/")
     assert "cluster.css" in text
+
+
+def list_links(page: str) -> list[str]:
+    return re.findall(r'<a [^>]*href="([^"]*)"', page)
+
+
+@pytest.mark.parametrize("may_view", [False, True])
+def test_at_a_virtual_ip_the_page_only_links_back_to_the_form(
+    make_app: Callable[..., Flask], passive: RealAgent, may_view: bool
+) -> None:
+    client = host(make_app(permission=lambda _: may_view), refused())
+    for site in ("http://10.0.0.100", "https://10.0.0.100:8443", "http://[2001:db8::5]"):
+        page = client.post("/voucher", base_url=site, headers={"Referer": f"{site}/welcome?room=7"}).text
+        assert list_links(page) == [f"{site}/welcome?room=7"]
+        assert not re.findall("at this address|try again there|<form", page)
+
+
+def test_at_another_address_a_guest_gets_the_virtual_ip_of_his_network(
+    make_app: Callable[..., Flask], passive: RealAgent
+) -> None:
+    client = host(make_app(permission=lambda _: False), refused())
+    assert list_links(client.post("/voucher", base_url="http://10.0.0.1").text) == ["http://10.0.0.100/"]
+    by_name = client.post("/voucher", base_url="http://portal.example").text  # which may be the virtual IP's
+    assert list_links(by_name)[0] == "/voucher"
+    assert "at this address" not in by_name
+
+
+def test_the_link_back_stays_on_this_site_and_needs_no_post(make_app: Callable[..., Flask], paired: RealAgent) -> None:
+    app = make_app(permission=lambda _: False)
+    app.add_url_rule("/pay", "pay", lambda: raise_(refused()), methods=["POST"])
+    client = host(app, refused())
+    for source in (
+        "",
+        "http://localhost/pay",
+        "http://localhost.example/",
+        "http://localhost@other.example/",
+        "//other.example/",
+        "javascript://localhost/%0Aalert(1)",
+        "http://[",
+    ):
+        assert list_links(client.post("/pay", headers={"Referer": source}).text) == ["/"]
+        assert list_links(client.post("/voucher?room=7", headers={"Referer": source}).text) == ["/voucher?room=7"]

@@ -75,7 +75,12 @@ def run_action_that_may_fail_over(
 
 def is_any_address_lost_on_failover(status: Status, addresses: Collection[str]) -> bool:
     """Return whether this gateway loses one of these addresses when it becomes passive."""
-    if status["node"]["role"] != "active" or not addresses:
+    return status["node"]["role"] == "active" and is_any_address_shared(status, addresses)
+
+
+def is_any_address_shared(status: Status, addresses: Collection[str]) -> bool:
+    """Return whether one of these addresses always leads to the active gateway."""
+    if not addresses:
         return False
     moving = [vip["address"] for vip in status["virtual_ips"]]
     for source in _ADDRESS_SOURCES:
