@@ -106,7 +106,7 @@ def find_replication_obstacles_to_failover(alarms: Iterable[AlarmJson]) -> Itera
     """Yield the database replication alarms that make a failover risky during an upgrade.
 
     An alarm that the gateways share different sets of tables does not block the failover. That difference is normal
-    during an upgrade, and the tables common to both gateways keep replicating.
+    during an upgrade. If the replication has stopped, another alarm says so.
     """
     for alarm in alarms:
         if (kind := identify(alarm["key"]).kind.name) in _TABLE_ALARMS:

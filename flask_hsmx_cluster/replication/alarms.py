@@ -35,8 +35,8 @@ MAX_REPORT_AGE_S = 5.0
 #: From this version on, a peer reads the alarms in the readiness report.
 _READS_REPORT = "0.4"
 _AFTER_UPGRADE = Sentence(
-    "Then restart its agent. `flask cluster coverage` shows the declarations. Tables that both "
-    "gateways share are still replicated."
+    "Finish the upgrade there. If the release has migrations, run them with `hsmx-cluster migrate`. "
+    "`flask cluster coverage` shows the declarations."
 )
 
 

@@ -363,8 +363,14 @@ declare_alarms(
     #: The app has tables, but none is replicated. Fix: ``flask cluster check`` names the cause. If it is intended, set
     #: ``HSMX_CLUSTER_UNSHARED_DATABASE``.
     AlarmKind("data_unshared", Sentence("tables are not replicated"), is_threat=True),
-    #: The gateways declare different shared tables. Fix: Install the same firmware on both, and restart their agents.
-    AlarmKind("scopes_differ", Sentence("shared tables differ"), is_shared=True),
+    #: The gateways declare different shared tables. Fix: Finish the upgrade on both: firmware, migrations, and then
+    #: the agent's restart.
+    AlarmKind(
+        "scopes_differ",
+        Sentence("shared tables differ"),
+        caused_by=("not_following", "peer_not_following"),
+        is_shared=True,
+    ),
     #: The pair still shares tables that the default rules now keep local. Fix: Declare each table local or shared.
     AlarmKind("scopes_kept", Sentence("undeclared tables are still shared")),
     #: The gateways' tables differ. Fix: Migrate the gateway that the alarm names.

@@ -28,7 +28,14 @@ OBSERVATION_LAG_S = 2.0
 #: An answer outranks an alarm for this many seconds.
 _MAX_ANSWER_AGE_S = 20.0
 #: Among equally severe alarms, a broken part comes first, and the remains of an earlier fault last. The others have 0.
-_RANKS = {"database": -3, "carrier_*": -3, **dict.fromkeys(PEER_ABSENT, -2), "path_*": -1, "quarantine_*": 1}
+_RANKS = {
+    "database": -3,
+    "carrier_*": -3,
+    **dict.fromkeys(PEER_ABSENT, -2),
+    "path_*": -1,
+    "scopes_differ": 1,
+    "quarantine_*": 2,
+}
 #: These proofs fail without a direct cable, and while the replication moves to the other one.
 _PROOFS_OVER_CABLES = ("report", "confirmed_writes", "database_commits")
 #: These warnings spoil the proof of the spare's health.

@@ -191,3 +191,8 @@ def test_a_gateway_that_dies_after_its_maintenance_raises_an_alarm(world, monkey
             patch.setattr(world.a.heartbeat, "snapshot", lambda: heard)
             world.a.jobs()["alarms"][1]()
     assert silent_peer(world, monkeypatch) == {"peer": None}
+
+
+@pytest.mark.parametrize("stopped", ["not_following", "peer_not_following"])
+def test_between_two_migrations_the_stopped_replication_is_the_cause(stopped):
+    assert causes("scopes_differ", stopped) == {stopped: None, "scopes_differ": stopped}
