@@ -270,7 +270,7 @@ class Puller:
         why = join_sentences(failures, "; ") or Sentence("no link is configured")
         raise ClusterError(
             Sentence("The other gateway is not reachable for copying files (%(why)s).", why=why),
-            Sentence("Check its sshd or rsync daemon, and the firewalls."),
+            Sentence("If the sync link is up, check that gateway's sshd or rsync daemon, and the firewalls."),
         )
 
     def _abort_if_stopped(self) -> None:

@@ -6,12 +6,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from ..core.health.status import Status
-from ..core.health.text import SIGNS, Kind, Row
+from ..core.health.text import SIGNS, Kind, Row, describe_separation
 from ..core.i18n.formats import format_size
 from ..core.i18n.sentence import join_sentences
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import ngettext, number
 from .api import STATUS, CopyProgress, FilesStatus, TreeStatus
+
+#: These states say nothing of a directory while no link joins the gateways.
+_NEED_A_LINK = ("synchronised", "copying", "behind", "failed")
 
 
 @dataclass(frozen=True)
@@ -60,9 +63,9 @@ def describe(status: Status) -> FilesSummary | None:
         return None
     peer = status["peer"]["name"]
     trees = files["trees"]
-    if is_peer_away := status["peer"]["role"] == "unknown":  # the last comparison says nothing of it now
-        trees = [tree | {"state": "waiting"} if tree["state"] == "synchronised" else tree for tree in trees]
-    kind, text, remedy = _describe_headline(files, peer, is_peer_away)
+    if separation := describe_separation(status):
+        trees = [tree | {"state": "waiting"} if tree["state"] in _NEED_A_LINK else tree for tree in trees]
+    kind, text, remedy = _describe_headline(files, peer, separation)
     progress = files["progress"]
     return FilesSummary(
         kind,
@@ -77,7 +80,7 @@ def describe(status: Status) -> FilesSummary | None:
     )
 
 
-def _describe_headline(files: FilesStatus, peer: str, is_peer_away: bool) -> tuple[Kind, str, str]:
+def _describe_headline(files: FilesStatus, peer: str, separation: str) -> tuple[Kind, str, str]:
     states = {tree["state"] for tree in files["trees"]}
     if files["problem"]:
         return "warn", _("Files are not replicated: %(why)s", why=files["problem"]), _(files["remedy"])
@@ -93,8 +96,8 @@ def _describe_headline(files: FilesStatus, peer: str, is_peer_away: bool) -> tup
             _("Many files were deleted here. %(peer)s keeps its copies until you approve there.", peer=peer),
             "",
         )
-    if is_peer_away:
-        return "warn", _("Files are not replicated: %(why)s", why=_("%(peer)s is unreachable.", peer=peer)), ""
+    if separation:
+        return "warn", _("Files are not replicated: %(why)s", why=separation), ""
     if states & {"failed", "absent", "undeclared"}:
         return "warn", _("Some files differ between the gateways."), ""
     if "copying" in states:

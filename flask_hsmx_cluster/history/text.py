@@ -8,6 +8,7 @@ from ..core.health.alarm_kinds import LINK_KINDS, identify
 from ..core.health.events import EventJson
 from ..core.health.text import describe_link
 from ..core.health.titles import EVENT_TITLES
+from ..core.health.verdict import HEADLINES
 from ..core.i18n.formats import format_duration, format_milliseconds, format_size
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.simulated import is_simulated
@@ -81,7 +82,7 @@ def describe_outage_method(incident: IncidentSummary) -> str:
             name=measured["node"],
         )
     if incident.get("during_outage"):
-        return _("Guests were offline. Once an outage has ended, its first incident shows its length.")
+        return _("Guests were affected. Once an outage has ended, its first incident shows its length.")
     if incident.get("drained"):
         return _("No outage: the former active gateway forwarded the guests' traffic until the other one took over.")
     if is_simulated():
@@ -211,6 +212,9 @@ def describe_event(event: EventJson | IncidentSummary) -> str:
     """Return the title of an event, distinguishing a raised alarm from a cleared alarm."""
     if event["kind"].startswith("alarm_") and event["severity"] == "info":
         return _("Alarm cleared: %(what)s", what=_describe_alarm(event["kind"].removeprefix("alarm_")))
+    # The text begins with the verdict. In a partial outage, such as a wait, guests may go on browsing.
+    if event["kind"] == "guests_offline" and event["text"].startswith(HEADLINES["offline"]):
+        return _("Guests were offline")
     return describe_event_kind(event["kind"])
 
 

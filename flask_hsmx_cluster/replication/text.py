@@ -7,13 +7,13 @@ from dataclasses import dataclass
 
 from ..core.health.snapshot import StaleDataStatus
 from ..core.health.status import Status
-from ..core.health.text import SIGNS, Kind
+from ..core.health.text import SIGNS, Kind, describe_separation
 from ..core.i18n.formats import format_duration, format_size
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import format_time, number
 from ..core.i18n.translate import gettext as _
 from ..core.rpc.worker_api import FollowerReport
-from .api import STATUS, CopyOrResyncStatus, DataStatus
+from .api import STATUS, CopyOrResyncStatus, DataStatus, SubscriptionStatus
 
 #: After a takeover, a read-only database is reported only after this many seconds.
 WRITABLE_TIMEOUT_S = 5.0
@@ -93,7 +93,7 @@ def describe(status: Status) -> DataSummary | None:
     if status["node"]["role"] == "active":
         return _describe_active_gateway(status, data, peer)
     if status["node"]["role"] == "passive":
-        return _describe_passive_gateway(data, peer)
+        return _describe_passive_gateway(status, data, peer)
     return DataSummary(
         "warn",
         _("The data is not replicated until the cluster settings are applied on this gateway."),
@@ -114,17 +114,16 @@ def _describe_possibly_stale_gateway(
         )
     else:
         age = _("The age of its data is unknown, and the data on %(peer)s may be newer.", peer=peer)
+    outdated = _("This gateway is active with data that may be outdated.")
     if not stale["waits"]:
-        return DataSummary(
-            "bad",
-            " ".join((_("This gateway is active with data that may be outdated."), age)),
+        remedy = (
             _("%(peer)s is reachable. If both gateways have accepted writes, its own go to quarantine.", peer=peer)
             if is_heard
             else _(
                 "Bring %(peer)s back. If both gateways have accepted writes, its own then go to quarantine.", peer=peer
-            ),
-            facts=details,
+            )
         )
+        return DataSummary("bad", outdated, f"{age} {remedy}", facts=details)
     remedy = _("Bring %(peer)s and its database back. If it is broken, choose Take over anyway.", peer=peer)
     if stale["left_s"] is None and is_heard:
         wait = _("Writes wait for the data of %(peer)s.", peer=peer)
@@ -133,13 +132,7 @@ def _describe_possibly_stale_gateway(
         wait = _("Writes wait until %(peer)s is back.", peer=peer)
     else:
         wait = _("Writes wait for at most %(time)s.", time=format_duration(stale["left_s"]))
-    return DataSummary(
-        "bad",
-        " ".join((_("This gateway is active with data that may be outdated."), age, wait)),
-        remedy,
-        facts=details,
-        left_s=stale["left_s"],
-    )
+    return DataSummary("bad", wait, f"{outdated} {age} {remedy}", facts=details, left_s=stale["left_s"])
 
 
 def _describe_active_gateway(status: Status, data: DataStatus, peer: str) -> DataSummary:
@@ -167,7 +160,7 @@ def _describe_active_gateway(status: Status, data: DataStatus, peer: str) -> Dat
             _("The data is copied when a second gateway joins."),
             facts=details,
         )
-    if data["follower"] is not None and not data["follower"]["filled"]:
+    if data["follower"] is not None and not data["follower"]["filled"] and not describe_separation(status):
         return DataSummary(
             "info",
             _("The initial copy to %(peer)s is in progress.", peer=peer),
@@ -222,12 +215,18 @@ def _describe_asynchronous_commits(data: DataStatus, peer: str, details: Details
     )
 
 
-def _describe_passive_gateway(data: DataStatus, peer: str) -> DataSummary:
+def _describe_passive_gateway(status: Status, data: DataStatus, peer: str) -> DataSummary:
     details = _list_details(data, peer)
     streams = data.get("streams", ())
     following = data.get("following") or CopyOrResyncStatus()
+    alarms = {alarm["key"]: alarm for alarm in status["alarms"]}
+    no_changes = _("This gateway currently receives no changes from %(peer)s.", peer=peer)
+    if describe_separation(status):  # PostgreSQL needs some seconds to notice
+        return DataSummary("warn", no_changes, facts=details)
     if following.get("under_way"):
         return _describe_copy_or_resync(following, peer, details)
+    if alarm := alarms.get("not_following") or alarms.get("apply_stopped"):
+        return DataSummary("bad", no_changes, f"{_(alarm['text'])} {_(alarm['remedy'])}", facts=details)
     if following.get("error"):
         return DataSummary(
             "bad",
@@ -239,14 +238,12 @@ def _describe_passive_gateway(data: DataStatus, peer: str) -> DataSummary:
             ),
             facts=details,
         )
-    if streams and all(
-        stream["enabled"] and stream["worker_pid"] and not stream.get("blocked_by") for stream in streams
-    ):
+    if streams and all(map(_is_receiving, streams)):
         return DataSummary("ok", _("This gateway replicates from %(peer)s.", peer=peer), facts=details)
     if any(stream["enabled"] for stream in streams):
         return DataSummary(
             "warn",
-            _("This gateway currently receives no changes from %(peer)s.", peer=peer),
+            no_changes,
             _("The gateway reconnects automatically. If the problem persists, check its PostgreSQL log."),
             facts=details,
         )
@@ -256,6 +253,12 @@ def _describe_passive_gateway(data: DataStatus, peer: str) -> DataSummary:
         _("Replication starts automatically when %(peer)s is active and reachable.", peer=peer),
         facts=details,
     )
+
+
+def _is_receiving(stream: SubscriptionStatus) -> bool:
+    """A worker has a process id while it still tries to connect. It has a position only once the peer has answered."""
+    is_connected = bool(stream["worker_pid"]) and stream["reported_lsn"] != "0/0"
+    return stream["enabled"] and is_connected and not stream.get("blocked_by")
 
 
 def _describe_copy_or_resync(following: CopyOrResyncStatus, peer: str, details: Details) -> DataSummary:

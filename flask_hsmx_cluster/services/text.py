@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from ..core.health.status import AlarmStatus, Status
-from ..core.health.text import SIGNS, Kind, Row
+from ..core.health.text import SIGNS, Kind, Row, describe_separation
 from ..core.i18n.formats import format_duration, format_milliseconds
 from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import gettext as _
@@ -16,17 +16,18 @@ from .config import describe_guest_check
 
 
 def describe_conntrack_and_internet(
-    report: ServicesStatus, alarms: Sequence[AlarmStatus] = ()
+    report: ServicesStatus, alarms: Sequence[AlarmStatus] = (), is_separated: bool = False
 ) -> Iterator[tuple[Row, str]]:
     """Yield the status rows about connection tracking and about the passive gateway's internet access.
 
     :param report: the ``services`` section of the cluster status.
     :param alarms: the current alarms, which supply the remedy of each row.
+    :param is_separated: whether no direct link joins the gateways.
     """
     if (conntrack := report.get("conntrack")) and conntrack.get("state", "off") != "off":
         yield _describe_conntrack(conntrack, alarms)
     if (internet := report.get("passive_internet")) and internet.get("state", "off") != "off":
-        yield _describe_passive_internet(internet)
+        yield _describe_passive_internet(internet, is_separated)
 
 
 def _describe_conntrack(conntrack: ConntrackStatus, alarms: Sequence[AlarmStatus]) -> tuple[Row, str]:
@@ -70,9 +71,11 @@ def _describe_conntrack(conntrack: ConntrackStatus, alarms: Sequence[AlarmStatus
     return Row("ok", name, text), ""
 
 
-def _describe_passive_internet(internet: PassiveInternetStatus) -> tuple[Row, str]:
+def _describe_passive_internet(internet: PassiveInternetStatus, is_separated: bool) -> tuple[Row, str]:
     name = _("Internet access")
     where = _("%(host)s port %(port)s", host=internet["host"], port=internet["port"])
+    if is_separated and (internet["state"] in ("lending", "unreachable") or internet.get("through_peer")):
+        return Row("info", name, _("waits for the link to the other gateway.")), ""
     if internet["state"] == "lending":
         return Row("ok", name, _("the passive gateway reaches the internet through this gateway.")), ""
     if internet["state"] == "reachable":
@@ -121,7 +124,7 @@ def describe(status: Status) -> ServicesSummary | None:
         *_describe_checks(report),
         *_describe_guest_checks(report),
     )
-    traffic_rows = tuple(describe_conntrack_and_internet(report, status["alarms"]))
+    traffic_rows = tuple(describe_conntrack_and_internet(report, status["alarms"], bool(describe_separation(status))))
     rows = (*declared_rows, *(row for row, _remedy in traffic_rows))
     if not rows and not report["problem"]:
         return None  # Other features, such as PPPoE, show their status on their own pages.
@@ -148,7 +151,9 @@ def describe(status: Status) -> ServicesSummary | None:
         )
     for row, remedy in traffic_rows:
         if row.kind == "warn":
-            return ServicesSummary("warn", f"{row.name}: {row.text}", remedy, rows)
+            return ServicesSummary(
+                "warn", f"{row.name}: {row.text}", remedy, tuple(other for other in rows if other is not row)
+            )
     if any(row.kind == "info" for row in declared_rows):
         return ServicesSummary("info", _("Services are being started or stopped."), "", rows)
     return ServicesSummary("ok", _("All services, hooks and checks are working."), "", rows)

@@ -218,10 +218,11 @@ WAITS = {"in_step_at": "2030-05-06T07:08:09+00:00", "waits": True, "left_s": 47.
 @pytest.mark.parametrize(
     ("role", "stale", "text"),
     [
-        ("active", WAITS, "07:08 UTC, and the data on gateway-b may be newer. Writes wait for at most 47 s."),
-        ("active", {**WAITS, "left_s": None}, "may be newer. Writes wait for the data of gateway-b."),
+        ("active", WAITS, "Writes wait for at most 47 s."),
+        ("active", WAITS, "07:08 UTC, and the data on gateway-b may be newer."),
+        ("active", {**WAITS, "left_s": None}, "Writes wait for the data of gateway-b."),
         ("active", {**WAITS, "in_step_at": ""}, "The age of its data is unknown"),
-        ("active", {**WAITS, "waits": False}, "may be outdated. Its data is from 6 May 2030"),
+        ("active", {**WAITS, "waits": False}, "Its data is from 6 May 2030"),
     ],
 )
 def test_stale_data_is_reported_on_the_status_page(

@@ -8,6 +8,7 @@ from typing import Literal
 from ..i18n.formats import format_milliseconds, join_with_and, strip_prefix_length
 from ..i18n.simulated import is_simulated
 from ..i18n.translate import gettext as _
+from ..settings.model import DIRECT_LINKS
 from .status import ActiveStatus, FailoverResult, Status
 
 Kind = Literal["ok", "warn", "bad", "info", "plain"]
@@ -44,6 +45,15 @@ def describe_link(kind: str) -> str:
 def describe_heartbeat_path_state(state: str) -> str:
     """Return the display text for the state of a heartbeat path."""
     return {"up": _("up"), "down": _("down"), "unknown": _("unknown")}.get(state, state)
+
+
+def describe_separation(status: Status) -> str:
+    """Return why nothing can be replicated between the gateways; empty while a direct link joins them."""
+    peer = status["peer"]
+    if peer and peer["role"] == "unknown":
+        return _("%(peer)s is unreachable.", peer=peer["name"])
+    states = {path["state"] for path in status["paths"] if path["kind"] in DIRECT_LINKS}
+    return _("The sync link is down.") if states == {"down"} else ""
 
 
 def describe_failover(result: FailoverResult) -> str:

@@ -7,7 +7,7 @@ EVENT_TITLES = {
     "active": Sentence("Became active"),
     "passive": Sentence("Became passive"),
     "announced": Sentence("Virtual IPs announced"),
-    "guests_offline": Sentence("Guests were offline"),
+    "guests_offline": Sentence("Guests were affected"),
     "guests_served": Sentence("Outage ended"),
     "guests_unknown": Sentence("End of the outage not seen"),
     "started": Sentence("Agent started"),

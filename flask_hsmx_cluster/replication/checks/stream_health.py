@@ -22,6 +22,7 @@ _PROOFS: Final = {
 }
 _STANDBY: Final = ("database_standby", Sentence("Database of the passive gateway"))
 _ALTERED: Final = Sentence("Somebody changed the cluster's publications. They are being restored.")
+_NOT_WRITABLE: Final = Sentence("The active gateway accepts no writes at the moment, so it sends no changes.")
 
 
 def keeps_up(stream: StreamDeliveryStatus) -> bool:
@@ -110,9 +111,9 @@ def _assess_stream_readiness(report: OutgoingStreamsStatus, delivery: StreamDeli
     if report["altered"]:
         return Proof(key, subject, False, _ALTERED, report["observed_at"], MAX_REPORT_AGE_S)
     if not keeps_up(delivery):
-        return Proof(
-            key, subject, False, _describe_lag(delivery["subscription"], peer), report["observed_at"], MAX_REPORT_AGE_S
-        )
+        # Without writes of its own, this gateway may be the one that lacks data.
+        fault = _describe_lag(delivery["subscription"], peer) if report["writable"] else _NOT_WRITABLE
+        return Proof(key, subject, False, fault, report["observed_at"], MAX_REPORT_AGE_S)
     text = Sentence("%(peer)s has stored the latest changes.", peer=peer)
     return Proof(key, subject, True, text, delivery["delivered_at"], MAX_REPORT_AGE_S)
 

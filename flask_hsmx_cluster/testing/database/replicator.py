@@ -218,9 +218,9 @@ class Replicator:
             api.SubscriptionStatus(
                 name=name,
                 enabled=True,
-                worker_pid=1 if self._server.reaches_peer else None,
+                worker_pid=1,  # PostgreSQL keeps starting workers, which try to connect
                 origin_lsn="0/0",
-                reported_lsn="0/0",
+                reported_lsn="0/1" if self._server.reaches_peer else "0/0",
                 error_count=0,
                 blocked_by=None,
             )
