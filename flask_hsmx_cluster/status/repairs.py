@@ -11,13 +11,6 @@ from ..core.health.status import Status
 from ..core.health.verdict import OUTAGES, get_gateway_name, get_guest_path, get_verdict, is_on_both_gateways
 from ..core.i18n.sentence import Sentence
 
-#: The kinds of alarm whose own remedy is the only step.
-_TITLES = {
-    "disk": Sentence("Free disk space on %(name)s", name=""),
-    "database_disk": Sentence("Free disk space on %(name)s", name=""),
-    "sysctl_*": Sentence("Correct the kernel settings of %(name)s", name=""),
-}
-
 
 class Repair(NamedTuple):
     title: str
@@ -39,8 +32,10 @@ def find_repair(status: Status) -> Repair | None:
         return _plan_database(Sentence("both gateways") if has_both else name)
     if kind.name == WEB_APP:
         return _plan_web_app(name)
-    if kind.name in _TITLES:
-        return Repair(Sentence(_TITLES[kind.name].key, name=name), [verdict["remedy"]])
+    if kind.name in ("disk", "database_disk"):
+        return _plan_disk(name)
+    if kind.name == "sysctl_*":
+        return _plan_kernel_settings(name)
     if verdict["state"] in OUTAGES and alarm not in ("", "peer", "stale_wait"):
         return _plan_internet(name) if kind.name in ("uplink_*", "dhcp_lease") else None
     if peer and peer["role"] == "unknown":
@@ -107,6 +102,26 @@ def _plan_database(name: str) -> Repair:
         [
             Sentence("Run `systemctl restart postgresql` on %(name)s.", name=name),
             Sentence("If it does not start, read its log, and check that its disk has room."),
+        ],
+    )
+
+
+def _plan_disk(name: str) -> Repair:
+    return Repair(
+        Sentence("Free disk space on %(name)s", name=name),
+        [
+            Sentence("Run `df -h` on %(name)s to see which disk is full.", name=name),
+            Sentence("Remove old logs or backups from it. Never delete files in PostgreSQL's data directory."),
+        ],
+    )
+
+
+def _plan_kernel_settings(name: str) -> Repair:
+    return Repair(
+        Sentence("Correct the kernel settings of %(name)s", name=name),
+        [
+            Sentence("Change the named setting on %(name)s with `sysctl -w`.", name=name),
+            Sentence("Correct it in `/etc/sysctl.d` too, so that it survives a reboot."),
         ],
     )
 

@@ -32,6 +32,7 @@ from ..files import api as files_api
 from ..pppoe import api as pppoe_api
 from ..replication import api as replication_api
 from ..services import api as services_api
+from .consequences import is_explained, list_unreported_faults
 from .repairs import find_repair
 
 #: The notice about unreplicated data, by whether the database and files are shared.
@@ -126,8 +127,8 @@ def list_headline_details(status: Status) -> list[str]:
     if status["cluster"] is None:
         return []
     is_usual = status["node"]["phase"] in ("leading", "following")
-    # The "hold" alarm already shows the gateway's phase, so the phase is not repeated here.
-    is_alarmed = any(alarm["key"] == "hold" for alarm in select_root_causes(status["alarms"]))
+    # Each of these alarms already shows the gateway's phase, so the phase is not repeated here.
+    is_alarmed = any(alarm["key"] in ("hold", "stale_wait") for alarm in select_root_causes(status["alarms"]))
     phase = "" if is_usual or is_alarmed else status["node"]["phase_text"]
     details = (_describe_answering_addresses(status), _describe_other_gateway(status), phase and _(phase))
     return [detail for detail in details if detail and detail != describe_cause(status)]
@@ -152,7 +153,8 @@ def _describe_other_gateway(status: Status) -> str:
     if node["role"] == peer["role"] == "active":
         return _("%(name)s reports that it is active too.", name=peer["name"])
     if peer["role"] == "unknown":
-        return _("%(name)s is unreachable.", name=peer["name"]) if node["role"] == "active" else ""
+        is_alarmed = any(alarm["key"] == "peer" for alarm in select_root_causes(status["alarms"]))
+        return _("%(name)s is unreachable.", name=peer["name"]) if node["role"] == "active" and not is_alarmed else ""
     passive_name = node["name"] if peer["role"] == "active" else peer["name"]
     in_maintenance = node["maintenance_left_s"] if peer["role"] == "active" else peer["maintenance"]
     if in_maintenance:
@@ -168,7 +170,7 @@ def list_faults(status: Status) -> list[str]:
         _("%(name)s: %(fault)s", name=gateway["name"], fault=_(fault["text"]))
         for gateway in (None if _has_critical_alarm(status) else status["node"], status["peer"])
         if gateway is not None
-        for fault in gateway["health"]
+        for fault in list_unreported_faults(status, own=gateway is status["node"])
         if gateway["role"] == "active" or not proof_names_passive
     ]
 
@@ -182,10 +184,12 @@ def describe_readiness(status: Status) -> tuple[Kind, str]:
 
 
 def list_obstacles(status: Status) -> list[str]:
-    """Return the reasons why a failover would not work, omitting those that probably repeat an alarm."""
-    reasons = [_(reason) for reason in status["readiness"]["reasons"]]
-    is_explained = _has_critical_alarm(status) or any(alarm.get("cause") for alarm in status["alarms"])
-    return reasons[:1] if is_explained else reasons
+    """Return the reasons why a failover would not work, other than those that the headline or an alarm gives."""
+    told = {get_verdict(status)["cause"]}
+    for proof in status["readiness"].get("proofs", ()):
+        if is_explained(proof, status):
+            told.add(f"{proof['gateway']}: {proof['text']}" if proof["gateway"] else proof["text"])
+    return [_(reason) for reason in status["readiness"]["reasons"] if reason not in told]
 
 
 def _has_critical_alarm(status: Status) -> bool:

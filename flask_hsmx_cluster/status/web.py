@@ -33,6 +33,7 @@ from ..errors import AgentUnavailable, RequestRefused
 from ..pppoe import api as pppoe_api
 from ..settings.api import GetSettings
 from . import text
+from .consequences import list_explained_topics, list_headline_alarms
 from .diagram import describe_diagram, draw_diagram
 from .next_step import next_step
 from .repairs import find_repair
@@ -83,6 +84,8 @@ def _build_template_context(status: Status) -> dict[str, object]:
         "alarms": [
             {**alarm, "topic": identify(alarm["key"]).kind.topic} for alarm in sort_by_severity(status["alarms"])
         ],
+        "headline_alarms": {alarm["key"] for alarm in list_headline_alarms(status)},
+        "explained_topics": list_explained_topics(status),
         "ticking": live.ticking,
         "may": may_administer(),
         "may_take_over": (possible := text.may_take_over(status)),
@@ -93,7 +96,7 @@ def _build_template_context(status: Status) -> dict[str, object]:
 def _list_addresses_that_fail_over(status: Status) -> list[str]:
     """Return the addresses of the shared networks, aliases and PPPoE connections."""
     addresses = [connection["address"] for connection in pppoe_api.STATUS.of(status)]
-    if settings := send(GetSettings())["settings"]:
+    if settings := state().send(GetSettings())["settings"]:  # also for guests, who have no permission
         addresses += [network["address"] for network in settings.get("networks", ())]
         addresses += [alias["address"] for alias in settings.get("aliases", ())]
     return addresses

@@ -35,7 +35,7 @@ def test_status_page_updates_without_a_reload(page: Any, editable: RealAgent) ->
         "status",
         alarms=[{"key": "disk", "severity": "warning", "text": "The disk is full.", "remedy": "", "since_s": 61.0}],
     )
-    page.locator(".hsmx-alarm [data-age]").filter(has_not_text="1 min 1 s").wait_for()
+    page.locator("[data-key=cause] [data-age]").filter(has_not_text="1 min 1 s").wait_for()
     editable.fail_over()
     page.locator("[data-key=role]", has_text="gateway-b is active").wait_for()
     assert page.evaluate("[getSelection().toString(), button.isConnected]") == ["10.0.0.100/24", True]

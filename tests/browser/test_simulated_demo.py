@@ -93,9 +93,9 @@ def split_and_mend(page: Any, lab: Any, address: str) -> None:
     lab.wait_for_selector(".gateway.passive")
     lab.close()
     page.goto(address + CLUSTER)
-    page.wait_for_selector("[data-part=alarms] a[href*=quarantine]")
+    page.wait_for_selector("[data-part=actions] a[href*=quarantine]")
     inspect(page, "4-repaired")
-    page.click("[data-part=alarms] a[href*=quarantine]")
+    page.click("[data-part=actions] a[href*=quarantine]")
     page.wait_for_selector("option:text-is('public.voucher (2)')", state="attached")
     inspect(page, "5-quarantine")
 

@@ -53,7 +53,8 @@ def strip_tags(html: str) -> str:
 def test_status_page_gives_the_reason_for_the_last_failover_and_links_the_incident(client: Any, pair: Pair) -> None:
     client.set_cookie("hsmx_zone", "Asia/Tokyo")
     page = client.get(f"{PREFIX}/").text
-    assert "B took over. Outage: 164 ms. Reason: A is gone: silent on all paths for 131 ms." in strip_tags(page)
+    assert "B took over. Outage: 164 ms." in strip_tags(page)
+    assert "Reason: A is gone: silent on all paths for 131 ms." in strip_tags(page)
     assert all(f"hsmx-bar-{state}" in page for state in ("active", "passive", "off"))
     [link] = re.findall(r'class="hsmx-mark [^"]*" href="([^"]+)"', page)
     incident = strip_tags(client.get(link).text)

@@ -112,7 +112,10 @@ def test_nagios_check_reports_a_reboot_in_maintenance_as_a_warning(run, paired, 
 
 @pytest.mark.parametrize(
     ("proofs", "alarms", "answer"),
-    [([UNKNOWN], [], f"Unknown. {UNKNOWN['text']}"), ([FAILED, UNKNOWN], [alarm("critical")], f"No. {FAILED['text']}")],
+    [
+        ([UNKNOWN], [], "Unknown."),  # the headline has the reason
+        ([FAILED, UNKNOWN], [alarm("critical")], f"No. {FAILED['text']} {UNKNOWN['text']}"),
+    ],
 )
 def test_status_command_and_page_report_the_same_failover_readiness(run, client, paired, proofs, alarms, answer):
     paired.amend("status", readiness=make_unready_status(*proofs))
