@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from ..core.health.alarm_kinds import identify
 from ..core.health.status import AlarmStatus, Status
 from ..core.health.text import SIGNS, Kind, Row, describe_separation
 from ..core.i18n.formats import format_duration, format_milliseconds
 from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import number
-from .api import STATUS, ConntrackStatus, PassiveInternetStatus, ServicesStatus
+from .api import SERVICES_TOPIC, STATUS, ConntrackStatus, PassiveInternetStatus, ServicesStatus
 from .config import describe_guest_check
 
 
@@ -156,6 +157,9 @@ def describe(status: Status) -> ServicesSummary | None:
             )
     if any(row.kind == "info" for row in declared_rows):
         return ServicesSummary("info", _("Services are being started or stopped."), "", rows)
+    alarms = (identify(alarm["key"]) for alarm in status["alarms"])
+    if any(of_peer and kind.topic == SERVICES_TOPIC.name for kind, _subject, of_peer in alarms):
+        return ServicesSummary("info", _("The services work on this gateway, but the other one has an alarm."), "", rows)
     return ServicesSummary("ok", _("All services, hooks and checks are working."), "", rows)
 
 

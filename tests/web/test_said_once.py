@@ -125,6 +125,12 @@ def test_the_headlines_remedy_is_given_once(client: Any, paired: RealAgent, key:
     assert read_at_first_sight(client.get(PREFIX + "/").text).count("Mend it.") == 1
 
 
+def test_the_services_are_not_green_while_one_fails_on_the_other_gateway(client: Any, paired: RealAgent) -> None:
+    services = {"problem": "", "checks": [{"name": "PMS", "state": "good", "checked_s": 1.0}]}
+    paired.amend("status", services=services, alarms=[alarm("peer_check_PMS", "warning", "It fails.", "")])
+    assert "The services work on this gateway, but" in client.get(PREFIX + "/").text
+
+
 def test_a_part_that_cannot_be_tested_does_not_look_like_a_fault(client: Any, paired: RealAgent) -> None:
     proofs = [proof("peer", "Heartbeats", "proven", "Heard."), proof("uplink", "Uplink", "untested", "No address.")]
     paired.amend("status", readiness={"proofs": proofs})
