@@ -159,7 +159,9 @@ def describe(status: Status) -> ServicesSummary | None:
         return ServicesSummary("info", _("Services are being started or stopped."), "", rows)
     alarms = (identify(alarm["key"]) for alarm in status["alarms"])
     if any(of_peer and kind.topic == SERVICES_TOPIC.name for kind, _subject, of_peer in alarms):
-        return ServicesSummary("info", _("The services work on this gateway, but the other one has an alarm."), "", rows)
+        return ServicesSummary(
+            "info", _("The services work on this gateway, but the other one has an alarm."), "", rows
+        )
     return ServicesSummary("ok", _("All services, hooks and checks are working."), "", rows)
 
 
