@@ -15,15 +15,12 @@ from ..installation import host_app
 from .agent import prepare_process
 from .group import cluster
 
-#: These commands run the host's code in the background.
-_SERVICES = ("watch", "hooks", "load-app")
-
 
 def choose_command(context: click.Context, args: list[str]) -> click.Command:
     if host_app.is_own_command(args) and host_app.is_program(args):
-        jobs.skip_in_background(logs=args[0] in _SERVICES)
+        jobs.skip_in_background(logs=args[0] in ("watch", "hooks", "load-app"))
         sys.addaudithook(jobs.note_awaited_lock)
-        if args[0] not in ("agent", *_SERVICES):
+        if not host_app.command_needs_app(args) and args[0] != "migrate":  # the others run the host's code
             garbage_collection.collect_rarely()
     if prepare_process(context.ensure_object(ScriptInfo), args):
         return cluster
