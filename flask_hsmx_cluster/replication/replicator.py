@@ -26,14 +26,12 @@ from .checks.stream_stalls import ApplyStallDetector
 from .checks.table_watch import TableWatch
 from .checks.verify_task import ComparisonTask
 from .config import PeerDatabase, ReplicatorConfig, parse_config
-from .failover import commit_mode, own_writes, promotion, subscriptions, timelines, write_fence
+from .failover import commit_mode, own_writes, promotion, timelines, write_fence
 from .failover.commit_control import CommitControl
 from .failover.commit_mode import ApplyFlushController, FollowerMonitor
 from .failover.condition import FINDINGS, DatabaseCondition
 from .failover.continuity import DatabaseReplacementDetector
-from .failover.sequences import SharedSequences
 from .failover.slot_guard import SlotGuard
-from .failover.subscriptions import ReplicationLauncherWatchdog
 from .migration import set_aside
 from .migration.migrator import Migrator
 from .migration.views import VIEWS_SESSION, ViewRefresher
@@ -57,6 +55,9 @@ from .resync import follow
 from .resync.follow import CopyOrRejoinTask, ReplicationSource
 from .scope.scope import Scope, build_mirror_trigger_sql
 from .storage import archived_copies, migration_state, quarantine_store, schema
+from .streams import subscriptions
+from .streams.sequences import SharedSequences
+from .streams.subscriptions import ReplicationLauncherWatchdog
 from .turnaround import Turnaround
 
 #: A demotion terminates sessions whose transactions are still open after this many seconds.

@@ -13,13 +13,14 @@ from ..core.i18n.sentence import Sentence
 from ..errors import Finding
 from .checks.stream_monitor import StreamMonitor
 from .config import ReplicatorConfig
-from .failover import commit_mode, promotion, subscriptions, timelines, write_fence
-from .failover.sequences import SharedSequences
+from .failover import commit_mode, promotion, timelines, write_fence
 from .postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
 from .postgres.names import PUBLICATIONS
 from .scope.scope import Scope, TableScope
 from .storage import schema
 from .storage.quarantine_store import build_slot_peek_query
+from .streams import subscriptions
+from .streams.sequences import SharedSequences
 
 _NODE_ID: Final = "0" * 32
 _SCOPE: Final = Scope((TableScope("hsmx_trial", "sale", "shared"),))

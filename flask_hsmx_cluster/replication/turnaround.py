@@ -19,11 +19,11 @@ from ..core.linux.clock import boot_time_s, wait_until
 from ..errors import ClusterError
 from .checks.checks import require_compatible_schema
 from .config import ReplicatorConfig
-from .failover import subscriptions
 from .postgres.catalog import SharedTable, read_shared_tables
 from .postgres.connections import Connection, fetch_first_value, translate_errors
 from .postgres.names import FOLLOWS
 from .storage import migration_state, publication_checks
+from .streams import subscriptions
 
 log = logging.getLogger(__name__)
 #: The open transaction waits this many seconds for the handover, and then this many for the peer's promotion.

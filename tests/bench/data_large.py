@@ -18,10 +18,11 @@ from functools import partial
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
+from flask_hsmx_cluster.replication.failover import commit_mode
 from flask_hsmx_cluster.replication.postgres.connections import Gateways, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.streams import subscriptions
 from sample_app.lab import Gateway, Lab, LabError
 from sample_app.lab.postgres import PostgresServer, binaries
 from tests.replication.conftest import FOLLOWER, PASSWORD

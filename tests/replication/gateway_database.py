@@ -6,14 +6,15 @@ import time
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication.failover import commit_mode, promotion, subscriptions, timelines, write_fence
+from flask_hsmx_cluster.replication.failover import commit_mode, promotion, timelines, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
-from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
 from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.scope.scope import Scope, build_mirror_trigger_sql
 from flask_hsmx_cluster.replication.storage import schema
+from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until
 

@@ -7,9 +7,8 @@ from typing import Any
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.api import ResyncSummary
-from flask_hsmx_cluster.replication.failover import promotion, subscriptions
+from flask_hsmx_cluster.replication.failover import promotion
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
-from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
 from flask_hsmx_cluster.replication.postgres.catalog import read_shared_tables
 from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
@@ -21,6 +20,8 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope, build_
 from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
 from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow, stream_rows
+from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until
 

@@ -6,13 +6,14 @@ from typing import Any
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication.failover import subscriptions, timelines, write_fence
+from flask_hsmx_cluster.replication.failover import timelines, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, table_checks
 from flask_hsmx_cluster.replication.resync import follow
 from flask_hsmx_cluster.replication.scope.scope import Scope
+from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.support.waiting import wait_until
 
 from .conftest import BY_PASSWORD, OWNER, PASSWORD, Pair

@@ -20,7 +20,6 @@ from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import PeerRequest, WorkerRequest
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.migration import migrator
 from flask_hsmx_cluster.replication.migration.api import RunMigrationStep, Step, StepResult
 from flask_hsmx_cluster.replication.migration.manager import MigrationManager
@@ -30,6 +29,7 @@ from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope
 from flask_hsmx_cluster.replication.storage import migration_triggers
 from flask_hsmx_cluster.replication.storage.migration_config import RENEW_TIMEOUT_S, TICKET_SETTING
+from flask_hsmx_cluster.replication.streams import subscriptions
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.postgres.connections import fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, SUBSCRIPTION
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.support.waiting import wait_until
 
 from .conftest import DATABASE, OWNER, Pair

@@ -15,7 +15,7 @@ from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.replication.checks import checks, table_watch
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
+from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch, read_published_tables
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.prepare import table_checks
@@ -25,6 +25,7 @@ from flask_hsmx_cluster.replication.prepare.requirements import survey_database
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
+from flask_hsmx_cluster.replication.streams import subscriptions
 from flask_hsmx_cluster.replication.worker_api import StartChecks
 from tests.support.waiting import wait_until
 

@@ -8,12 +8,13 @@ from collections.abc import Iterator
 import pytest
 
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.failover import commit_mode, promotion, subscriptions
+from flask_hsmx_cluster.replication.failover import commit_mode, promotion
 from flask_hsmx_cluster.replication.failover.commit_mode import ApplyFlushController
 from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.bench.writers import Writers
 from tests.support.waiting import wait_until
 

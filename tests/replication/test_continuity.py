@@ -16,12 +16,13 @@ from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.core.rpc.worker_api import RenewWriteLease
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.failover import continuity, subscriptions
+from flask_hsmx_cluster.replication.failover import continuity
 from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, DatabaseCondition
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.streams import subscriptions
 from flask_hsmx_cluster.replication.worker_api import GetServerInfo
 from sample_app.lab.postgres import PostgresServer, binaries
 from tests.support.waiting import wait_until

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
+from flask_hsmx_cluster.replication.streams import subscriptions
 
 from .conftest import Pair
 from .gateways import TwoGateways

@@ -12,8 +12,8 @@ from contextlib import closing, suppress
 import pytest
 
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused
-from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.prepare.table_checks import check_tables
+from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.support.repeats import make_seed_params
 from tests.support.waiting import wait_until
 

@@ -16,9 +16,8 @@ from psycopg import errors
 from flask_hsmx_cluster import HSMXCluster, Shared
 from flask_hsmx_cluster.replication.checks import checks
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
-from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions, write_fence
+from flask_hsmx_cluster.replication.failover import commit_mode, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
-from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
 from flask_hsmx_cluster.replication.postgres.connections import find_apply_remedy
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import table_checks
@@ -27,6 +26,8 @@ from flask_hsmx_cluster.replication.scope.declare import read_sharing_declaratio
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.table_schema import Layout
 from flask_hsmx_cluster.replication.storage import schema
+from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from tests.support.waiting import wait_until
 
 from .conftest import Pair

@@ -11,11 +11,11 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.replication.api import CopyOrResyncStatus
-from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow, initial_copy
 from flask_hsmx_cluster.replication.storage.quarantine_store import Slot, Source, quarantine_writes
+from flask_hsmx_cluster.replication.streams import subscriptions
 
 from .conftest import DATABASE, Pair
 from .gateways import TwoGateways

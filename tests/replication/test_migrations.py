@@ -13,9 +13,10 @@ import sqlalchemy.exc
 
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.replication.checks import checks
-from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
+from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.support.waiting import wait_until
 
 from ..migrations import Migrations

@@ -6,9 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication.failover import own_writes, promotion, subscriptions
+from flask_hsmx_cluster.replication.failover import own_writes, promotion
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.storage import migration_state
+from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.support.waiting import wait_until
 
 from .conftest import Pair

@@ -10,9 +10,8 @@ import pytest
 from psycopg import errors, sql
 
 from flask_hsmx_cluster.replication.checks import checks, repair
-from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
+from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
-from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
 from flask_hsmx_cluster.replication.postgres import copy_in, owner_rights
 from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE
@@ -24,6 +23,8 @@ from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, veri
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import publication_checks, schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
+from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from sample_app.lab.postgres import PostgresServer
 
 from .conftest import OWNER, Pair

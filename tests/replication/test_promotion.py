@@ -10,9 +10,10 @@ from functools import partial
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication.failover import commit_mode, promotion, subscriptions, write_fence
+from flask_hsmx_cluster.replication.failover import commit_mode, promotion, write_fence
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.names import FOLLOWING, SUBSCRIPTION
+from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.support.waiting import wait_until
 
 from .conftest import Pair

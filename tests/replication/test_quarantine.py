@@ -13,7 +13,6 @@ import pytest
 
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused, Values
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
-from flask_hsmx_cluster.replication.failover.subscriptions import get_slot_name
 from flask_hsmx_cluster.replication.postgres import catalog
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
@@ -33,6 +32,7 @@ from flask_hsmx_cluster.replication.storage.quarantine_store import (
     Source,
     set_quarantined_row_states,
 )
+from flask_hsmx_cluster.replication.streams.subscriptions import get_slot_name
 from tests.support.waiting import wait_until
 
 from .conftest import Pair

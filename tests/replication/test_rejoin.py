@@ -12,8 +12,6 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
-from flask_hsmx_cluster.replication.failover import subscriptions
-from flask_hsmx_cluster.replication.failover.subscriptions import get_slot_name
 from flask_hsmx_cluster.replication.failover.timelines import detect_reverted_publisher
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
@@ -24,6 +22,8 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import quarantine_store
 from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
 from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow
+from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams.subscriptions import get_slot_name
 
 from .conftest import Pair
 from .diverging import G1, G2, G3, LOST, assert_in_sync, diverge, filled

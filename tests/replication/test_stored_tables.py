@@ -6,11 +6,12 @@ from contextlib import closing
 
 import sqlalchemy as sa
 
-from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
+from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.stored_tables import list_still_shared
 from flask_hsmx_cluster.replication.prepare import requirements, table_checks
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
+from flask_hsmx_cluster.replication.streams import subscriptions
 
 from .conftest import Pair
 from .hosted import HostSchemaPair

@@ -11,13 +11,14 @@ from flask_hsmx_cluster.core.rpc.worker_api import StopWrites
 from flask_hsmx_cluster.replication.checks.stream_monitor import StreamMonitor
 from flask_hsmx_cluster.replication.checks.table_watch import TableWatch
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.failover import promotion, subscriptions
+from flask_hsmx_cluster.replication.failover import promotion
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
-from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import long_values, publication_checks, schema
+from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from tests.support.waiting import wait_until
 
 from .conftest import OWNER, Pair

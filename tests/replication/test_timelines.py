@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.failover import subscriptions, timelines
+from flask_hsmx_cluster.replication.failover import timelines
 from flask_hsmx_cluster.replication.failover.commit_mode import ApplyFlushController
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.failover.timelines import detect_reverted_publisher
@@ -18,6 +18,7 @@ from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTIO
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync import rejoin
+from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.support.waiting import wait_until
 
 from .conftest import Pair

@@ -9,9 +9,9 @@ from unittest.mock import Mock
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
+from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.support.waiting import wait_until
 
 from .gateway_database import boot_time_s

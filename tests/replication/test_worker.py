@@ -10,13 +10,14 @@ from psycopg.conninfo import make_conninfo
 from flask_hsmx_cluster.core.rpc.worker_api import Promote, RenewWriteLease, SetSynchronous
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
+from flask_hsmx_cluster.replication.failover import commit_mode
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.postgres.pgoutput import lsn_to_int
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, ReplicationSource
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
+from flask_hsmx_cluster.replication.streams import subscriptions
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from flask_hsmx_cluster.replication.worker_api import GetForkPoint, LeaveCluster, StandBy
 from tests.support.waiting import wait_until

@@ -17,7 +17,6 @@ from ...core.logs import FailureLog
 from ...errors import ClusterError, Finding, blocking_first
 from ..api import CheckResult
 from ..config import ReplicatorConfig
-from ..failover import subscriptions
 from ..postgres import disk_space, owner_rights
 from ..postgres.catalog import (
     Name,
@@ -43,6 +42,7 @@ from ..resync.verify import ComparedDatabases
 from ..scope.scope import Scope
 from ..scope.table_schema import compare_layouts
 from ..storage import archived_copies, migration_state
+from ..streams import subscriptions
 from ..task import BackgroundTask
 from .repair import repair_redefined_tables
 

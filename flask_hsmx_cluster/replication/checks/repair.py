@@ -21,7 +21,6 @@ from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import wait_until
 from ...errors import RequestRefused
 from ..api import RepairSummary
-from ..failover import subscriptions
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, SchemaMismatch, SharedTable, read_shared_tables
 from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
@@ -30,6 +29,7 @@ from ..postgres.row_sql import Key
 from ..resync.row_resync import RowReplacement
 from ..resync.verify import ComparedDatabases, TableComparison, VerifyResult, plan_table_comparisons
 from ..storage.quarantine_store import Source
+from ..streams import subscriptions
 
 #: A table with more differing rows is replaced as a whole.
 MAX_DIRTY_KEYS: Final = 10_000

@@ -14,9 +14,9 @@ from ...core.linux.clock import boot_time_s
 from ...errors import Finding
 from ..api import OutgoingStreamsStatus, StreamDeliveryStatus
 from ..config import ReplicatorConfig
-from ..failover import subscriptions
 from ..postgres.connections import Connection
 from ..storage import publication_checks
+from ..streams import subscriptions
 
 #: How often third-party publications are checked, in seconds.
 CATALOG_INTERVAL_S: Final = 5.0

@@ -9,10 +9,10 @@ from typing import Final
 
 from ...core.backoff import Backoff
 from ...errors import ClusterError
-from ..failover.subscriptions import SubscriptionState
 from ..postgres.connections import Connection, reload_configuration
 from ..prepare.prepare import change_settings
 from ..prepare.requirements import FIRST_WORKER_DELAY_S, WORKER_RETRY
+from ..streams.subscriptions import SubscriptionState
 
 #: An apply worker counts as stalled after this many errors at one WAL position. Fewer may be lost connections.
 STALL_ERRORS: Final = 3

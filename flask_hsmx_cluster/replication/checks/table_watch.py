@@ -16,13 +16,14 @@ from psycopg.errors import LockNotAvailable
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
 from ...errors import RequestRefused
-from ..failover import subscriptions, write_fence
+from ..failover import write_fence
 from ..postgres.catalog import read_published_tables
 from ..postgres.connections import Connection, fetch_first_value, nonblocking_transaction
 from ..postgres.names import PUBLICATIONS
 from ..prepare import table_checks
 from ..scope.scope import MIRROR_TRIGGER, Scope
 from ..storage import event_triggers
+from ..streams import subscriptions
 
 log = logging.getLogger(__name__)
 #: Seconds between inspections while the digest stays the same. It does not cover functions, or tables of patterns.

@@ -1,1 +1,1 @@
-"""Promotion and demotion: the write fence, sequences, the commit mode and subscriptions."""
+"""Promotion and demotion: the write fence, the commit mode, and what each database has of the other's writes."""

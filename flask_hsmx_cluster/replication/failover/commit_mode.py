@@ -24,7 +24,8 @@ from ...errors import ClusterError
 from ..config import ReplicatorConfig
 from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import FOLLOWS, SUBSCRIPTION, WAITS
-from . import subscriptions, timelines, write_fence
+from ..streams import subscriptions
+from . import timelines, write_fence
 
 _NAMES = b"""SELECT coalesce((SELECT setting FROM pg_file_settings WHERE lower(name) = 'synchronous_standby_names'
     ORDER BY seqno DESC LIMIT 1), ''), current_setting('synchronous_standby_names')"""

@@ -33,9 +33,10 @@ from ..postgres import identity, owner_rights
 from ..postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value, nonblocking_transaction
 from ..prepare import row_counts, table_checks
 from ..storage import schema
-from . import commit_mode, subscriptions, timelines, write_fence
+from ..streams import subscriptions
+from ..streams.sequences import SharedSequences
+from . import commit_mode, timelines, write_fence
 from .condition import CENSUS_FILE, RESTORED, UNPROVEN, DatabaseCondition
-from .sequences import SharedSequences
 
 log = logging.getLogger(__name__)
 #: How long an active gateway with a restored database waits for the peer to take over, in seconds.

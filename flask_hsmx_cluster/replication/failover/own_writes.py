@@ -14,8 +14,9 @@ from ..postgres.names import SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..postgres.pgoutput import AnyMessage, Begin, Change, Decoder, MalformedMessage, Origin, Truncate, lsn_to_int
 from ..storage import migration_state
 from ..storage.migration_config import MIGRATED
+from ..streams import subscriptions
 from ..worker_api import CopyState
-from . import promotion, subscriptions, timelines
+from . import promotion, timelines
 
 SEARCH_TIMEOUT: Final = "1500ms"
 #: A slot that cannot be searched is taken to hold writes. Other errors pass, so the search is repeated.

@@ -16,10 +16,11 @@ from ..postgres.connections import Connection, DatabaseFailure, fetch_first_valu
 from ..postgres.names import FOLLOWING, NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK, TURNAROUND
 from ..scope.scope import Scope
 from ..storage.schema import PROMOTION_LOCK, is_writable
-from . import commit_mode, subscriptions, write_fence
+from ..streams import subscriptions
+from ..streams.sequences import SharedSequences
+from . import commit_mode, write_fence
 from .commit_probe import COMMIT_PROBE
 from .condition import FINDINGS, UNPROVEN
-from .sequences import SharedSequences
 
 #: Polling interval, in seconds.
 POLL_INTERVAL_S = 0.001

@@ -18,7 +18,7 @@ from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError, Finding
 from ..postgres.connections import Connection
 from ..postgres.server_shell import has_less_free_space
-from . import subscriptions
+from ..streams import subscriptions
 
 log = logging.getLogger(__name__)
 #: A slot is given up if less than this many bytes are free, and it keeps more than is free.

@@ -24,7 +24,7 @@ from ...errors import Finding, RequestRefused
 from ..checks import checks, repair
 from ..checks.verify_task import SESSION_NAME as VERIFY_SESSION
 from ..config import ReplicatorConfig
-from ..failover import promotion, subscriptions
+from ..failover import promotion
 from ..peer_api import PeerDivergencePoint
 from ..postgres import search_path
 from ..postgres.catalog import Name, read_shared_tables
@@ -37,6 +37,7 @@ from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_TIMEOUT_S, SESSION_
 from ..storage.migration_state import MigrationState
 from ..storage.migration_triggers import SESSION_LOCK
 from ..storage.quarantine_store import Slot, Source, quarantine_writes
+from ..streams import subscriptions
 from ..worker_api import ConfirmWrites, WriteConfirmation
 from . import set_aside, worker_api
 from .api import Outcome

@@ -16,7 +16,7 @@ from ...core.i18n.sentence import Sentence
 from ...core.logs import FailureLog
 from ...errors import ClusterError, cause_of
 from ..api import CopyOrResyncStatus, ResyncSummary
-from ..failover import continuity, subscriptions, timelines
+from ..failover import continuity, timelines
 from ..failover.promotion import DivergencePoint
 from ..peer_api import DivergencePositions
 from ..postgres import owner_rights
@@ -35,6 +35,7 @@ from ..postgres.names import PUBLICATIONS, SCHEMA, SUBSCRIPTION
 from ..postgres.row_sql import SharedRowsSql
 from ..scope.scope import Scope
 from ..storage import archived_copies, migration_state
+from ..streams import subscriptions
 from ..task import BackgroundTask, Fields, describe_failure
 from . import rejoin
 from .initial_copy import InitialCopy

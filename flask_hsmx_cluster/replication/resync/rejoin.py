@@ -33,7 +33,7 @@ from psycopg import sql
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import wait_until
 from ..api import ResyncSummary
-from ..failover import subscriptions, timelines
+from ..failover import timelines
 from ..failover.promotion import ZERO_LSN, DivergencePoint, terminate_sessions
 from ..postgres import owner_rights
 from ..postgres.catalog import (
@@ -70,6 +70,7 @@ from ..storage.quarantine_store import (
 )
 from ..storage.resync_report import report_resync
 from ..storage.schema import is_writable
+from ..streams import subscriptions
 from .row_resync import KeyUse, RowReplacement
 
 Strategy = Literal["resume", "replace", "compare"]

@@ -6,7 +6,7 @@ import pytest
 
 from flask_hsmx_cluster.core.backoff import MAX_DELAY_S
 from flask_hsmx_cluster.replication.checks.stream_stalls import ApplyStallDetector
-from flask_hsmx_cluster.replication.failover.subscriptions import SubscriptionState
+from flask_hsmx_cluster.replication.streams.subscriptions import SubscriptionState
 
 
 def stream(position: int, errors: int) -> list[SubscriptionState]:

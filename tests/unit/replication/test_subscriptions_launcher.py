@@ -7,14 +7,14 @@ from contextlib import AbstractContextManager, nullcontext
 from types import SimpleNamespace
 from typing import Any, cast
 
-from flask_hsmx_cluster.replication.failover.subscriptions import (
+from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure
+from flask_hsmx_cluster.replication.streams.subscriptions import (
     LAUNCHER_RESTART_DELAY_S,
     LAUNCHER_TIMEOUT_S,
     SHARED_START_TIMES_VERSION,
     ReplicationLauncherWatchdog,
     SubscriptionState,
 )
-from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure
 
 
 class Server:

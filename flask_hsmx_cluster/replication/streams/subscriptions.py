@@ -16,13 +16,7 @@ from psycopg.errors import ObjectInUse
 from ...core.i18n.sentence import Sentence
 from ..postgres import replica_identity, search_path
 from ..postgres.catalog import Name, SharedTable, read_shared_tables
-from ..postgres.connections import (
-    Connection,
-    DatabaseFailure,
-    fetch_first_value,
-    table,
-    translate_errors,
-)
+from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, table, translate_errors
 from ..postgres.names import (
     APPLY_ROLE,
     PUBLICATION,
