@@ -55,9 +55,9 @@ from .resync import follow
 from .resync.follow import CopyOrRejoinTask, ReplicationSource
 from .scope.scope import Scope, build_mirror_trigger_sql
 from .storage import archived_copies, migration_state, quarantine_store, schema
-from .streams import subscriptions
+from .streams import publications, slots, subscriptions
+from .streams.launcher import ReplicationLauncherWatchdog
 from .streams.sequences import SharedSequences
-from .streams.subscriptions import ReplicationLauncherWatchdog
 from .turnaround import Turnaround
 
 #: A demotion terminates sessions whose transactions are still open after this many seconds.
@@ -160,7 +160,7 @@ class Replicator:
         )
         if not (keep_lease and schema.is_writable(connection)):
             self._demote(connection, end_writes=True)
-        subscriptions.publish(connection, setup.scope)
+        publications.publish(connection, setup.scope)
         access.grant_apply_privileges(connection)  # also covers tables and partitions that were created meanwhile
         for statement in build_mirror_trigger_sql(setup.scope):
             connection.execute(statement.encode())
@@ -170,7 +170,7 @@ class Replicator:
         self.continuity.bind(connection, setup)
         if setup.peer is not None:
             self._admit_peer(connection, setup.peer)
-            subscriptions.create_initial_slots(connection, setup.scope, setup.peer_id)
+            slots.create_initial_slots(connection, setup.scope, setup.peer_id)
         self._sequences = SharedSequences(connection, setup.scope)
         self.tables.needs_repair = False
         self.audit.resume(connection, setup)
@@ -227,7 +227,7 @@ class Replicator:
         self.commits.request(connection, False)
         self._stop_following(connection)
         subscriptions.drop_local_subscriptions(connection)
-        subscriptions.drop_all_slots(connection)
+        slots.drop_all_slots(connection)
         self._slot_guard.has_dropped = False
         access.revoke_peer_access(connection)
         self._peer_dsn = self._peer_here = ""
@@ -278,7 +278,7 @@ class Replicator:
                 archived_copies.archive_tables(
                     connection, [(SCHEMA, "quarantine")], archived_copies.make_timestamp(connection)
                 )
-            subscriptions.unpublish(connection)
+            publications.unpublish(connection)
             schema.remove(connection)
         self._close_promotion_connection()
         self.following.abandon()
@@ -526,8 +526,8 @@ class Replicator:
             self._stalled = self._stalls.observe(streams, boot_time_s())
         # Until this gateway replicates from its peer, its slots may hold writes that must be quarantined.
         if self._are_all_subscriptions_enabled(connection, streams) and not self.following.under_way():
-            subscriptions.replace_lost_slots(connection, setup.scope, setup.peer_id)
-            subscriptions.advance_slots(connection, setup.scope, setup.peer_id, passive_until)
+            slots.replace_lost_slots(connection, setup.scope, setup.peer_id)
+            slots.advance_slots(connection, setup.scope, setup.peer_id, passive_until)
             if self._peer_here:
                 self._flush_control.logins.reset_if_changed(self._stalls.stall)
                 self._flush_control.ensure_running()

@@ -19,7 +19,7 @@ from .postgres.names import PUBLICATIONS
 from .scope.scope import Scope, TableScope
 from .storage import schema
 from .storage.quarantine_store import build_slot_peek_query
-from .streams import subscriptions
+from .streams import publications, subscriptions
 from .streams.sequences import SharedSequences
 
 _NODE_ID: Final = "0" * 32
@@ -70,7 +70,7 @@ def _try_forming(connection: Connection) -> None:
     """Share a table, subscribe to this same server, take over, and write."""
     schema.install(connection, _NODE_ID, _NODE_ID)
     connection.execute(_TABLE)
-    subscriptions.publish(connection, _SCOPE)
+    publications.publish(connection, _SCOPE)
     write_fence.arm(connection, _SCOPE)
     info = connection.info
     itself = make_conninfo(host=info.host, port=info.port, dbname=info.dbname, user=info.user, password=info.password)

@@ -23,7 +23,7 @@ from .postgres.catalog import SharedTable, read_shared_tables
 from .postgres.connections import Connection, fetch_first_value, translate_errors
 from .postgres.names import FOLLOWS
 from .storage import migration_state, publication_checks
-from .streams import subscriptions
+from .streams import subscriptions, synced_tables
 
 log = logging.getLogger(__name__)
 #: The open transaction waits this many seconds for the handover, and then this many for the peer's promotion.
@@ -167,11 +167,11 @@ def _subscribe_uncommitted(own: Connection, peer: Connection, setup: ReplicatorC
     tables: list[SharedTable] = []
     for name in subscriptions.list_subscription_names(setup.scope):
         ours, theirs = (read_shared_tables(server, subscriptions.PUBLICATIONS_OF[name]) for server in (own, peer))
-        if ours.keys() != theirs.keys() or subscriptions.list_uncopied_tables(peer, ours.values()):
+        if ours.keys() != theirs.keys() or synced_tables.list_uncopied_tables(peer, ours.values()):
             return False
         tables += theirs.values()
     # The timeout frees the locks if this process freezes. The first applied commit flushes the subscriptions.
     own.execute("SET idle_in_transaction_session_timeout = '3s'; SET synchronous_commit = off; BEGIN")
     subscriptions.subscribe(own, conninfo, setup.scope, setup.node_id, enabled=False)
-    subscriptions.record_synced_tables(own, tables)
+    synced_tables.record_synced_tables(own, tables)
     return True

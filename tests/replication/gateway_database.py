@@ -13,8 +13,9 @@ from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.scope.scope import Scope, build_mirror_trigger_sql
 from flask_hsmx_cluster.replication.storage import schema
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import publications, subscriptions
 from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
+from flask_hsmx_cluster.replication.streams.slots import advance_slots, create_slots
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until
 
@@ -58,12 +59,12 @@ class GatewayDatabase:
         create_roles(self.connection, [])
         self.connection.execute("SET search_path = public")  # tests also write as the host's user
         schema.install(self.connection, self.node_id, self.peer_id)
-        subscriptions.publish(self.connection, self.scope)
+        publications.publish(self.connection, self.scope)
         for statement in build_mirror_trigger_sql(self.scope):
             self.connection.execute(statement.encode())
         if self._guarded:
             write_fence.arm(self.connection, self.scope)
-        subscriptions.create_slots(self.connection, self.scope, self.peer_id)
+        create_slots(self.connection, self.scope, self.peer_id)
         self.sequences = SharedSequences(self.connection, self.scope)
 
     def close(self) -> None:
@@ -85,7 +86,7 @@ class GatewayDatabase:
 
         :param role: the role that logs in.
         """
-        subscriptions.advance_slots(self.connection, self.scope, self.peer_id)
+        advance_slots(self.connection, self.scope, self.peer_id)
         if role != FOLLOWER:
             by_password = f"GRANT {BY_PASSWORD} TO {role}; ALTER ROLE {role} PASSWORD '{PASSWORD}'"
             active.connection.execute(by_password.encode())
@@ -114,7 +115,7 @@ class GatewayDatabase:
     def maintain_passive(self) -> None:
         """Do once what the agent does every second while this gateway is passive."""
         promotion.prepare_promotion_statements(self.promoter, self.sequences)
-        subscriptions.advance_slots(self.connection, self.scope, self.peer_id)
+        advance_slots(self.connection, self.scope, self.peer_id)
         subscriptions.read_subscription_states(self.connection)
 
     def wait_for(self, active: GatewayDatabase) -> None:

@@ -20,7 +20,8 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope, build_
 from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
 from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow, stream_rows
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import slots, subscriptions, synced_tables
+from flask_hsmx_cluster.replication.streams.publications import publish
 from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until
@@ -96,13 +97,13 @@ class TwoGateways:
             create_roles(own.connection, [])
             schema.install(own.connection, own.id, other.id)
             self.scope = scope = table_checks.restrict_scope_to_existing_tables(own.connection, declared)
-            subscriptions.publish(own.connection, scope)
+            publish(own.connection, scope)
             for statement in build_mirror_trigger_sql(scope):
                 own.connection.execute(statement.encode())
-            subscriptions.create_slots(own.connection, scope, other.id)
+            slots.create_slots(own.connection, scope, other.id)
         subscriptions.subscribe(self.b.connection, self.conninfo(self.a), scope, self.b.id)
         publications = sum(subscriptions.PUBLICATIONS_OF.values(), ())
-        subscriptions.record_synced_tables(
+        synced_tables.record_synced_tables(
             self.b.connection, read_shared_tables(self.a.connection, publications).values()
         )
 

@@ -13,7 +13,7 @@ from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, table_checks
 from flask_hsmx_cluster.replication.resync import follow
 from flask_hsmx_cluster.replication.scope.scope import Scope
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import publications, subscriptions
 from tests.support.waiting import wait_until
 
 from .conftest import BY_PASSWORD, OWNER, PASSWORD, Pair
@@ -69,7 +69,7 @@ class HostSchemaPair(TwoGateways):
         """Renew publications and write fences, as both agents do when their checks detect a migration."""
         for gateway in (self.a, self.b):
             self.scope = table_checks.restrict_scope_to_existing_tables(gateway.connection, declared)
-            subscriptions.publish(gateway.connection, self.scope)
+            publications.publish(gateway.connection, self.scope)
             write_fence.arm(gateway.connection, self.scope)
             access.grant_peer_privileges(gateway.connection)
 

@@ -29,7 +29,7 @@ from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope
 from flask_hsmx_cluster.replication.storage import migration_triggers
 from flask_hsmx_cluster.replication.storage.migration_config import RENEW_TIMEOUT_S, TICKET_SETTING
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import slots, subscriptions
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until
@@ -251,9 +251,7 @@ class MigratingPair:
 
     def _has_lost_slots(self) -> bool:
         connection = self.active.replicator.connection()
-        lost = subscriptions.is_slot_lost(
-            connection, subscriptions.get_slot_name("hsmx_cluster", self.passive.name * 32)
-        )
+        lost = slots.is_slot_lost(connection, subscriptions.get_slot_name("hsmx_cluster", self.passive.name * 32))
         if lost:  # as the passive gateway's flush control does within a second
             subscriptions.pause(self.passive.replicator.connection())
         return lost

@@ -25,7 +25,7 @@ from flask_hsmx_cluster.replication.prepare.requirements import survey_database
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import publications, subscriptions
 from flask_hsmx_cluster.replication.worker_api import StartChecks
 from tests.support.waiting import wait_until
 
@@ -163,7 +163,7 @@ def test_newly_shared_table_is_copied_and_its_later_changes_are_replicated(gatew
     gateways.a.execute("INSERT INTO bill VALUES (1, 10)")
     gateways.b.execute("INSERT INTO bill VALUES (9, 90)")
     for gateway in (gateways.a, gateways.b):
-        subscriptions.publish(gateway.connection, MORE)
+        publications.publish(gateway.connection, MORE)
     gateways.a.execute("INSERT INTO bill VALUES (2, 20)")
     done = checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
     assert done == ["Newly shared and being copied: bill"]
@@ -179,7 +179,7 @@ def test_gateway_that_leaves_the_cluster_during_a_database_check_keeps_its_rows(
 ) -> None:
     for gateway in (gateways.a, gateways.b):
         gateway.execute(BILL)
-        subscriptions.publish(gateway.connection, MORE)
+        publications.publish(gateway.connection, MORE)
     gateways.a.execute("INSERT INTO bill VALUES (1, 10)")
     checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
     wait_until(lambda: gateways.b.execute("SELECT id FROM bill") == [(1,)])
@@ -203,7 +203,7 @@ def test_unreplicated_rows_of_a_new_table_are_quarantined_on_rejoin(gateways: Tw
     a.execute("INSERT INTO bill VALUES (1, 10)")
     gateways.scope = MORE
     for gateway in (a, b):
-        subscriptions.publish(gateway.connection, MORE)
+        publications.publish(gateway.connection, MORE)
     a.execute("INSERT INTO bill VALUES (2, 20)")
     gateways.settle(a, b)
     fork = gateways.promote(b, a)
@@ -223,7 +223,7 @@ def test_table_that_only_the_peer_declares_as_shared_is_not_overwritten(gateways
     for gateway in (gateways.a, gateways.b):
         gateway.execute(BILL)
     gateways.b.execute("INSERT INTO bill VALUES (9, 90)")
-    subscriptions.publish(gateways.a.connection, MORE)
+    publications.publish(gateways.a.connection, MORE)
     assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, SCOPE) == []
     assert gateways.b.execute("SELECT id FROM bill") == [(9,)]
 
@@ -269,7 +269,7 @@ def parts(pair: Pair) -> Iterator[Gateway]:
     gateway.execute("CREATE TABLE part (id int, day date, PRIMARY KEY (id, day)) PARTITION BY RANGE (day)")
     gateway.execute("CREATE TABLE part_1 PARTITION OF part FOR VALUES FROM ('2026-01-01') TO ('2027-01-01')")
     schema.install(gateway.connection, gateway.id, "")
-    subscriptions.publish(gateway.connection, PARTS)
+    publications.publish(gateway.connection, PARTS)
     write_fence.arm(gateway.connection, PARTS)
     yield gateway
     gateway.connection.close()

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure,
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import slots, subscriptions
 from flask_hsmx_cluster.replication.worker_api import GetServerInfo
 from sample_app.lab.postgres import PostgresServer, binaries
 from tests.support.waiting import wait_until
@@ -317,7 +317,7 @@ def test_rows_missing_from_the_peers_restored_dump_are_quarantined(gateways: Mig
     gateways.a.sql("INSERT INTO voucher VALUES (4)")
     assert gateways.caught_up()
     restore_passive(gateways, older)
-    subscriptions.advance_slots(gateways.a.replicator.connection(), gateways.a.scope, gateways.b.setup.node_id)
+    slots.advance_slots(gateways.a.replicator.connection(), gateways.a.scope, gateways.b.setup.node_id)
     lose_active(gateways)
     assert ("insert", 4) in quarantine(gateways)
 

@@ -13,7 +13,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused
 from flask_hsmx_cluster.replication.prepare.table_checks import check_tables
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import publications, slots, subscriptions
 from tests.support.repeats import make_seed_params
 from tests.support.waiting import wait_until
 
@@ -65,7 +65,7 @@ def diverge_and_rejoin(gateways: HostSchemaPair, schema: Schema, old: Gateway, n
         write(old, schema)
     write(new, schema)
     if strategy == "compare":
-        subscriptions.drop_all_slots(old.connection)
+        slots.drop_all_slots(old.connection)
     with_local = [table for table in schema.tables if table.scope.local]
     for table in with_local if strategy != "resume" else ():
         old.execute(f"UPDATE {table.name} SET mine = tag")
@@ -105,7 +105,7 @@ def test_random_schemas_converge_on_both_gateways(pair: Pair, seed: int) -> None
         a = gateways.a
         b = gateways.b
         assert list(check_tables(a.connection, schema.scope.shared_table_names(), schema.scope)) == []
-        assert subscriptions.list_missing_setup_statements(a.connection, gateways.scope) == []
+        assert publications.list_missing_setup_statements(a.connection, gateways.scope) == []
         subscriptions.drop_local_subscriptions(b.connection)
         gateways.app(a, ";".join(schema.insert(table) for table in schema.tables * 9))
         gateways.first_copy(b, a)

@@ -26,7 +26,7 @@ from flask_hsmx_cluster.replication.scope.declare import read_sharing_declaratio
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.table_schema import Layout
 from flask_hsmx_cluster.replication.storage import schema
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import publications, subscriptions
 from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from tests.support.waiting import wait_until
 
@@ -100,7 +100,7 @@ def test_new_partition_is_fenced_and_replicated_immediately(host: Host, key: str
     with pytest.raises(errors.ReadOnlySqlTransaction):
         gateways.app(gateways.b, "DELETE FROM p2")
     assert not write_fence.list_unfenced_tables(gateways.b.connection, gateways.scope)
-    assert not subscriptions.list_missing_setup_statements(gateways.b.connection, gateways.scope)
+    assert not publications.list_missing_setup_statements(gateways.b.connection, gateways.scope)
 
 
 def test_migration_can_change_a_tables_key_and_write_rows_in_one_transaction(host: Host) -> None:
@@ -118,7 +118,7 @@ def test_migration_can_change_a_tables_key_and_write_rows_in_one_transaction(hos
         gateways.app(gateways.b, f"ALTER TABLE t {step}")
         gateways.app(gateways.a, f'ALTER TABLE IF EXISTS public."t" {step}; UPDATE t SET v = v + 1')
         gateways.arrives("SELECT v FROM t", [(number,)])
-        assert not subscriptions.list_missing_setup_statements(gateways.a.connection, gateways.scope)
+        assert not publications.list_missing_setup_statements(gateways.a.connection, gateways.scope)
     schema.remove(gateways.a.connection)
     assert gateways.a.execute("SELECT relreplident FROM pg_class WHERE relname IN ('t', 'rest')") == [("d",)] * 2
 

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.replication.checks import checks
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import publications
 from tests.support.waiting import wait_until
 
 from ..migrations import Migrations
@@ -128,7 +128,7 @@ def test_new_table_is_shared_once_both_gateways_have_it(gateways: TwoGateways, t
     migrations = Migrations(tmp_path, BILL)
     for gateway in (b, a):
         migrate(migrations, gateway)
-        subscriptions.publish(gateway.connection, WITH_BILL)
+        publications.publish(gateway.connection, WITH_BILL)
     a.execute("INSERT INTO bill VALUES (1, 10)")
     checks.subscribe_new_tables(b.connection, a.connection, WITH_BILL)
     a.execute("INSERT INTO bill VALUES (2, 20)")
@@ -143,7 +143,7 @@ def recreate_table(gateways: TwoGateways, tmp_path: Path) -> None:
     gateways.settle(a, b)
     migrations = Migrations(tmp_path, ROOM_ANEW)
     migrate(migrations, b)
-    subscriptions.publish(b.connection, SCOPE)
+    publications.publish(b.connection, SCOPE)
     checks.subscribe_new_tables(b.connection, a.connection, SCOPE)
     wait_until(lambda: b.execute("SELECT number FROM room") == [(1,)])
     migrate(migrations, a)
@@ -155,7 +155,7 @@ def test_unpublished_rows_of_a_recreated_table_are_copied(gateways: TwoGateways,
     recreate_table(gateways, tmp_path)
     a = gateways.a
     b = gateways.b
-    subscriptions.publish(a.connection, SCOPE)
+    publications.publish(a.connection, SCOPE)
     a.execute("INSERT INTO room VALUES ('north', 3)")
     gateways.settle(a, b)
     assert "copied again: room" in checks.resync_recreated_tables(b.connection, a.connection)[0]
@@ -172,7 +172,7 @@ def test_unpublished_rows_of_a_recreated_table_are_quarantined_after_a_failover(
     a = gateways.a
     b = gateways.b
     fork = gateways.promote(b, a)
-    subscriptions.publish(b.connection, SCOPE)
+    publications.publish(b.connection, SCOPE)
     gateways.rejoin(a, b, fork)
     assert [(row.table_name, row.key) for row in a.quarantine()] == [("room", {"building": "north", "number": "2"})]
     assert a.execute("SELECT number FROM room") == b.execute("SELECT number FROM room") == [(1,)]

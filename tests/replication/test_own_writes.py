@@ -9,7 +9,7 @@ import pytest
 from flask_hsmx_cluster.replication.failover import own_writes, promotion
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.storage import migration_state
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import slots, subscriptions
 from tests.support.waiting import wait_until
 
 from .conftest import Pair
@@ -81,7 +81,7 @@ def test_write_that_the_other_database_missed_is_found_each_time(gateways: Gatew
 def test_lost_slot_counts_as_holding_writes(gateways: Gateways) -> None:
     a, b = gateways
     take_over(b)
-    subscriptions.drop_all_slots(a.connection)
+    slots.drop_all_slots(a.connection)
     assert has_own_writes(a, b)
 
 

@@ -23,7 +23,7 @@ from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, veri
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import publication_checks, schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import publications
 from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from sample_app.lab.postgres import PostgresServer
 
@@ -193,7 +193,7 @@ def test_periodic_checks_plan_their_queries_as_the_table_owner_instead_of_superu
         CREATE INDEX ON sale ((id + spy('planner'))); INSERT INTO sale VALUES (1);
         CREATE TABLE hidden AS SELECT 1 AS id; ALTER TABLE hidden ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
         CREATE PUBLICATION reports FOR TABLE sale WHERE (id > 0)""")
-    subscriptions.publish(agent, Scope((TableScope("public", "sale", "shared"),)))
+    publications.publish(agent, Scope((TableScope("public", "sale", "shared"),)))
     spied = HostCodeLog(pair)
     assert list(publication_checks.check_foreign_publications(agent)) == []
     assert spied.kinds() == {"default", "planner"}
@@ -216,7 +216,7 @@ def test_view_replacing_a_sequence_is_read_with_the_owners_rights(database: Data
 def test_new_partition_does_not_get_a_host_trigger_that_imitates_the_write_fences_name(database: Database) -> None:
     database.app("CREATE TABLE usage (month int, mine int) PARTITION BY LIST (month)")
     scope = Scope((TableScope("public", "usage", "shared", columns=("month",)),))
-    subscriptions.publish(database.agent, scope)
+    publications.publish(database.agent, scope)
     write_fence.arm(database.agent, scope)
     database.app("""
         CREATE DOMAIN part AS int CHECK (public.spy('element', VALUE) > 0);
@@ -236,7 +236,7 @@ def test_the_apply_role_gets_no_right_that_the_owner_lacks(database: Database) -
         CREATE TABLE tariff (id int);
         CREATE FUNCTION valid(int) RETURNS boolean LANGUAGE sql AS 'SELECT true -- tariff, salary, elevated()';
         ALTER TABLE t ADD CHECK (valid(id))""")
-    subscriptions.publish(database.agent, Scope((TableScope("public", "t", "shared"),)))
+    publications.publish(database.agent, Scope((TableScope("public", "t", "shared"),)))
     rights = """SELECT has_table_privilege(%(role)s, 'public.tariff', 'SELECT'),
         has_table_privilege(%(role)s, 'public.salary', 'SELECT'),
         has_function_privilege(%(role)s, 'public.elevated()', 'EXECUTE')"""

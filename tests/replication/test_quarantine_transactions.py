@@ -14,7 +14,7 @@ from flask_hsmx_cluster.replication.quarantine import bulk, source, worker_api
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import RETENTION_DAYS
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import slots
 
 from ..support.waiting import within
 from .conftest import OWNER, Pair
@@ -227,7 +227,7 @@ def test_reapply_conflicts_if_both_gateways_raised_a_balance_and_the_slot_was_lo
 ) -> None:
     def lose_slots(two: HostSchemaPair) -> None:
         for name in without_slots:
-            subscriptions.drop_all_slots(getattr(two, name).connection)
+            slots.drop_all_slots(getattr(two, name).connection)
 
     two, quarantine = split([TOP_UP, "UPDATE room SET cents = 5 WHERE id = 2"], [TOP_UP, TOP_UP], lose_slots)
     state = quarantine.do("reapply")
@@ -238,7 +238,7 @@ def test_reapply_conflicts_if_both_gateways_raised_a_balance_and_the_slot_was_lo
 @pytest.mark.thorough
 def test_rows_with_cyclic_foreign_keys_quarantined_by_a_comparison_can_be_reapplied(split: Split) -> None:
     cycle = "WITH made AS (INSERT INTO booking VALUES ('B', 'Ann')) INSERT INTO guest VALUES ('Ann', 'B')"
-    two, quarantine = split([cycle], [], lambda two: subscriptions.drop_all_slots(two.a.connection))
+    two, quarantine = split([cycle], [], lambda two: slots.drop_all_slots(two.a.connection))
     assert quarantine.do("reapply")["done"] == 3  # including the row in the journal table
     assert two.b.execute("TABLE guest") == [("Ann", "B")]
 

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import quarantine_store
 from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
 from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import subscriptions, synced_tables
 from flask_hsmx_cluster.replication.streams.subscriptions import get_slot_name
 
 from .conftest import Pair
@@ -221,7 +221,7 @@ def test_changes_that_were_replaced_before_a_promotion_stay_in_quarantine(
 ) -> None:
     fork = diverge(gateways, "INSERT INTO voucher VALUES (101, 'sold'); INSERT INTO log VALUES (500, 'sold')")
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
-        patch.setattr(subscriptions, "record_synced_tables", power_fails)  # between the two streams
+        patch.setattr(synced_tables, "record_synced_tables", power_fails)  # between the two streams
         gateways.rejoin(gateways.a, gateways.b, fork)
     gateways.rejoin(gateways.b, gateways.a, gateways.promote(gateways.a, gateways.b))
     assert {row.table_name: row.state for row in gateways.a.quarantine()} == {"voucher": "kept", "log": "reapplied"}

@@ -11,7 +11,7 @@ from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.stored_tables import list_still_shared
 from flask_hsmx_cluster.replication.prepare import requirements, table_checks
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import publications
 
 from .conftest import Pair
 from .hosted import HostSchemaPair
@@ -65,7 +65,7 @@ def test_formerly_shared_table_stays_shared_only_with_the_same_peer(pair: Pair) 
         connection = gateways.b.connection
         assert list_still_shared(connection, declared, gateways.b.id, "c" * 32) == []
         assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]
-        subscriptions.unpublish(connection)
+        publications.unpublish(connection)
         assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]
         write_fence.disarm(connection)
         assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == []

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, SUBSCRIP
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import long_values, publication_checks, schema
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import publications, slots, subscriptions
 from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from tests.support.waiting import wait_until
 
@@ -163,9 +163,9 @@ def test_row_updated_to_match_the_row_filter_is_replicated_with_its_toasted_valu
 )
 def test_trigger_that_replicates_toasted_values_is_restored(gateways: HostSchemaPair, statement: str) -> None:
     gateways.a.execute(statement)
-    assert len(subscriptions.list_missing_setup_statements(gateways.a.connection, gateways.scope)) == 1
+    assert len(publications.list_missing_setup_statements(gateways.a.connection, gateways.scope)) == 1
     gateways.renew(SCOPE)
-    assert subscriptions.list_missing_setup_statements(gateways.a.connection, gateways.scope) == []
+    assert publications.list_missing_setup_statements(gateways.a.connection, gateways.scope) == []
 
 
 def test_leftover_trigger_for_toasted_values_does_not_block_updates(gateways: HostSchemaPair) -> None:
@@ -237,8 +237,8 @@ def test_a_slot_that_was_dropped_is_not_silently_created_again(gateways: HostSch
     stop_streams(gateways)
     drop_slot(gateways.a, gateways.b)
     gateways.a.execute("UPDATE hsmx_cluster.node SET joined_system = '1'")
-    subscriptions.create_initial_slots(gateways.a.connection, gateways.scope, gateways.b.id)
-    assert subscriptions.is_slot_lost(gateways.a.connection, subscriptions.get_slot_name(SUBSCRIPTION, gateways.b.id))
+    slots.create_initial_slots(gateways.a.connection, gateways.scope, gateways.b.id)
+    assert slots.is_slot_lost(gateways.a.connection, subscriptions.get_slot_name(SUBSCRIPTION, gateways.b.id))
 
 
 # -- the cluster's publications and subscriptions --------------------------------------------------------------------
@@ -306,12 +306,10 @@ def test_slots_are_dropped_if_publications_were_recreated_except_by_an_older_ver
         connection.execute(schema._FUNCTIONS)
     with monkeypatch.context() as older:
         older.setattr(publication_checks, "record_publications", lambda _connection: None)
-        subscriptions.publish(connection, gateways.scope)
+        publications.publish(connection, gateways.scope)
     schema.install(connection, gateways.a.id, gateways.b.id)
-    subscriptions.publish(connection, gateways.scope)
-    assert (
-        subscriptions.is_slot_lost(connection, subscriptions.get_slot_name(SUBSCRIPTION, gateways.b.id)) != downgraded
-    )
+    publications.publish(connection, gateways.scope)
+    assert slots.is_slot_lost(connection, subscriptions.get_slot_name(SUBSCRIPTION, gateways.b.id)) != downgraded
 
 
 def test_altered_publication_is_still_detected_after_a_migration(gateways: HostSchemaPair) -> None:

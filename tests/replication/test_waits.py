@@ -11,7 +11,7 @@ import pytest
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import slots
 from tests.support.waiting import wait_until
 
 from .gateway_database import boot_time_s
@@ -128,7 +128,7 @@ def term_was_promoted_before(gateways: MigratingPair) -> None:
 
 
 def fetch_without_a_slot_is_interrupted(gateways: MigratingPair) -> None:
-    subscriptions.drop_all_slots(gateways.a.replicator.connection())
+    slots.drop_all_slots(gateways.a.replicator.connection())
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(RowReplacement, "apply", Mock(side_effect=DatabaseFailure("The cable is pulled.")))
         begin_fetch(gateways)

@@ -17,7 +17,8 @@ from flask_hsmx_cluster.replication.postgres.pgoutput import lsn_to_int
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, ReplicationSource
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
-from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams import publications, subscriptions
+from flask_hsmx_cluster.replication.streams.slots import create_slots, drop_all_slots
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from flask_hsmx_cluster.replication.worker_api import GetForkPoint, LeaveCluster, StandBy
 from tests.support.waiting import wait_until
@@ -108,7 +109,7 @@ def test_gateway_whose_node_identity_was_recreated_joins_as_a_new_member(
         setup = ReplicatorConfig(b.server.dsn, node_id, peer, SCOPE)
         if interrupted:
             with monkeypatch.context() as patch, pytest.raises(DatabaseFailure):
-                patch.setattr(subscriptions, "publish", power_fails)
+                patch.setattr(publications, "publish", power_fails)
                 replicator.configure(setup, keep_lease=False)
         replicator.configure(setup, keep_lease=False)
         assert b.connection.execute("SELECT joined_system FROM hsmx_cluster.node").fetchone() == (joined,)
@@ -172,10 +173,10 @@ def test_slot_of_a_departed_peer_is_dropped_despite_reconnects(pair: Pair) -> No
         connection.execute("SELECT pg_reload_conf()")
     for _ in range(5):
         b.follow(a)
-        subscriptions.drop_all_slots(a.connection)
+        drop_all_slots(a.connection)
         assert slots(a) == []
         subscriptions.drop_local_subscriptions(b.connection)
-        subscriptions.create_slots(a.connection, SCOPE, a.peer_id)
+        create_slots(a.connection, SCOPE, a.peer_id)
     a.close()
     b.close()
 

@@ -42,7 +42,7 @@ from ..resync.verify import ComparedDatabases
 from ..scope.scope import Scope
 from ..scope.table_schema import compare_layouts
 from ..storage import archived_copies, migration_state
-from ..streams import subscriptions
+from ..streams import subscriptions, synced_tables
 from ..task import BackgroundTask
 from .repair import repair_redefined_tables
 
@@ -144,7 +144,7 @@ def resync_recreated_tables(connection: Connection, peer: Connection) -> list[st
     """
     if not all(stream.enabled for stream in subscriptions.read_subscription_states(connection)):
         return []  # a rejoin is running or pending
-    names = subscriptions.mark_recreated_tables(connection, read_shared_tables(peer, PUBLICATIONS).values())
+    names = synced_tables.mark_recreated_tables(connection, read_shared_tables(peer, PUBLICATIONS).values())
     return (
         [Sentence("Recreated on the active gateway and copied again: %(tables)s", tables=", ".join(names))]
         if names
@@ -179,7 +179,7 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
                     sql.Identifier(stream.name)
                 )
             )
-            subscriptions.record_synced_tables(connection, new)
+            synced_tables.record_synced_tables(connection, new)
         done.append(
             Sentence("Newly shared and being copied: %(tables)s", tables=", ".join(table.name for table in new))
         )

@@ -23,7 +23,7 @@ from ..postgres.names import PUBLICATIONS
 from ..prepare import table_checks
 from ..scope.scope import MIRROR_TRIGGER, Scope
 from ..storage import event_triggers
-from ..streams import subscriptions
+from ..streams import publications
 
 log = logging.getLogger(__name__)
 #: Seconds between inspections while the digest stays the same. It does not cover functions, or tables of patterns.
@@ -106,7 +106,7 @@ def find_damage(connection: Connection, declared: Scope, scope: Scope) -> Iterat
         yield "the check at commit"
     if any(event_triggers.list_repairs(connection)):
         yield "the event triggers"
-    if subscriptions.list_missing_setup_statements(connection, present):
+    if publications.list_missing_setup_statements(connection, present):
         yield "the tables' keys, functions or sequences"
     if fetch_first_value(connection, _MIRRORS, MIRROR_TRIGGER) < sum(bool(each.mirrored) for each in present.shared()):
         yield "the triggers of mirrored columns"

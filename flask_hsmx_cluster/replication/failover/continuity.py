@@ -33,7 +33,7 @@ from ..postgres import identity, owner_rights
 from ..postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value, nonblocking_transaction
 from ..prepare import row_counts, table_checks
 from ..storage import schema
-from ..streams import subscriptions
+from ..streams import slots, subscriptions
 from ..streams.sequences import SharedSequences
 from . import commit_mode, timelines, write_fence
 from .condition import CENSUS_FILE, RESTORED, UNPROVEN, DatabaseCondition
@@ -302,7 +302,7 @@ def _adopt_replaced_database(connection: Connection, setup: ReplicatorConfig, ce
         connection.execute(_VOID_POSITIONS)
         connection.execute(_SET_JOINED, (condition.value if setup.peer else None,))
     subscriptions.drop_local_subscriptions(connection)
-    subscriptions.drop_all_slots(connection)
+    slots.drop_all_slots(connection)
 
 
 def _assess_database_condition(

@@ -14,7 +14,7 @@ from ..postgres.names import SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..postgres.pgoutput import AnyMessage, Begin, Change, Decoder, MalformedMessage, Origin, Truncate, lsn_to_int
 from ..storage import migration_state
 from ..storage.migration_config import MIGRATED
-from ..streams import subscriptions
+from ..streams import slots, subscriptions
 from ..worker_api import CopyState
 from . import promotion, timelines
 
@@ -119,7 +119,7 @@ def _search_slot(connection: Connection, stream: str, slot: str, start: str, end
     publications = subscriptions.PUBLICATIONS_OF[stream]
     if not any(schema != SCHEMA for schema, _name in read_shared_tables(connection, publications)):
         return False
-    if subscriptions.is_slot_lost(connection, slot):
+    if slots.is_slot_lost(connection, slot):
         return True
     # A copy may be consumed, and can be read while the slot is in use.
     connection.execute("SELECT pg_copy_logical_replication_slot(%s, %s, true)", (slot, _COPY))

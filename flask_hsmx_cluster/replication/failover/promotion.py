@@ -16,7 +16,7 @@ from ..postgres.connections import Connection, DatabaseFailure, fetch_first_valu
 from ..postgres.names import FOLLOWING, NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK, TURNAROUND
 from ..scope.scope import Scope
 from ..storage.schema import PROMOTION_LOCK, is_writable
-from ..streams import subscriptions
+from ..streams import slots, subscriptions, synced_tables
 from ..streams.sequences import SharedSequences
 from . import commit_mode, write_fence
 from .commit_probe import COMMIT_PROBE
@@ -178,9 +178,9 @@ def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bo
             if fetch_first_value(connection, "SELECT pg_current_wal_flush_lsn() <= %s::pg_lsn", own_lsn):
                 # The promotion was not flushed, and slots cannot advance past the flushed position.
                 connection.execute("SELECT pg_logical_emit_message(true, 'hsmx_cluster', 'settled')")
-            subscriptions.advance_slots(connection, scope, peer_id, upto=own_lsn)
+            slots.advance_slots(connection, scope, peer_id, upto=own_lsn)
         if subscriptions.read_subscription_states(connection):
-            subscriptions.forget_unsynced_tables(connection)
+            synced_tables.forget_unsynced_tables(connection)
         subscriptions.drop_local_subscriptions(connection)
         return True
 

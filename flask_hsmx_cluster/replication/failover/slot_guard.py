@@ -18,7 +18,7 @@ from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError, Finding
 from ..postgres.connections import Connection
 from ..postgres.server_shell import has_less_free_space
-from ..streams import subscriptions
+from ..streams.slots import drop_slot
 
 log = logging.getLogger(__name__)
 #: A slot is given up if less than this many bytes are free, and it keeps more than is free.
@@ -53,7 +53,7 @@ class SlotGuard:
         if names := [name for name, kept in slots if has_less_free_space(connection, min(kept, RESERVE_BYTES))]:
             log.warning("The database's disk is filling up. Dropping the replication slots %s", ", ".join(names))
             for name in names:
-                subscriptions.drop_slot(connection, name)
+                drop_slot(connection, name)
             threading.Thread(target=self._free_wal, name="checkpoint", daemon=True).start()
         self.has_dropped = bool(names) or (self.has_dropped and not has_all_slots)
         return [_DROPPED] if self.has_dropped else []

@@ -37,7 +37,8 @@ from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_TIMEOUT_S, SESSION_
 from ..storage.migration_state import MigrationState
 from ..storage.migration_triggers import SESSION_LOCK
 from ..storage.quarantine_store import Slot, Source, quarantine_writes
-from ..streams import subscriptions
+from ..streams import subscriptions, synced_tables
+from ..streams.slots import drop_all_slots, is_slot_lost
 from ..worker_api import ConfirmWrites, WriteConfirmation
 from . import set_aside, worker_api
 from .api import Outcome
@@ -190,7 +191,7 @@ class Migrator:
         self.load(own)
         promotion.terminate_sessions(own, _READERS)
         if request.mode == "in_place":
-            subscriptions.drop_all_slots(own)
+            drop_all_slots(own)
 
     def _quarantine_unreplicated_rows(self, own: Connection, fork: PeerDivergencePoint) -> bool:
         """Stop replicating, and quarantine the unreplicated rows before the migration changes them.
@@ -199,7 +200,7 @@ class Migrator:
         """
         setup = self._replicator.setup
         with self._open_peer() as peer:
-            unreplicated = [name for name in subscriptions.list_never_shared_tables(own, peer) if _has_rows(own, name)]
+            unreplicated = [name for name in synced_tables.list_never_shared_tables(own, peer) if _has_rows(own, name)]
         if unreplicated:
             with own.transaction():
                 archived_copies.archive_tables(own, unreplicated, archived_copies.make_timestamp(own))
@@ -217,7 +218,7 @@ class Migrator:
             )
             for name in subscriptions.list_subscription_names(setup.scope)
         ]
-        usable = [slot for slot in slots if not subscriptions.is_slot_lost(own, slot.name)]
+        usable = [slot for slot in slots if not is_slot_lost(own, slot.name)]
         quarantine_writes(own, Source(setup.node_id, fork["term"]), usable)
         return usable == slots
 
@@ -300,7 +301,7 @@ class Migrator:
         except RequestRefused:
             self.resume(cut_off=False)
             raise
-        subscriptions.record_replicated_tables(own)
+        synced_tables.record_replicated_tables(own)
         self.renew_pause()
 
     def _require_peer_caught_up(self) -> None:
@@ -329,7 +330,7 @@ class Migrator:
         if self._pause_deadline < math.inf:
             own = self._replicator.connection()
             if cut_off:
-                subscriptions.drop_all_slots(own)
+                drop_all_slots(own)
             own.execute(_RESUME)
             self.load(own)
 
@@ -368,7 +369,7 @@ class Migrator:
             redefined = repair.list_redefined_tables(ComparedDatabases(peer, own, setup.scope, setup.node_id))
         return [
             *migration_state.check_skipped_steps(own, setup.name),
-            *map(checks.build_uncopied_tables_finding, sorted(subscriptions.list_uncopied_tables(own, shared))),
+            *map(checks.build_uncopied_tables_finding, sorted(synced_tables.list_uncopied_tables(own, shared))),
             *(_build_uncompared_table_finding(str(each.comparison.table)) for each in redefined),
         ]
 

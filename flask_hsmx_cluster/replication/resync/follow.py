@@ -35,7 +35,7 @@ from ..postgres.names import PUBLICATIONS, SCHEMA, SUBSCRIPTION
 from ..postgres.row_sql import SharedRowsSql
 from ..scope.scope import Scope
 from ..storage import archived_copies, migration_state
-from ..streams import subscriptions
+from ..streams import slots, subscriptions, synced_tables
 from ..task import BackgroundTask, Fields, describe_failure
 from . import rejoin
 from .initial_copy import InitialCopy
@@ -79,17 +79,17 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: CopyOrRe
     ours = list(describe_local_copies_of_peer_tables(own, tables).values())
     subscriptions.drop_local_subscriptions(own)
     # The slots would retain the whole copy as if it were local changes.
-    subscriptions.drop_all_slots(own)
+    slots.drop_all_slots(own)
     # Subscribe first, so that an unreachable peer is noticed before any data is touched.
     subscriptions.subscribe(own, gateways.conninfo, scope, gateways.own_id, enabled=False)
     progress["step"] = Sentence("Archiving this gateway's own data")
-    subscriptions.grant_select_to_apply_role(own, (table.oid for table in ours))
+    synced_tables.grant_select_to_apply_role(own, (table.oid for table in ours))
     _archive_tables(own, tables)
     timelines.record_wal_position_on_peer(own, peer)  # the peer's record may refer to a former database
     progress["step"] = Sentence("Waiting for open transactions on the active gateway")
     try:
         for name in streams:  # the copy includes everything that the slots hold so far
-            subscriptions.recreate_slot(peer, subscriptions.get_slot_name(name, gateways.own_id))
+            slots.recreate_slot(peer, subscriptions.get_slot_name(name, gateways.own_id))
         with export_snapshot(
             gateways, f"{subscriptions.get_slot_name(SUBSCRIPTION, gateways.own_id)}_copy", OPEN_TRANSACTION_TIMEOUT_S
         ) as peer_snapshot:
@@ -108,7 +108,7 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: CopyOrRe
             Sentence("End the transaction or wait for it to finish. The copy then restarts automatically."),
         ) from None
     progress["left_s"] = None
-    subscriptions.create_slots(own, scope, gateways.peer_id)
+    slots.create_slots(own, scope, gateways.peer_id)
     for name in streams:
         subscriptions.advance_origin(own, name, peer_snapshot.position)
     with own.transaction():
@@ -117,7 +117,7 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: CopyOrRe
         migration_state.clear_local_change_tracking(own)
         for connection in (own, peer):
             migration_state.clear_migrated_flag(connection)
-        subscriptions.record_synced_tables(own, tables)
+        synced_tables.record_synced_tables(own, tables)
         for name in streams:
             subscriptions.alter(own, name, "ENABLE")
 

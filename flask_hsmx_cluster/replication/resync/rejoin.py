@@ -70,7 +70,7 @@ from ..storage.quarantine_store import (
 )
 from ..storage.resync_report import report_resync
 from ..storage.schema import is_writable
-from ..streams import subscriptions
+from ..streams import slots, subscriptions, synced_tables
 from .row_resync import KeyUse, RowReplacement
 
 Strategy = Literal["resume", "replace", "compare"]
@@ -200,12 +200,12 @@ class _Rejoin:
         lost_here = [
             branch
             for branch in self._branches
-            if subscriptions.is_slot_lost(self._own, branch.own_slot) or left_there & {branch.subscription, _EVERYTHING}
+            if slots.is_slot_lost(self._own, branch.own_slot) or left_there & {branch.subscription, _EVERYTHING}
         ]
         lost_there = [
             branch
             for branch in self._branches
-            if subscriptions.is_slot_lost(self._peer, branch.peer_slot) or branch.subscription in left_here
+            if slots.is_slot_lost(self._peer, branch.peer_slot) or branch.subscription in left_here
         ]
         back = self._are_wal_positions_invalid() or _EVERYTHING in left_here
         unknown = self._branches if back else lost_here
@@ -273,7 +273,7 @@ class _Rejoin:
 
         No slot contains the rows written to those tables before they were published.
         """
-        unsure = subscriptions.list_never_synced_tables(self._own, self._peer, tables)
+        unsure = synced_tables.list_never_synced_tables(self._own, self._peer, tables)
         if unsure:
             self._reasons.append(
                 Sentence(
@@ -334,8 +334,8 @@ class _Rejoin:
 
     def _quarantine_own_writes(self, branches: Sequence[_DivergedStream]) -> None:
         self._progress(Sentence("Looking for changes that never reached the other gateway"))
-        slots = [Slot(branch.own_slot, branch.publications, branch.fork_lsn, self._own_lsn) for branch in branches]
-        self._kept += quarantine_writes(self._own, self._source, slots)
+        own_slots = [Slot(branch.own_slot, branch.publications, branch.fork_lsn, self._own_lsn) for branch in branches]
+        self._kept += quarantine_writes(self._own, self._source, own_slots)
 
     def _subscribe(self) -> None:
         """Create the subscriptions in the disabled state, or update their connection string if they already exist."""
@@ -352,7 +352,7 @@ class _Rejoin:
         ours = set(tables) | set(read_shared_tables(self._own, branch.publications))
         unsure = frozenset[Name]()
         if self._was_passive:  # the tables contain no local writes
-            subscriptions.mark_recreated_tables(self._own, tables.values())
+            synced_tables.mark_recreated_tables(self._own, tables.values())
         elif not self._only_migrated:
             unsure = self._list_never_synced_tables(tables.values())
         dirty = {
@@ -388,7 +388,7 @@ class _Rejoin:
                 strategy = "resume"  # the apply worker keeps retrying, and its alarm reports the cause
         if strategy == "resume":
             subscriptions.advance_origin(self._own, branch.subscription, self._find_start_position(branch))
-        subscriptions.record_synced_tables(self._own, tables.values())
+        synced_tables.record_synced_tables(self._own, tables.values())
         subscriptions.alter(self._own, branch.subscription, "ENABLE")
         return strategy
 
@@ -409,7 +409,7 @@ class _Rejoin:
 
     def _recreate_peer_slot(self, branch: _DivergedStream) -> None:
         try:
-            subscriptions.recreate_slot(self._peer, branch.peer_slot)
+            slots.recreate_slot(self._peer, branch.peer_slot)
         except psycopg.errors.DiskFull:
             if is_writable(self._peer):
                 raise
@@ -497,7 +497,7 @@ class _Rejoin:
         ):
             self._own.execute("SET LOCAL synchronous_commit = local")
             self._own.execute("SET LOCAL work_mem = '64MB'")
-            subscriptions.grant_select_to_apply_role(
+            synced_tables.grant_select_to_apply_role(
                 self._own, (table.oid for table in describe_local_copies_of_peer_tables(self._own, tables).values())
             )
             replacement = RowReplacement(owners, self._peer, tables)
@@ -621,7 +621,7 @@ class _Rejoin:
                 "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s",
                 (branch.own_slot,),
             )
-        subscriptions.create_slots(self._own, self._scope, self._gateways.peer_id)
+        slots.create_slots(self._own, self._scope, self._gateways.peer_id)
 
 
 def _list_keys_of_created_rows(changes: ChangeKeyResolver, messages: Iterable[bytes]) -> Iterator[tuple[Name, Values]]:

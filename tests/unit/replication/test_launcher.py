@@ -8,13 +8,13 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure
-from flask_hsmx_cluster.replication.streams.subscriptions import (
+from flask_hsmx_cluster.replication.streams.launcher import (
     LAUNCHER_RESTART_DELAY_S,
     LAUNCHER_TIMEOUT_S,
     SHARED_START_TIMES_VERSION,
     ReplicationLauncherWatchdog,
-    SubscriptionState,
 )
+from flask_hsmx_cluster.replication.streams.subscriptions import SubscriptionState
 
 
 class Server:

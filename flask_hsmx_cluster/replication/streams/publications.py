@@ -1,0 +1,105 @@
+"""The publications, which say what tables, columns and rows this database sends."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+
+from psycopg import sql
+
+from ...core.i18n.sentence import Sentence
+from ..postgres import replica_identity, search_path
+from ..postgres.connections import Connection, table, translate_errors
+from ..postgres.names import PUBLICATION, PUBLICATION_BULK, PUBLICATION_ROWS, PUBLICATIONS, PUBLISHED, SCHEMA
+from ..postgres.row_sql import join_identifiers
+from ..prepare import table_checks
+from ..scope.scope import Scope, TableScope
+from ..storage import event_triggers, long_values, publication_checks
+from ..storage.schema import grant_read_to_owners
+from ..storage.schema import read_peer_id as recorded_peer_id
+from .sequences import SharedSequences
+from .slots import drop_slot
+from .subscriptions import PUBLICATIONS_OF, get_slot_name
+
+log = logging.getLogger(__name__)
+_ALL = "insert, update, delete, truncate"
+_WITHOUT_TRUNCATE = "insert, update, delete"
+
+
+def publish(connection: Connection, scope: Scope) -> None:
+    """Recreate the publications of the shared tables.
+
+    If somebody has altered a publication, its slot is dropped too, because the slot has missed rows.
+
+    :raises DatabaseFailure: a table is missing.
+    """
+    shared = list(scope.shared())
+    whole = [entry for entry in shared if entry.kind == "shared" and not entry.rows]
+    some = [entry for entry in shared if entry.kind == "shared" and entry.rows]
+    bulk = [entry for entry in shared if entry.kind == "bulk"]
+    ours = [sql.Composed([table(SCHEMA, name)]) for name in PUBLISHED]
+    with translate_errors(Sentence("The shared tables cannot be published")), connection.transaction():
+        for statement in list_missing_setup_statements(connection, scope):
+            connection.execute(statement)
+        publication_checks.record_publications_with_missed_rows(connection)
+        # A row written while the publications are missing would block the slot permanently.
+        unpublish(connection)
+        _create_publication(connection, PUBLICATION, [*map(_published_tables_sql, whole), *ours], _ALL)
+        _create_publication(connection, PUBLICATION_ROWS, [*map(_published_tables_sql, some)], _WITHOUT_TRUNCATE)
+        _create_publication(connection, PUBLICATION_BULK, [*map(_published_tables_sql, bulk)], _ALL)
+        publication_checks.record_publications(connection)
+        event_triggers.record_local_columns(connection, scope)
+        grant_read_to_owners(connection)
+    _drop_slots_of_altered_publications(connection)
+
+
+def _drop_slots_of_altered_publications(connection: Connection) -> None:
+    """Drop the slots of publications that were altered. The missing slots make the peer resync."""
+    with translate_errors(Sentence("A replication slot cannot be dropped")):
+        if not (gaps := publication_checks.find_publications_with_missed_rows(connection)):
+            return
+        log.warning("These publications had been changed, and were restored: %s", ", ".join(sorted(gaps)))
+        for subscription, publications in PUBLICATIONS_OF.items():
+            if set(publications) & set(gaps):
+                drop_slot(connection, get_slot_name(subscription, recorded_peer_id(connection)))
+        publication_checks.clear_missed_row_records(connection)
+
+
+def list_missing_setup_statements(connection: Connection, scope: Scope) -> list[sql.Composed]:
+    """Return the SQL statements that must still run before the shared tables can be replicated."""
+    tables = [table for table in table_checks.describe_existing_shared_tables(connection, scope) if table.logged]
+    return [
+        *replica_identity.build_replica_identity_fixes(connection, tables),
+        *search_path.build_set_search_path_statements(connection, tables),
+        *long_values.build_trigger_statements(connection, tables),
+        *SharedSequences(connection, scope).changes(connection, tables),
+    ]
+
+
+def _create_publication(connection: Connection, name: str, parts: Sequence[sql.Composed], publish: str) -> None:
+    statement = sql.SQL("CREATE PUBLICATION {} {} {} WITH (publish = {}, publish_via_partition_root = true)").format(
+        sql.Identifier(name),
+        sql.SQL("FOR TABLE" if parts else ""),
+        sql.SQL(", ").join(parts),
+        sql.Literal(publish),
+    )
+    connection.execute(statement)
+
+
+def _published_tables_sql(scope: TableScope) -> sql.Composed:
+    columns = sql.SQL(" ({})").format(join_identifiers(scope.columns))
+    return sql.Composed(
+        [
+            sql.SQL("ONLY "),  # ONLY excludes inheriting tables, which are declared separately
+            table(scope.schema, scope.table),
+            columns if scope.columns else sql.SQL(""),
+            # The row filter comes from the host's developer, who can run any SQL in this database anyway.
+            sql.SQL(f" WHERE ({scope.rows})" if scope.rows else ""),
+        ]
+    )
+
+
+def unpublish(connection: Connection) -> None:
+    """Drop our publications."""
+    for name in PUBLICATIONS:
+        connection.execute(sql.SQL("DROP PUBLICATION IF EXISTS {}").format(sql.Identifier(name)))
