@@ -27,10 +27,11 @@ from .checks.table_watch import TableWatch
 from .checks.verify_task import ComparisonTask
 from .config import PeerDatabase, ReplicatorConfig, parse_config
 from .failover import commit_mode, own_writes, promotion, timelines, write_fence
+from .failover.apply_flush import ApplyFlushController
 from .failover.commit_control import CommitControl
-from .failover.commit_mode import ApplyFlushController, FollowerMonitor
 from .failover.condition import FINDINGS, DatabaseCondition
 from .failover.continuity import DatabaseReplacementDetector
+from .failover.follower_monitor import FollowerMonitor
 from .failover.slot_guard import SlotGuard
 from .migration import set_aside
 from .migration.migrator import Migrator

@@ -13,7 +13,7 @@ from ..core.i18n.sentence import Sentence
 from ..errors import Finding
 from .checks.stream_monitor import StreamMonitor
 from .config import ReplicatorConfig
-from .failover import commit_mode, promotion, timelines, write_fence
+from .failover import commit_mode, follower_monitor, promotion, timelines, write_fence
 from .postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
 from .postgres.names import PUBLICATIONS
 from .scope.scope import Scope, TableScope
@@ -46,7 +46,7 @@ def try_server(connection: Connection) -> Iterator[Finding]:
                 promotion.read_applied_positions(connection)
                 promotion.prepare_handover_statements(connection)
                 commit_mode.read_standby_names(connection)
-                commit_mode.follower(connection, "")
+                follower_monitor.follower(connection, "")
                 StreamMonitor().poll(connection, ReplicatorConfig("", _NODE_ID, None, _SCOPE), writable=True)
     except DatabaseFailure as error:
         yield Finding(

@@ -14,7 +14,7 @@ from ..core.rpc.request import Reply, Request
 from ..core.rpc.worker import AgentSocket, Answer, WorkerDispatcher, open_agent_sockets
 from ..core.rpc.worker_api import CommitEvent, Demote, Promote, RenewWriteLease, StopWrites
 from ..errors import ClusterError, RequestRefused
-from .failover.commit_mode import NO_FOLLOWER
+from .failover.follower_monitor import NO_FOLLOWER
 from .postgres.connections import DatabaseFailure, translate_errors
 from .prepare.inspection import DatabaseInspector
 from .replicator import Replicator

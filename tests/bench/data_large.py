@@ -18,7 +18,7 @@ from functools import partial
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication.failover import commit_mode
+from flask_hsmx_cluster.replication.failover import follower_monitor
 from flask_hsmx_cluster.replication.postgres.connections import Gateways, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -171,7 +171,7 @@ def _forming() -> Iterator[Run]:
             began = time.monotonic()
             _first_copy(a, b)
             ours_s = time.monotonic() - began
-            wait_until(lambda: commit_mode.follower(a.connection, a.slot)["streaming"])
+            wait_until(lambda: follower_monitor.follower(a.connection, a.slot)["streaming"])
             subscriptions.drop_local_subscriptions(b.connection)
             return {"forming_10m_ratio": ours_s / theirs_s, "forming_10m": ours_s}
 

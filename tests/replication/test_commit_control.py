@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication.failover import commit_control, commit_mode
+from flask_hsmx_cluster.replication.failover import commit_control, commit_mode, follower_monitor
 from flask_hsmx_cluster.replication.failover.commit_control import CommitControl
 from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
@@ -50,7 +50,7 @@ class CommitTestPair:
 
     def stop_following(self) -> None:
         self.passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-        wait_until(lambda: not commit_mode.follower(self.active.connection, self.active.slot)["streaming"])
+        wait_until(lambda: not follower_monitor.follower(self.active.connection, self.active.slot)["streaming"])
 
 
 class BackgroundCommit(threading.Thread):

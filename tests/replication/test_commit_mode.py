@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.failover import commit_mode, promotion
-from flask_hsmx_cluster.replication.failover.commit_mode import ApplyFlushController
+from flask_hsmx_cluster.replication.failover import apply_flush, commit_mode, promotion
+from flask_hsmx_cluster.replication.failover.apply_flush import ApplyFlushController
 from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
@@ -75,7 +75,7 @@ def test_passive_gateway_is_notified_when_the_peers_commits_become_synchronous(
 ) -> None:
     """Without the notification, an asynchronous pair would have to poll twenty times a second."""
     a, b = gateways
-    monkeypatch.setattr(commit_mode, "SLOW_POLL_INTERVAL_S", 3600.0)
+    monkeypatch.setattr(apply_flush, "SLOW_POLL_INTERVAL_S", 3600.0)
     build_flush_control(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
     a.enable_synchronous_commits()

@@ -11,7 +11,7 @@ from psycopg import errors
 
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import promotion, write_fence
-from flask_hsmx_cluster.replication.failover.commit_mode import ApplyFlushController
+from flask_hsmx_cluster.replication.failover.apply_flush import ApplyFlushController
 from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator

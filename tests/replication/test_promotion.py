@@ -10,7 +10,7 @@ from functools import partial
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication.failover import commit_mode, promotion, write_fence
+from flask_hsmx_cluster.replication.failover import apply_flush, commit_mode, promotion, write_fence
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.names import FOLLOWING, SUBSCRIPTION
 from flask_hsmx_cluster.replication.streams import subscriptions
@@ -72,7 +72,7 @@ def test_subscription_is_changed_while_another_session_changes_it(
     disable = partial(b.promote, 2) if change == "promote" else partial(subscriptions.pause, b.connection)
     with connect(b.server.dsn) as other, ThreadPoolExecutor(1) as pool:
         with other.transaction():
-            commit_mode.set_apply_flushing(other, True)
+            apply_flush.set_apply_flushing(other, True)
             disabled = pool.submit(disable)
             wait_until(lambda: other.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchone())
         disabled.result()

@@ -10,7 +10,7 @@ import pytest
 
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import timelines
-from flask_hsmx_cluster.replication.failover.commit_mode import ApplyFlushController
+from flask_hsmx_cluster.replication.failover.apply_flush import ApplyFlushController
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.failover.timelines import detect_reverted_publisher
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value

@@ -4,7 +4,7 @@ The agent renews the lease (:mod:`..storage.schema`) together with the addresses
 The guard is a trigger on every shared table and on each of its partitions (an INSERT into a partition passes no
 trigger of its parent). Apply workers write in the replica role, which fires no such trigger.
 
-The guard also throttles writers while the peer lags (:mod:`.commit_mode`), and admits seeding that changes nothing
+The guard also throttles writers while the peer lags (:mod:`.throttle`), and admits seeding that changes nothing
 (:mod:`..storage.seeding`).
 """
 

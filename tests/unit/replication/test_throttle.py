@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.replication.failover.commit_mode import (
+from flask_hsmx_cluster.replication.failover.throttle import (
     CATCH_UP_TARGET_S,
     MAX_DELAY_MS,
     THROTTLE_TIMEOUT_S,
