@@ -18,7 +18,7 @@ from ..core.values import write
 from ..errors import Finding, RequestRefused
 from . import worker_api
 from .api import Comparison, CopyOrResyncStatus, DatabaseReport
-from .checks import checks
+from .checks import schema_comparison
 from .checks.audit import ServerAudit
 from .checks.checks import CheckTask
 from .checks.stream_monitor import StreamMonitor
@@ -299,7 +299,9 @@ class Replicator:
 
     def _require_fit_to_follow(self, connection: Connection, peer: Connection) -> None:
         self._require_read_only(connection)  # a promotion ends only the sessions that are open when it begins
-        checks.require_compatible_schema(connection, peer, self.setup.scope, self.setup.name, self.setup.peer_name)
+        schema_comparison.require_compatible_schema(
+            connection, peer, self.setup.scope, self.setup.name, self.setup.peer_name
+        )
 
     @property
     def setup(self) -> ReplicatorConfig:

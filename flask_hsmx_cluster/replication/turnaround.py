@@ -17,7 +17,7 @@ import psycopg
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s, wait_until
 from ..errors import ClusterError
-from .checks.checks import require_compatible_schema
+from .checks.schema_comparison import require_compatible_schema
 from .config import ReplicatorConfig
 from .postgres.catalog import SharedTable, read_shared_tables
 from .postgres.connections import Connection, fetch_first_value, translate_errors

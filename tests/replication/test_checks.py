@@ -13,7 +13,7 @@ import pytest
 
 from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication.checks import checks, table_watch
+from flask_hsmx_cluster.replication.checks import checks, retained_wal, schema_comparison, table_watch
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch, read_published_tables
@@ -23,6 +23,7 @@ from flask_hsmx_cluster.replication.prepare.preflight import DatabasePreflightRe
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.prepare.requirements import survey_database
 from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.streams import publications, subscriptions
@@ -44,11 +45,15 @@ def gateways(pair: Pair) -> Iterator[TwoGateways]:
 
 def compare_gateways(gateways: TwoGateways) -> list[Finding]:
     """Compare the schema of the passive gateway ``b`` with that of the active gateway ``a``."""
-    return checks.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "gw-b", "gw-a")
+    return schema_comparison.compare_schemas(
+        gateways.b.connection, gateways.a.connection, gateways.scope, "gw-b", "gw-a"
+    )
 
 
 def require_same(gateways: TwoGateways) -> None:
-    checks.require_compatible_schema(gateways.b.connection, gateways.a.connection, gateways.scope, "gw-b", "gw-a")
+    schema_comparison.require_compatible_schema(
+        gateways.b.connection, gateways.a.connection, gateways.scope, "gw-b", "gw-a"
+    )
 
 
 def run_checks(gateway: Gateway, scope: Scope, declared: Scope | None = None) -> checks.CheckReport:
@@ -75,7 +80,7 @@ def test_read_only_role_can_compare_schemas(gateways: TwoGateways) -> None:
     gateways.a.execute("CREATE ROLE compares LOGIN")
     try:
         with connect(f"{gateways.a.server.dsn} user=compares") as peer:
-            assert checks.compare_schemas(gateways.b.connection, peer, SCOPE, "gw-b", "gw-a") == []
+            assert schema_comparison.compare_schemas(gateways.b.connection, peer, SCOPE, "gw-b", "gw-a") == []
     finally:
         gateways.a.execute("DROP ROLE compares")
 
@@ -165,13 +170,13 @@ def test_newly_shared_table_is_copied_and_its_later_changes_are_replicated(gatew
     for gateway in (gateways.a, gateways.b):
         publications.publish(gateway.connection, MORE)
     gateways.a.execute("INSERT INTO bill VALUES (2, 20)")
-    done = checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
+    done = new_tables.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
     assert done == ["Newly shared and being copied: bill"]
     gateways.a.execute("INSERT INTO bill VALUES (3, 30)")
     wait_until(lambda: gateways.b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,), (3,)])
     (kept,) = gateways.b.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'hsmx_cluster_aside'")
     assert gateways.b.execute(f'SELECT * FROM hsmx_cluster_aside."{kept[0]}"') == [(9, 90)]
-    assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE) == []
+    assert new_tables.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE) == []
 
 
 def test_gateway_that_leaves_the_cluster_during_a_database_check_keeps_its_rows(
@@ -181,7 +186,7 @@ def test_gateway_that_leaves_the_cluster_during_a_database_check_keeps_its_rows(
         gateway.execute(BILL)
         publications.publish(gateway.connection, MORE)
     gateways.a.execute("INSERT INTO bill VALUES (1, 10)")
-    checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
+    new_tables.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
     wait_until(lambda: gateways.b.execute("SELECT id FROM bill") == [(1,)])
     subscribed = subscriptions.read_subscribed_tables
 
@@ -190,7 +195,7 @@ def test_gateway_that_leaves_the_cluster_during_a_database_check_keeps_its_rows(
         return subscribed(*arguments)
 
     monkeypatch.setattr(subscriptions, "read_subscribed_tables", after_leaving)
-    assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE) == []
+    assert new_tables.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE) == []
     assert gateways.b.execute("SELECT id FROM bill") == [(1,)]
 
 
@@ -224,7 +229,7 @@ def test_table_that_only_the_peer_declares_as_shared_is_not_overwritten(gateways
         gateway.execute(BILL)
     gateways.b.execute("INSERT INTO bill VALUES (9, 90)")
     publications.publish(gateways.a.connection, MORE)
-    assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, SCOPE) == []
+    assert new_tables.subscribe_new_tables(gateways.b.connection, gateways.a.connection, SCOPE) == []
     assert gateways.b.execute("SELECT id FROM bill") == [(9,)]
 
 
@@ -304,20 +309,20 @@ def test_check_asks_to_republish_after_a_dropped_primary_key_and_reports_unknown
 
 def test_retained_wal_raises_a_finding_long_before_its_limit() -> None:
     max_bytes = 4096 * MB
-    assert checks.build_wal_finding("reserved", max_bytes, max_bytes, "gw-a") is None
-    assert checks.build_wal_finding("extended", int(max_bytes * 0.61), max_bytes, "gw-a") is None
-    warning = checks.build_wal_finding("extended", int(max_bytes * 0.55), max_bytes, "gw-a")
+    assert retained_wal.build_wal_finding("reserved", max_bytes, max_bytes, "gw-a") is None
+    assert retained_wal.build_wal_finding("extended", int(max_bytes * 0.61), max_bytes, "gw-a") is None
+    warning = retained_wal.build_wal_finding("extended", int(max_bytes * 0.55), max_bytes, "gw-a")
     assert warning is not None
     assert not warning.blocking
     assert "gw-a" in warning.text
-    critical = checks.build_wal_finding("extended", int(max_bytes * 0.1), max_bytes, "gw-a")
+    critical = retained_wal.build_wal_finding("extended", int(max_bytes * 0.1), max_bytes, "gw-a")
     assert critical is not None
     assert critical.blocking
-    lost = checks.build_wal_finding("lost", None, max_bytes, "gw-a")
+    lost = retained_wal.build_wal_finding("lost", None, max_bytes, "gw-a")
     assert lost is not None
     assert lost.key == "wal_kept"
     assert lost.blocking
-    assert checks.build_wal_finding("extended", None, -MB, "gw-a") is None, "no bound"
+    assert retained_wal.build_wal_finding("extended", None, -MB, "gw-a") is None, "no bound"
 
 
 def test_check_measures_the_wal_retained_for_the_peer(gateways: TwoGateways) -> None:

@@ -14,7 +14,7 @@ from flask import Flask
 from psycopg import errors
 
 from flask_hsmx_cluster import HSMXCluster, Shared
-from flask_hsmx_cluster.replication.checks import checks
+from flask_hsmx_cluster.replication.checks import checks, schema_comparison
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import commit_mode, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
@@ -22,6 +22,7 @@ from flask_hsmx_cluster.replication.postgres.connections import find_apply_remed
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import table_checks
 from flask_hsmx_cluster.replication.prepare.table_checks import check_for_undeclared_data, check_tables
+from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.table_schema import Layout
@@ -157,9 +158,11 @@ def test_keyless_table_is_recopied_after_a_column_mismatch(host: Host, column: s
     gateways.app(gateways.a, "DELETE FROM t WHERE id = 1")
     # The commit is not confirmed.
     wait_until(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 0)
-    assert checks.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a")[0].blocking
+    assert schema_comparison.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a")[
+        0
+    ].blocking
     gateways.app(gateways.a, f"ALTER TABLE t ADD v {column}")
-    assert checks.resync_recreated_tables(gateways.b.connection, gateways.a.connection)
+    assert new_tables.resync_recreated_tables(gateways.b.connection, gateways.a.connection)
     gateways.rejoin(gateways.b, gateways.a, NO_FORK)
     assert gateways.b.execute("TABLE t") == gateways.a.execute("TABLE t")
 
@@ -177,7 +180,7 @@ def test_a_table_without_a_key_is_added_to_a_running_pair(host: Host) -> None:
     gateways = host()
     gateways.migrate("CREATE TABLE tag (a int, b json)")
     gateways.renew(shared("t", "tag"))
-    checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
+    new_tables.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
     gateways.app(gateways.a, "INSERT INTO tag VALUES (1, '1'); UPDATE tag SET a = 2; INSERT INTO t DEFAULT VALUES")
     gateways.arrives("SELECT a, id FROM tag, t", [(2, 1)])
 
@@ -341,7 +344,7 @@ def test_new_table_is_copied_despite_restrictive_postgresql_settings_of_the_host
     gateways.app(gateways.a, "INSERT INTO new SELECT generate_series(1, 100000)")
     gateways.migrate("ALTER DATABASE hsmx SET statement_timeout = '5ms'")
     gateways.renew(shared("t", "new"))
-    checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
+    new_tables.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
     gateways.arrives("SELECT count(*) FROM new", [(100000,)])
 
 
@@ -431,7 +434,7 @@ def test_failed_copy_of_a_new_table_is_reported(host: Host) -> None:
     gateways.app(gateways.a, "INSERT INTO bill VALUES (1)")
     gateways.app(gateways.b, "ALTER TABLE bill ADD CHECK (id > 1)")
     gateways.renew(shared("t", "bill"))
-    checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
+    new_tables.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
     wait_until(lambda: "bill_id_check" in checks.read_last_worker_error(gateways.b.connection))
     report = checks.check_database(
         gateways.b.connection, ReplicatorConfig("", "", None, gateways.scope), gateways.scope, None
@@ -541,7 +544,9 @@ def test_constraint_compares_equal_after_dump_and_restore(host: Host) -> None:
     gateways = host("CREATE TABLE t (v varchar(9) PRIMARY KEY CONSTRAINT c CHECK (v IN ('x', 'it''s')))")
     ((dumped,),) = gateways.b.execute("SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = 'c'")
     gateways.app(gateways.b, f"ALTER TABLE t DROP CONSTRAINT c, ADD {dumped}")
-    assert checks.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a") == []
+    assert (
+        schema_comparison.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a") == []
+    )
 
 
 def test_schema_comparison_covers_enum_labels_and_long_constraints(host: Host) -> None:
@@ -549,7 +554,9 @@ def test_schema_comparison_covers_enum_labels_and_long_constraints(host: Host) -
         f"CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (v mood[], w text CHECK (w <> E'\\n{'x' * 3000}'))"
     )
     gateways.app(gateways.a, "ALTER TYPE mood ADD VALUE 'sold'")
-    (finding,) = checks.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a")
+    (finding,) = schema_comparison.compare_schemas(
+        gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a"
+    )
     assert finding.blocking
     assert "'sold'" in finding.text
     (layout,) = table_checks.read_layouts_by_declared_name(gateways.a.connection, gateways.scope).values()

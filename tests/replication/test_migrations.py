@@ -12,9 +12,10 @@ import pytest
 import sqlalchemy.exc
 
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication.checks import checks
+from flask_hsmx_cluster.replication.checks import checks, schema_comparison
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.streams import publications
 from tests.support.waiting import wait_until
@@ -49,7 +50,7 @@ def migrate(migrations: Migrations, gateway: Gateway, revision: str = "head") ->
 
 
 def compare_schemas(gateways: TwoGateways) -> list[Finding]:
-    return checks.compare_schemas(gateways.b.connection, gateways.a.connection, SCOPE, "gw-b", "gw-a")
+    return schema_comparison.compare_schemas(gateways.b.connection, gateways.a.connection, SCOPE, "gw-b", "gw-a")
 
 
 def codes(gateway: Gateway) -> list[str]:
@@ -130,7 +131,7 @@ def test_new_table_is_shared_once_both_gateways_have_it(gateways: TwoGateways, t
         migrate(migrations, gateway)
         publications.publish(gateway.connection, WITH_BILL)
     a.execute("INSERT INTO bill VALUES (1, 10)")
-    checks.subscribe_new_tables(b.connection, a.connection, WITH_BILL)
+    new_tables.subscribe_new_tables(b.connection, a.connection, WITH_BILL)
     a.execute("INSERT INTO bill VALUES (2, 20)")
     wait_until(lambda: b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,)])
 
@@ -144,7 +145,7 @@ def recreate_table(gateways: TwoGateways, tmp_path: Path) -> None:
     migrations = Migrations(tmp_path, ROOM_ANEW)
     migrate(migrations, b)
     publications.publish(b.connection, SCOPE)
-    checks.subscribe_new_tables(b.connection, a.connection, SCOPE)
+    new_tables.subscribe_new_tables(b.connection, a.connection, SCOPE)
     wait_until(lambda: b.execute("SELECT number FROM room") == [(1,)])
     migrate(migrations, a)
     a.execute("INSERT INTO room VALUES ('north', 2)")
@@ -158,11 +159,11 @@ def test_unpublished_rows_of_a_recreated_table_are_copied(gateways: TwoGateways,
     publications.publish(a.connection, SCOPE)
     a.execute("INSERT INTO room VALUES ('north', 3)")
     gateways.settle(a, b)
-    assert "copied again: room" in checks.resync_recreated_tables(b.connection, a.connection)[0]
+    assert "copied again: room" in new_tables.resync_recreated_tables(b.connection, a.connection)[0]
     gateways.rejoin(b, a, DivergencePoint(1, "0/0", "0/0"))
     assert b.execute("SELECT number FROM room ORDER BY 1") == [(1,), (2,), (3,)]
     assert b.quarantine() == ()
-    assert checks.resync_recreated_tables(b.connection, a.connection) == []
+    assert new_tables.resync_recreated_tables(b.connection, a.connection) == []
 
 
 def test_unpublished_rows_of_a_recreated_table_are_quarantined_after_a_failover(

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from psycopg import errors, sql
 
-from flask_hsmx_cluster.replication.checks import checks, repair
+from flask_hsmx_cluster.replication.checks import repair
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.postgres import copy_in, owner_rights
@@ -18,6 +18,7 @@ from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE
 from flask_hsmx_cluster.replication.prepare import access, row_counts
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.prepare.table_checks import check_tables
+from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.resync.rejoin import rejoin
 from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, verify
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -94,7 +95,7 @@ def test_newly_shared_table_is_archived_and_emptied_with_its_owners_rights(pair:
         gateways.renew(SCOPE)
         spied.kinds()
         with connect(gateways.conninfo(gateways.a)) as peer:
-            assert checks.subscribe_new_tables(gateways.b.connection, peer, gateways.scope)
+            assert new_tables.subscribe_new_tables(gateways.b.connection, peer, gateways.scope)
         assert spied.kinds() >= {"planner", "trigger", "deferred"}
 
 
@@ -104,7 +105,7 @@ def test_a_table_that_hides_its_rows_from_its_owner_is_copied_again_after_a_migr
                 ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"""
     with closing(HostSchemaPair(pair, tables, Scope((TableScope("public", "t", "shared"),)))) as gateways:
         gateways.migrate("ALTER TABLE t ADD v float8 DEFAULT random()")
-        assert checks.resync_recreated_tables(gateways.b.connection, gateways.a.connection)
+        assert new_tables.resync_recreated_tables(gateways.b.connection, gateways.a.connection)
         gateways.rejoin(gateways.b, gateways.a, DivergencePoint(2, "0/0", "0/0"))
         assert gateways.b.execute("TABLE t") == gateways.a.execute("TABLE t")
 

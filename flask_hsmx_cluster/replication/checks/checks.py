@@ -1,6 +1,7 @@
 """Periodic checks of the shared tables, for example after a migration.
 
-Findings become alarms: a blocking one is critical.
+Findings become alarms: a blocking one is critical. If the schemas fit, the passive gateway then fetches the rows of
+new and changed tables (:mod:`..resync.new_tables`, :mod:`.repair`).
 """
 
 from __future__ import annotations
@@ -8,24 +9,15 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
-from psycopg import sql
-
-from ...core.i18n.sentence import Sentence, join_sentences
+from ...core.i18n.sentence import Sentence
 from ...core.logs import FailureLog
 from ...errors import ClusterError, Finding, blocking_first
 from ..api import CheckResult
 from ..config import ReplicatorConfig
-from ..postgres import disk_space, owner_rights
-from ..postgres.catalog import (
-    Name,
-    SchemaMismatch,
-    SharedTable,
-    describe_local_copies_of_peer_tables,
-    read_published_tables,
-    read_shared_tables,
-)
+from ..postgres import disk_space
+from ..postgres.catalog import Name
 from ..postgres.connections import (
     Connection,
     connect,
@@ -34,30 +26,21 @@ from ..postgres.connections import (
     find_last_apply_error,
     translate_errors,
 )
-from ..postgres.names import PUBLICATIONS, SCHEMA
-from ..postgres.row_sql import SharedRowsSql
-from ..prepare import access, table_checks
 from ..prepare.table_checks import check_tables
+from ..resync.new_tables import resync_recreated_tables, subscribe_new_tables
 from ..resync.verify import ComparedDatabases
 from ..scope.scope import Scope
-from ..scope.table_schema import compare_layouts
-from ..storage import archived_copies, migration_state
-from ..streams import subscriptions, synced_tables
+from ..storage import migration_state
+from ..streams import subscriptions
 from ..task import BackgroundTask
 from .repair import repair_redefined_tables
+from .retained_wal import check_retained_wal
+from .schema_comparison import compare_schemas
 
-#: Warning and alarm thresholds, as fractions of the maximum WAL that is retained for an absent peer.
-WAL_WARNING_FRACTION = 0.4
-WAL_CRITICAL_FRACTION = 0.8
 #: Maximum number of findings in one report. If many tables have the same problem, a few examples suffice.
 MAX_FINDINGS = 60
 #: How much of the server's log is searched for a worker's last error, in bytes.
 MAX_LOG_BYTES = 64 * 1024
-_SLOTS = b"""
-SELECT coalesce(wal_status, ''), safe_wal_size,
-       (SELECT setting::bigint * 1024 * 1024 FROM pg_settings WHERE name = 'max_slot_wal_keep_size')
-FROM pg_replication_slots WHERE slot_name = ANY(%s)
-"""
 log = logging.getLogger(__name__)
 
 
@@ -88,7 +71,7 @@ def check_database(
         result.findings += check_tables(connection, declared.shared_table_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
         result.findings += _check_uncopied_tables(connection)
-        result.findings += _check_retained_wal(connection, setup)
+        result.findings += check_retained_wal(connection, setup)
         result.findings += disk_space.check_free_space(fetch_first_value(connection, "SHOW data_directory"))
     # During a pending migration the comparison is skipped, because another alarm already gives the remedy.
     if peer is not None and not migration_state.is_pending(connection, peer):
@@ -102,108 +85,6 @@ def check_database(
             )
     result.findings = blocking_first(result.findings)  # the first finding of each kind becomes the alarm
     return result
-
-
-# The schema --------------------------------------------------------------------------------------------------------
-
-
-def compare_schemas(connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str) -> list[Finding]:
-    """On the passive gateway, return how its shared tables differ from those of the active gateway.
-
-    :param peer: a connection to the active gateway's database.
-    """
-    with translate_errors(Sentence("The tables of the two gateways cannot be compared")):
-        sent = read_published_tables(peer, PUBLICATIONS, scope)
-        declared = {(table.schema, table.table): table for table in table_checks.build_table_specs(scope)}
-        local_tables = [declared.get((table.schema, table.table), replace(table, columns=None)) for table in sent]
-        return compare_layouts(
-            table_checks.read_layouts(peer, sent), table_checks.read_layouts(connection, local_tables), peer_name, name
-        )
-
-
-def require_compatible_schema(
-    connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str
-) -> None:
-    """Check that this gateway can store the active gateway's rows, before replication starts.
-
-    :raises SchemaMismatch: the rows cannot be stored. The error gives the reason and the remedy.
-    """
-    migration_state.require_same_revision(connection, peer, name, peer_name)
-    blocking = [finding for finding in compare_schemas(connection, peer, scope, name, peer_name) if finding.blocking]
-    if blocking:
-        more = Sentence("Similar findings: %(n)s.", n=len(blocking) - 1) if len(blocking) > 1 else ""
-        raise SchemaMismatch(join_sentences([blocking[0].text, more]), blocking[0].remedy)
-
-
-def resync_recreated_tables(connection: Connection, peer: Connection) -> list[str]:
-    """Mark the tables that the active gateway has recreated under the same name, so that a resync copies them.
-
-    :func:`subscribe_new_tables` must not run meanwhile, or both would copy the rows of a new table.
-
-    :return: descriptions of the actions taken.
-    """
-    if not all(stream.enabled for stream in subscriptions.read_subscription_states(connection)):
-        return []  # a rejoin is running or pending
-    names = synced_tables.mark_recreated_tables(connection, read_shared_tables(peer, PUBLICATIONS).values())
-    return (
-        [Sentence("Recreated on the active gateway and copied again: %(tables)s", tables=", ".join(names))]
-        if names
-        else []
-    )
-
-
-def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope) -> list[str]:
-    """Subscribe to newly shared tables, which PostgreSQL ignores until the subscription is refreshed.
-
-    Their local rows are archived first, as in the initial copy.
-
-    :return: descriptions of the actions taken.
-    """
-    done: list[str] = []
-    for stream in subscriptions.read_subscription_states(connection):
-        subscribed = subscriptions.read_subscribed_tables(connection, stream.name)
-        sent = read_shared_tables(peer, subscriptions.PUBLICATIONS_OF[stream.name])
-        new = [table for name, table in sent.items() if name not in subscribed]
-        if not stream.enabled or not new or not all(_is_table_shared(scope, table) for table in new):
-            continue
-        if not any(
-            still.name == stream.name and still.enabled for still in subscriptions.read_subscription_states(connection)
-        ):
-            continue  # this gateway is leaving: every table looks new to a subscription that was dropped
-        with translate_errors(Sentence("Replication of newly shared tables cannot be started")):
-            for table in describe_local_copies_of_peer_tables(connection, new).values():
-                archive_and_clear_table(connection, table)
-            access.grant_apply_privileges(connection)
-            connection.execute(
-                sql.SQL("ALTER SUBSCRIPTION {} REFRESH PUBLICATION WITH (copy_data = true)").format(
-                    sql.Identifier(stream.name)
-                )
-            )
-            synced_tables.record_synced_tables(connection, new)
-        done.append(
-            Sentence("Newly shared and being copied: %(tables)s", tables=", ".join(table.name for table in new))
-        )
-    return done
-
-
-def _is_table_shared(scope: Scope, wanted: SharedTable) -> bool:
-    if wanted.schema == SCHEMA:
-        return True  # a newer version of this extension publishes an additional table
-    table_scope = scope.find(wanted.schema, wanted.name)
-    return table_scope is not None and table_scope.kind != "local"
-
-
-def archive_and_clear_table(connection: Connection, table: SharedTable) -> None:
-    """Delete a table's shared rows, if it has any. The name of its archived copy begins with the transaction's time."""
-    rows = SharedRowsSql(table)
-    with owner_rights.transaction(connection, as_replica=True) as owners:
-        owner = owners.of(table.oid)
-        if not owner.execute(sql.SQL("{} LIMIT 1").format(rows.select(()))):
-            return
-        archived_copies.archive_tables(
-            connection, [(table.schema, table.name)], archived_copies.make_timestamp(connection)
-        )
-        owner.execute(sql.SQL("DELETE FROM {} WHERE {}").format(table.only, rows.condition))
 
 
 def _check_uncopied_tables(connection: Connection) -> Iterator[Finding]:
@@ -223,59 +104,6 @@ def build_uncopied_tables_finding(name: Name) -> Finding:
         Sentence("Wait for the copy to finish. If it fails, another alarm shows the reason."),
         blocking=False,
     )
-
-
-# Disk space --------------------------------------------------------------------------------------------------------
-
-
-def _check_retained_wal(connection: Connection, setup: ReplicatorConfig) -> Iterator[Finding]:
-    """Check whether the WAL retained for the peer is near its limit."""
-    names = [
-        subscriptions.get_slot_name(name, setup.peer_id) for name in subscriptions.list_subscription_names(setup.scope)
-    ]
-    for status, left, max_bytes in connection.execute(_SLOTS, (names,)).fetchall() if setup.peer_id else ():
-        if finding := build_wal_finding(status, left, max_bytes, setup.peer_name):
-            yield finding
-            return
-
-
-def build_wal_finding(status: str, left: int | None, max_bytes: int, peer_name: str) -> Finding | None:
-    """Return the finding about the WAL retained for the peer, if any.
-
-    :param left: how many more bytes of WAL may be written, or None if there is no limit.
-    :param max_bytes: the value of ``max_slot_wal_keep_size``, in bytes.
-    """
-    if status == "lost":
-        return Finding(
-            "wal_kept",
-            Sentence("The changes kept for %(peer_name)s exceeded the limit and were dropped.", peer_name=peer_name),
-            Sentence(
-                "Bring %(peer_name)s back online. Its tables are then compared and resynced automatically.",
-                peer_name=peer_name,
-            ),
-        )
-    if left is None or max_bytes <= 0:
-        return None
-    used = 1 - max(0, left) / max_bytes
-    if used < WAL_WARNING_FRACTION:
-        return None
-    return Finding(
-        "wal_kept",
-        Sentence(
-            "The changes kept for %(peer_name)s use %(used)s of the limit of %(mb)s MB.",
-            peer_name=peer_name,
-            used=f"{used:.0%}",
-            mb=max_bytes // 10**6,
-        ),
-        Sentence(
-            "Bring %(peer_name)s back online soon. Beyond the limit (max_slot_wal_keep_size) it needs a full resync.",
-            peer_name=peer_name,
-        ),
-        blocking=used >= WAL_CRITICAL_FRACTION,
-    )
-
-
-# Why a worker ended --------------------------------------------------------------------------------------------------
 
 
 def read_last_worker_error(connection: Connection) -> str:

@@ -15,13 +15,13 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ...errors import RequestRefused
-from ..checks.checks import archive_and_clear_table
 from ..postgres import owner_rights
 from ..postgres.catalog import SharedTable, TableSpec, describe_tables
 from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.row_sql import SharedRowsSql, join_identifiers, join_with_commas
 from ..postgres.server_shell import has_less_free_space
 from ..prepare import table_checks
+from ..resync.new_tables import archive_and_clear_table
 from ..scope.scope import Scope
 from ..storage.archived_copies import ASIDE, make_timestamp
 
