@@ -18,6 +18,7 @@ from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync import rejoin as rejoin_module
 from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
+from flask_hsmx_cluster.replication.resync.stream_resync import StreamResync
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import quarantine_store
 from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
@@ -159,7 +160,7 @@ CRASHES: list[tuple[object, str]] = [
     (RowReplacement, "fetch"),
     (RowReplacement, "store_base_rows"),
     (RowReplacement, "apply"),
-    (rejoin_module._Rejoin, "_replace"),
+    (StreamResync, "_replace"),
     (rejoin_module._Rejoin, "_resync_stream"),
     (rejoin_module._Rejoin, "_reset_own_slots"),
 ]

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure,
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.resync import rejoin
+from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
 from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.support.waiting import wait_until
 
@@ -141,7 +141,7 @@ def test_database_reverted_to_an_older_state_forces_a_full_data_comparison(
     assert not any(stream.enabled for stream in subscriptions.read_subscription_states(gateways.b.connection))
 
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
-        patch.setattr(rejoin.RowReplacement, "apply", power_fails)
+        patch.setattr(RowReplacement, "apply", power_fails)
         gateways.rejoin(gateways.b, gateways.a, fork)
     gateways.a.execute("SELECT pg_switch_wal()")  # from now on the WAL position alone does not reveal the rollback
     gateways.a.execute("INSERT INTO log VALUES (2, 'new')")
@@ -296,7 +296,7 @@ def test_comparison_interrupted_by_a_failover_is_repeated(
         revert_passive(gateways)
         timelines.record_start_lsn(gateways.b.connection)
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
-        patch.setattr(rejoin.RowReplacement, "apply", power_fails)
+        patch.setattr(RowReplacement, "apply", power_fails)
         gateways.rejoin(gateways.b, gateways.a, gateways.promote(gateways.a, gateways.b))
     fork = gateways.promote(gateways.b, gateways.a)
     assert set(gateways.rejoin(gateways.a, gateways.b, fork)["ways"].values()) == {"compare"}
