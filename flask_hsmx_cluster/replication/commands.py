@@ -62,7 +62,7 @@ def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) 
                         "longer run, use `flask cluster database unprepare --force`.",
                     )
                 with closing(Replicator()) as replicator:
-                    replicator.leave_cluster(LeaveCluster(dsn=dsn, node_id=node_id))
+                    replicator.installer.leave_cluster(LeaveCluster(dsn=dsn, node_id=node_id))
             done = unprepare_server(connection)
     credentials.unlink(missing_ok=True)
     return done

@@ -41,9 +41,7 @@ class ReplicatorDispatcher(WorkerDispatcher):
     """
 
     def __init__(self, replicator: Replicator) -> None:
-        super().__init__(
-            replicator, DatabaseInspector(), replicator.migrator, replicator.quarantine, replicator.applying
-        )
+        super().__init__(*replicator.handlers, DatabaseInspector())
         self.active = threading.Event()
 
     def answer(self, message: dict[str, Any]) -> ReplyWithElectionTerm:
@@ -92,20 +90,20 @@ class ReplicationWorker:
     def _serve(self, agent: AgentSocket) -> None:
         while (message := agent.read()) is not None:
             agent.write(self._dispatcher.answer(message))
-            if self._replicator.continuity.replaced:
+            if self._replicator.databases.continuity.replaced:
                 log.warning("The database has been replaced. The replicator starts again")
                 break
         os._exit(0)
 
     def _run_commit_mode_control(self) -> None:
         try:
-            self._replicator.commits.run(self._report_test_commit)
+            self._replicator.role.commits.run(self._report_test_commit)
         except Exception:
             log.exception("The commit mode is no longer checked")
             os._exit(1)  # the agent starts another replicator
 
     def _report_test_commit(self, waited: bool) -> None:
-        if self._replicator.setup.commit_events:
+        if self._replicator.databases.setup.commit_events:
             self._fast.write(CommitEvent(event="commit", waited=waited))
 
     def _report_follower_state(self) -> None:
@@ -115,7 +113,7 @@ class ReplicationWorker:
             is_down = False
             try:
                 follower = self._replicator.follower_monitor.poll()
-                follower["lag_bytes"] = max(follower["lag_bytes"], self._replicator.outgoing.lag_bytes)
+                follower["lag_bytes"] = max(follower["lag_bytes"], self._replicator.monitor.outgoing.lag_bytes)
             except Exception as error:
                 log.debug("The passive gateway's replication state cannot be read: %s", error)
                 follower = NO_FOLLOWER

@@ -114,13 +114,14 @@ class Gateway:
             state_dir=self.state_dir,
         )
         self.replicator = Replicator()
-        self.replicator._admit_peer = lambda *_: None  # these test servers have no TLS, and already admit the follower
-        self.replicator.configure(self.setup, keep_lease=False)
+        # These test servers have no TLS, and already admit the follower.
+        self.replicator.installer._admit_peer = lambda *_: None
+        self.replicator.installer.configure(self.setup, keep_lease=False)
         dsn = make_conninfo(self.other.server.dsn, user=FOLLOWER, password=PASSWORD)
-        self.replicator._peer_dsn = self.replicator._peer_here = dsn
+        self.replicator.databases.subscription_dsn = self.replicator.databases.peer_dsn = dsn
 
     def stop(self) -> None:
-        self.replicator._flush_control._thread = None
+        self.replicator.follower._flush_control._thread = None
         self.replicator.audit.suspend()
         with suppress(ClusterError):
             self.replicator.close()
@@ -128,7 +129,7 @@ class Gateway:
     def install(self, scope: Scope) -> None:
         """Restart the agent with another firmware's declarations."""
         self.scope = scope
-        self.replicator.configure(replace(self.setup, scope=scope), keep_lease=True)
+        self.replicator.installer.configure(replace(self.setup, scope=scope), keep_lease=True)
 
     def connect(self, user: str = OWNER, **parameters: Any) -> psycopg.Connection[Any]:
         return psycopg.connect(self.server.dsn, user=user, **parameters)
@@ -243,17 +244,19 @@ class MigratingPair:
         report = passive.ask("look")
         if stalled or self._has_lost_slots() or not report["follows"] or report["following"]["error"]:
             if stalled:
-                passive.replicator._stalled = True
-                passive.replicator._stalls._due = {name: 0 for name in passive.replicator._stalls._positions}
+                passive.replicator.follower._stalled = True
+                passive.replicator.follower.stalls._due = {
+                    name: 0 for name in passive.replicator.follower.stalls._positions
+                }
             passive.ask("follow", fork=self.active.fork())
-            wait_until(lambda: not passive.replicator.following.under_way())
-        return passive.replicator.following.state()["error"]
+            wait_until(lambda: not passive.replicator.follower.task.under_way())
+        return passive.replicator.follower.task.state()["error"]
 
     def _has_lost_slots(self) -> bool:
-        connection = self.active.replicator.connection()
+        connection = self.active.replicator.databases.connection()
         lost = slots.is_slot_lost(connection, subscriptions.get_slot_name("hsmx_cluster", self.passive.name * 32))
         if lost:  # as the passive gateway's flush control does within a second
-            subscriptions.pause(self.passive.replicator.connection())
+            subscriptions.pause(self.passive.replicator.databases.connection())
         return lost
 
     def caught_up(self) -> bool:

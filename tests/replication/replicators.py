@@ -16,7 +16,7 @@ def build_replicator(gateway: GatewayDatabase) -> Replicator:
     """Return a configured replicator."""
     replicator = Replicator()
     peer = PeerDatabase(gateway.peer_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
-    replicator._setup = ReplicatorConfig(gateway.server.dsn, gateway.node_id, peer, gateway.scope)
+    replicator.databases._setup = ReplicatorConfig(gateway.server.dsn, gateway.node_id, peer, gateway.scope)
     return replicator
 
 

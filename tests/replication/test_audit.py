@@ -60,8 +60,8 @@ class Gateway:
 
     def audit(self) -> dict[str, str]:
         self.replicator.audit.audit()
-        if self.replicator.get_report()["checks"]["renew"]:  # as the agent does
-            self.replicator.configure(self.replicator.setup, keep_lease=True)
+        if self.replicator.monitor.get_report()["checks"]["renew"]:  # as the agent does
+            self.replicator.installer.configure(self.replicator.databases.setup, keep_lease=True)
         return {finding.key: finding.text for finding in self.replicator.audit.findings()}
 
     def peer_logs_in(self) -> bool:
@@ -100,7 +100,7 @@ def prepared(servers_directory: Path) -> Iterator[Gateway]:
         )
         url = f"postgresql+psycopg://firmware@/hsmx?host={ready.server.directory}&port={ready.server.port}"
         setup = ReplicatorConfig(credentials.dsn, NODE_IDS[0], peer, SCOPE, listen=default_server.LINKS, host_url=url)
-        gateway.replicator.configure(setup, keep_lease=False)
+        gateway.replicator.installer.configure(setup, keep_lease=False)
         yield gateway
         gateway.replicator.audit.suspend()
         gateway.replicator.close()
@@ -185,7 +185,7 @@ def test_harmful_role_setting_blocks_failover_only_if_the_host_uses_the_role(
     gateway: Gateway, setting: str, host_role: str, blocking: list[bool]
 ) -> None:
     gateway.execute(f"GRANT firmware TO reports; ALTER ROLE reports SET {setting}")
-    findings = list(drift.check_settings_that_hinder_writes(gateway.replicator.connection(), host_role))
+    findings = list(drift.check_settings_that_hinder_writes(gateway.replicator.databases.connection(), host_role))
     gateway.execute("REVOKE firmware FROM reports; ALTER ROLE reports RESET ALL")
     assert [finding.blocking for finding in findings] == blocking
 

@@ -421,19 +421,19 @@ def test_replicator_shares_existing_tables_and_later_ones_once_created(pair: Pai
         setup = ReplicatorConfig(pair.a.dsn, "a" * 32, None, declared, "gw-a")
 
         def checked() -> dict[str, Any]:
-            number = replicator.start_checks(StartChecks(passive=False))["number"]
-            wait_until(lambda: replicator.get_report()["checks"]["number"] >= number)
-            state: dict[str, Any] = replicator.get_report()["checks"]
+            number = replicator.monitor.start_checks(StartChecks(passive=False))["number"]
+            wait_until(lambda: replicator.monitor.get_report()["checks"]["number"] >= number)
+            state: dict[str, Any] = replicator.monitor.get_report()["checks"]
             assert not state["error"]
             return state
 
-        replicator.configure(setup, keep_lease=False)
+        replicator.installer.configure(setup, keep_lease=False)
         state = checked()
         assert not state["renew"]
         assert "table_missing" in {finding["key"] for finding in state["findings"]}
         connection.execute("CREATE TABLE public.bill (id int PRIMARY KEY)")
         assert checked()["renew"]
-        replicator.configure(setup, keep_lease=True)
+        replicator.installer.configure(setup, keep_lease=True)
         state = checked()
         assert not state["renew"]
         assert "table_missing" not in {finding["key"] for finding in state["findings"]}

@@ -40,7 +40,7 @@ class CommitTestPair:
 
     @property
     def control(self) -> CommitControl:
-        return self.replicator.commits
+        return self.replicator.role.commits
 
     def request(self, synchronous: bool) -> None:
         self.control.request(self.active.connection, synchronous)
@@ -181,7 +181,7 @@ def test_demotion_does_not_report_success_to_commits_still_waiting_for_the_peer(
     with obstacle(site.active):
         sale = BackgroundCommit(site.active, 1)
         sale.wait_until_waiting()
-        site.replicator.demote()
+        site.replicator.role.demote()
         assert not sale.acknowledged()
 
 

@@ -117,7 +117,7 @@ def test_passive_gateway_catches_up_after_an_outage_despite_continuous_writes(
     """Four busy clients are faster than an apply worker that flushes each commit."""
     a, b = gateways
     replicator = Replicator()
-    replicator._setup = ReplicatorConfig(
+    replicator.databases._setup = ReplicatorConfig(
         a.server.dsn, NODE_IDS[0], PeerDatabase(NODE_IDS[1], (), 0, "", "", "1234", "", ""), SCOPE
     )
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")

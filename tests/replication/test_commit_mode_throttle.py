@@ -74,7 +74,9 @@ def active(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> GatewayDatabase
 def build_replicator(gateway: GatewayDatabase, synchronous: bool = True) -> Replicator:
     replicator = Replicator()
     peer = PeerDatabase(gateway.peer_id, (), 0, "", "", "1234", "", "")
-    replicator._setup = ReplicatorConfig(gateway.server.dsn, gateway.node_id, peer, SCOPE, synchronous=synchronous)
+    replicator.databases._setup = ReplicatorConfig(
+        gateway.server.dsn, gateway.node_id, peer, SCOPE, synchronous=synchronous
+    )
     return replicator
 
 

@@ -18,6 +18,7 @@ from flask_hsmx_cluster.core.rpc.worker_api import RenewWriteLease
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import continuity
 from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, DatabaseCondition
+from flask_hsmx_cluster.replication.handlers.installer import Installer
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.replicator import Replicator
@@ -55,7 +56,7 @@ class Gateway:
         self.setup = ReplicatorConfig(server.dsn, NODE_IDS[0], PEER, SCOPE, state_dir=str(state_dir))
         self.replicator = Replicator()
         self.execute(f"{TABLES}; {ROWS}")
-        self.replicator.configure(self.setup, keep_lease=False)
+        self.replicator.installer.configure(self.setup, keep_lease=False)
         self.renew()
         self.record_nonempty_tables()
 
@@ -65,22 +66,24 @@ class Gateway:
             return cursor.fetchall() if cursor.description else []
 
     def renew(self) -> None:
-        self.replicator.renew_write_lease(RenewWriteLease(term=1, until_s=boot_time_s() + 60))
+        self.replicator.role.renew_write_lease(RenewWriteLease(term=1, until_s=boot_time_s() + 60))
 
     def record_nonempty_tables(self) -> None:
-        self.replicator.continuity.record_nonempty_tables(self.replicator.connection(), self.replicator.setup)
+        self.replicator.databases.continuity.record_nonempty_tables(
+            self.replicator.databases.connection(), self.replicator.databases.setup
+        )
 
     def stop(self) -> None:
         self.replicator.audit.suspend()
-        if connection := getattr(self.replicator._connections, "connection", None):
+        if connection := getattr(self.replicator.databases._connections, "connection", None):
             connection.close()
 
     def restart(self) -> DatabaseCondition:
         """Start a new replicator, and return the database condition that it detects."""
         self.stop()
         self.replicator = Replicator()
-        self.replicator.configure(self.setup, keep_lease=True)
-        return DatabaseCondition(self.replicator.get_report()["condition"])
+        self.replicator.installer.configure(self.setup, keep_lease=True)
+        return DatabaseCondition(self.replicator.monitor.get_report()["condition"])
 
     def dump_and_restore(self, *data_options: str) -> None:
         Dump(self.server, *data_options).restore()
@@ -115,7 +118,7 @@ def recreate(server: PostgresServer) -> None:
 
 @pytest.fixture
 def gateway(pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
-    monkeypatch.setattr(Replicator, "_admit_peer", lambda *_: None)  # these test servers have no TLS
+    monkeypatch.setattr(Installer, "_admit_peer", lambda *_: None)  # these test servers have no TLS
     gateway = Gateway(pair.a, tmp_path)
     yield gateway
     gateway.stop()
@@ -131,7 +134,7 @@ def test_restored_database_keeps_its_rows_and_is_promoted_only_if_the_peer_does_
     for _ in range(2):  # the first attempt finds its session closed
         with pytest.raises((DatabaseFailure, psycopg.OperationalError)):
             gateway.renew()
-    assert gateway.replicator.continuity.replaced
+    assert gateway.replicator.databases.continuity.replaced
 
     assert gateway.restart() is DatabaseCondition.RESTORED_AHEAD
     assert (
@@ -172,7 +175,7 @@ def test_a_database_that_has_lost_rows_is_never_promoted(
     assert gateway.restart() is DatabaseCondition.LOST
     with pytest.raises(DatabaseFailure, match="has lost shared rows"):
         gateway.renew()
-    findings = gateway.replicator.get_report()["checks"]["findings"]
+    findings = gateway.replicator.monitor.get_report()["checks"]["findings"]
     assert [(finding["key"], finding["blocking"]) for finding in findings] == [("database_lost", True)]
 
 
@@ -185,7 +188,7 @@ def test_replicator_does_not_modify_a_database_while_it_is_being_restored(gatewa
         restoring.execute("SELECT")
         with pytest.raises(DatabaseFailure, match="may still be restoring"):
             gateway.restart()
-    assert gateway.replicator.continuity.condition is DatabaseCondition.UNAVAILABLE
+    assert gateway.replicator.databases.continuity.condition is DatabaseCondition.UNAVAILABLE
     assert gateway.execute("SELECT to_regnamespace('hsmx_cluster')") == [(None,)]
 
 
@@ -218,7 +221,7 @@ def test_restored_database_without_a_peer_is_accepted_immediately(gateway: Gatew
 
 @pytest.mark.thorough
 def test_only_a_superuser_can_write_shared_tables_of_a_restored_database(gateway: Gateway) -> None:
-    gateway.replicator.demote()
+    gateway.replicator.role.demote()
     gateway.dump_and_restore()
     with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
         gateway.execute("DELETE FROM voucher", user="hsmx")
@@ -317,7 +320,7 @@ def test_rows_missing_from_the_peers_restored_dump_are_quarantined(gateways: Mig
     gateways.a.sql("INSERT INTO voucher VALUES (4)")
     assert gateways.caught_up()
     restore_passive(gateways, older)
-    slots.advance_slots(gateways.a.replicator.connection(), gateways.a.scope, gateways.b.setup.node_id)
+    slots.advance_slots(gateways.a.replicator.databases.connection(), gateways.a.scope, gateways.b.setup.node_id)
     lose_active(gateways)
     assert ("insert", 4) in quarantine(gateways)
 
@@ -328,7 +331,7 @@ def test_rows_written_after_an_upgraded_peer_finished_its_initial_copy_survive_a
 ) -> None:
     restore_passive(gateways, Dump(gateways.b.server))
     assert gateways.settle() == ""
-    subscriptions.pause(gateways.b.replicator.connection())
+    subscriptions.pause(gateways.b.replicator.databases.connection())
     wait_until(lambda: not gateways.a.sql("SELECT FROM pg_replication_slots WHERE active"))
     gateways.a.sql(LATER)
     lose_active(gateways)

@@ -32,4 +32,4 @@ def test_bulk_write_and_open_transaction_do_not_hold_up_a_handover(form: Form, s
         assert stopped == {"orderly": False, "confirmed": True, "reverses_streams": False}
         with pytest.raises(psycopg.OperationalError):
             paying.execute("COMMIT")
-    assert bool(commit_mode.read_configured_standby_name(a.replicator.connection())) is synchronous
+    assert bool(commit_mode.read_configured_standby_name(a.replicator.databases.connection())) is synchronous

@@ -60,7 +60,7 @@ def test_lease_renewal_commits_nothing(site: Site) -> None:
 def test_renewal_does_not_undo_a_revocation_that_is_not_committed_yet(site: Site) -> None:
     with site.active.connection.transaction():
         write_fence.revoke_lease(site.active.connection)
-        assert not write_fence.renew_lease(site.replicator.connection(), 1, boot_time_s() + 60)
+        assert not write_fence.renew_lease(site.replicator.databases.connection(), 1, boot_time_s() + 60)
     assert not site.ask("SELECT hsmx_cluster.writable()")
 
 
@@ -82,7 +82,7 @@ class Turnstile(threading.Event):
 def test_commits_are_tested_again_only_after_a_commit_a_reload_or_a_failed_write(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    control = site.replicator.commits
+    control = site.replicator.role.commits
     turnstile = Turnstile()
     monkeypatch.setattr(control, "_wake", turnstile)
     reports: list[bool] = []
@@ -129,7 +129,9 @@ def test_frozen_worker_of_an_idle_pair_falls_behind(site: Site, monkeypatch: pyt
     def keeps_up() -> bool:
         nonlocal now
         now += 1
-        report = site.replicator.outgoing.poll(site.active.connection, site.replicator.setup, writable=True)
+        report = site.replicator.monitor.outgoing.poll(
+            site.active.connection, site.replicator.databases.setup, writable=True
+        )
         return stream_health.keeps_up(report["deliveries"][0])
 
     wait_until(keeps_up)

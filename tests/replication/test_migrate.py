@@ -95,7 +95,7 @@ def test_interrupted_migration_never_replicates_old_rows_into_migrated_tables(fo
     gateways.expire_deadlines()
     a.sql("INSERT INTO guest VALUES (2, NULL, 950)")
     assert gateways.settle() == "b has the revision 2, and a has 1."
-    assert "--in-place" in b.replicator.following.state()["remedy"]
+    assert "--in-place" in b.replicator.follower.task.state()["remedy"]
     assert prices(b) == ["4.50"]
     assert a.migrate(history, in_place=True)["mode"] == "in_place"
     assert gateways.settle() == ""

@@ -392,10 +392,10 @@ def test_a_rejoin_that_was_interrupted_between_two_streams_is_completed(gateways
     fork = diverge(gateways, written="INSERT INTO log VALUES (100, 'new')")
     gateways.rejoin(gateways.a, gateways.b, fork)
     replicator = Replicator()
-    replicator._setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, None, SCOPE)
-    assert replicator.get_report()["follows"]
+    replicator.databases._setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, None, SCOPE)
+    assert replicator.monitor.get_report()["follows"]
     gateways.a.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE")
-    assert not replicator.get_report()["follows"]
+    assert not replicator.monitor.get_report()["follows"]
     replicator.close()
     gateways.rejoin(gateways.a, gateways.b, fork)
     assert_in_sync(gateways)

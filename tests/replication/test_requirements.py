@@ -37,8 +37,10 @@ def test_replicator_report_shows_an_address_that_postgresql_does_not_listen_on(p
     with connect(pair.a.dsn) as connection:
         create_roles(connection, [])
     replicator = Replicator()
-    replicator.configure(
+    replicator.installer.configure(
         ReplicatorConfig(pair.a.dsn, "a" * 32, None, Scope(()), listen=("127.0.0.1", LATER)), keep_lease=False
     )
-    assert [finding["key"] for finding in replicator.get_report()["checks"]["findings"]] == ["database_not_listening"]
+    assert [finding["key"] for finding in replicator.monitor.get_report()["checks"]["findings"]] == [
+        "database_not_listening"
+    ]
     replicator.close()

@@ -118,13 +118,13 @@ def test_table_lock_on_the_passive_gateway_stalls_only_the_stream_of_that_table(
 def test_a_handover_waits_for_a_stalled_bulk_stream_only_if_asked(gateways: HostSchemaPair) -> None:
     peer = PeerDatabase(gateways.b.id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     replicator = Replicator()
-    replicator._setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, peer, gateways.scope)
+    replicator.databases._setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, peer, gateways.scope)
     with gateways.b.server.connect(user=OWNER, autocommit=False) as forgotten:
         forgotten.execute("CREATE INDEX ON log (id)")
         gateways.app(gateways.a, "INSERT INTO log VALUES (1)")
-        assert replicator.stop_writes(StopWrites(patience_s=5, within_s=30))["confirmed"]
-        assert not replicator.stop_writes(StopWrites(patience_s=5, within_s=0.2, bulk=True))["confirmed"]
-    assert replicator.stop_writes(StopWrites(patience_s=5, within_s=30, bulk=True))["confirmed"]
+        assert replicator.handover.stop_writes(StopWrites(patience_s=5, within_s=30))["confirmed"]
+        assert not replicator.handover.stop_writes(StopWrites(patience_s=5, within_s=0.2, bulk=True))["confirmed"]
+    assert replicator.handover.stop_writes(StopWrites(patience_s=5, within_s=30, bulk=True))["confirmed"]
     replicator.close()
 
 

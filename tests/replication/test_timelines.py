@@ -129,7 +129,7 @@ def test_database_reverted_to_an_older_state_forces_a_full_data_comparison(
         )
     )
     replicator = Replicator()
-    replicator._setup = ReplicatorConfig(
+    replicator.databases._setup = ReplicatorConfig(
         gateways.a.server.dsn, gateways.a.id, PeerDatabase(gateways.b.id, (), 0, "", "", "1234", "", ""), gateways.scope
     )
     assert not any(replicator.follower_monitor.poll()["caught_up"] for _ in range(3)), (

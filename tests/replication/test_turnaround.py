@@ -59,7 +59,7 @@ def test_streams_are_reversed_there_and_back_without_a_rejoin(gateways: Migratin
 
 
 def test_write_waits_for_a_slow_promotion(gateways: MigratingPair) -> None:
-    connection = gateways.b.replicator.connection()
+    connection = gateways.b.replicator.databases.connection()
     [(fence,)] = connection.execute("SELECT pg_get_functiondef('hsmx_cluster.await_promotion'::regproc)")
     connection.execute(fence.replace("1..200", "1..20000"))
     with ThreadPoolExecutor() as pool, promotion.hold_writes(connection):

@@ -107,7 +107,7 @@ def test_unprepare_leaves_nothing_behind(
     replicator = Replicator()
     stored = Credentials.load(path)
     assert stored is not None
-    replicator.configure(ReplicatorConfig(stored.dsn, NODE_IDS[0], None, SCOPE), keep_lease=False)
+    replicator.installer.configure(ReplicatorConfig(stored.dsn, NODE_IDS[0], None, SCOPE), keep_lease=False)
     replicator.close()
     with pytest.raises(RequestRefused, match="still belongs to a cluster"):
         commands.unprepare(server.dsn, None, path, force=False)

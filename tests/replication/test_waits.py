@@ -36,7 +36,7 @@ def waiting(form: Form) -> MigratingPair:
     a, b = gateways.a, gateways.b
     a.sql("INSERT INTO guest VALUES (2), (3)")
     assert gateways.caught_up()
-    b.replicator.pause_subscriptions()
+    b.replicator.follower.pause_subscriptions()
     await_idle_slots(a)
     a.sql("DELETE FROM guest WHERE id = 2; INSERT INTO guest VALUES (4)")
     a.ask("demote")
@@ -54,8 +54,8 @@ def begin_fetch(gateways: MigratingPair) -> None:
 
 def await_resync(gateway: Gateway) -> str:
     """Return the error of the resync."""
-    wait_until(lambda: not gateway.replicator.following.under_way())
-    return gateway.replicator.following.state()["error"]
+    wait_until(lambda: not gateway.replicator.follower.task.under_way())
+    return gateway.replicator.follower.task.state()["error"]
 
 
 def fetch(gateways: MigratingPair) -> None:
@@ -78,8 +78,8 @@ def reunite(gateways: MigratingPair) -> list[int]:
     await_idle_slots(a)
     assert gateways.follow() == ""
     assert gateways.caught_up()
-    with a.replicator._open() as own, b.replicator._open() as peer:
-        assert a.replicator._flush_control._check_no_database_reverted(own, peer)
+    with a.replicator.databases.open() as own, b.replicator.databases.open() as peer:
+        assert a.replicator.follower._flush_control._check_no_database_reverted(own, peer)
     for query in CONTENTS:
         assert a.sql(query, user="postgres") == b.sql(query, user="postgres")
     return [number for number, _ in b.sql(CONTENTS[0])]
@@ -107,7 +107,7 @@ def long_wait_after_a_restart(gateways: MigratingPair) -> None:
     b = gateways.b
     gateways.a.sql("UPDATE hsmx_cluster.life SET follower_lsn = greatest(follower_lsn, '0/1')", user="postgres")
     restart(b)
-    b.replicator.pause_subscriptions()
+    b.replicator.follower.pause_subscriptions()
     with b.server.connect() as connection:
         connection.execute("CHECKPOINT")
 
@@ -128,7 +128,7 @@ def term_was_promoted_before(gateways: MigratingPair) -> None:
 
 
 def fetch_without_a_slot_is_interrupted(gateways: MigratingPair) -> None:
-    slots.drop_all_slots(gateways.a.replicator.connection())
+    slots.drop_all_slots(gateways.a.replicator.databases.connection())
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(RowReplacement, "apply", Mock(side_effect=DatabaseFailure("The cable is pulled.")))
         begin_fetch(gateways)
@@ -156,7 +156,7 @@ def test_wait_that_ends_with_a_fetch_quarantines_nothing(waiting: MigratingPair,
 def test_fetch_that_begins_as_the_wait_is_overruled_replaces_no_sale(
     waiting: MigratingPair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    task = waiting.b.replicator.following
+    task = waiting.b.replicator.follower.task
     promoted, open_session = threading.Event(), task._open
     monkeypatch.setattr(task, "_open", lambda: promoted.wait(60) and open_session())
     begin_fetch(waiting)

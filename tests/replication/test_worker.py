@@ -43,12 +43,12 @@ def test_passive_gateway_keeps_unreplicated_writes_until_it_replicates_from_its_
     """The slot is the source of the quarantine, so it must not be advanced before the rejoin."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = build_replicator(gateway)
-    replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
+    replicator.role.promote(Promote(term=1, until_s=boot_time_s() + 60))
     gateway.connection.execute("INSERT INTO voucher VALUES (1), (2), (3)")
     before = count_pending_changes(gateway)
-    replicator.demote()
-    replicator.maintain_passive()
-    replicator.maintain_passive()
+    replicator.role.demote()
+    replicator.upkeep.maintain_passive()
+    replicator.upkeep.maintain_passive()
     after = count_pending_changes(gateway)
     gateway.close()
     replicator.close()
@@ -59,15 +59,15 @@ def test_server_run_number_is_recorded_before_commits_become_synchronous(pair: P
     """Confirmed writes follow the incarnation record, so it reveals a restore to older data (``back_in_time``)."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = build_replicator(gateway)
-    replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
+    replicator.role.promote(Promote(term=1, until_s=boot_time_s() + 60))
     count = "SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s"
     before = gateway.connection.execute(count, (gateway.node_id,)).fetchone()
-    replicator.set_synchronous(SetSynchronous(on=True))
+    replicator.role.set_synchronous(SetSynchronous(on=True))
     after = gateway.connection.execute(count, (gateway.node_id,)).fetchone()
-    replicator.set_synchronous(SetSynchronous(on=False))
-    replicator.set_synchronous(SetSynchronous(on=True))
+    replicator.role.set_synchronous(SetSynchronous(on=False))
+    replicator.role.set_synchronous(SetSynchronous(on=True))
     again = gateway.connection.execute(count, (gateway.node_id,)).fetchone()
-    replicator.set_synchronous(SetSynchronous(on=False))
+    replicator.role.set_synchronous(SetSynchronous(on=False))
     gateway.close()
     replicator.close()
     assert (before, after, again) == ((1,), (1,), (1,))
@@ -81,10 +81,10 @@ def test_removing_the_peer_drops_its_slot_and_turns_synchronous_commits_off(pair
     """Otherwise the slot would retain WAL until the disk is full, and commits would wait forever."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = build_replicator(gateway)
-    replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
+    replicator.role.promote(Promote(term=1, until_s=boot_time_s() + 60))
     commit_mode.set_standby_name(gateway.connection, SUBSCRIPTION)
     assert slots(gateway) == [subscriptions.get_slot_name(SUBSCRIPTION, gateway.peer_id)]
-    replicator.configure(ReplicatorConfig(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
+    replicator.installer.configure(ReplicatorConfig(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
     assert slots(gateway) == []
     assert commit_mode.read_configured_standby_name(gateway.connection) == ""
     gateway.connection.execute("INSERT INTO voucher VALUES (1)")  # this gateway stays active
@@ -103,15 +103,15 @@ def test_gateway_whose_node_identity_was_recreated_joins_as_a_new_member(
     b.follow(a)
     b.connection.execute("UPDATE hsmx_cluster.node SET joined_system = '7'")
     replicator = Replicator()
-    monkeypatch.setattr(replicator, "_admit_peer", lambda *_: None)  # these test servers have no TLS
+    monkeypatch.setattr(replicator.installer, "_admit_peer", lambda *_: None)  # these test servers have no TLS
     peer = PeerDatabase(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     for node_id, joined in ((b.node_id, "7"), ("c" * 32, None)):
         setup = ReplicatorConfig(b.server.dsn, node_id, peer, SCOPE)
         if interrupted:
             with monkeypatch.context() as patch, pytest.raises(DatabaseFailure):
                 patch.setattr(publications, "publish", power_fails)
-                replicator.configure(setup, keep_lease=False)
-        replicator.configure(setup, keep_lease=False)
+                replicator.installer.configure(setup, keep_lease=False)
+        replicator.installer.configure(setup, keep_lease=False)
         assert b.connection.execute("SELECT joined_system FROM hsmx_cluster.node").fetchone() == (joined,)
         assert len(subscriptions.read_subscription_states(b.connection)) == (1 if joined else 0)
     for closable in (a, b, replicator):
@@ -129,10 +129,10 @@ def follower_with_sequences(
     a.promote(1)
     b.follow(a)
     replicator = Replicator()
-    monkeypatch.setattr(replicator, "_admit_peer", lambda *_: None)  # these test servers have no TLS
+    monkeypatch.setattr(replicator.installer, "_admit_peer", lambda *_: None)  # these test servers have no TLS
     peer = PeerDatabase(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
-    replicator.configure(ReplicatorConfig(b.server.dsn, b.node_id, peer, SCOPE), keep_lease=False)
-    replicator.maintain_passive()
+    replicator.installer.configure(ReplicatorConfig(b.server.dsn, b.node_id, peer, SCOPE), keep_lease=False)
+    replicator.upkeep.maintain_passive()
     yield b, replicator
     for closable in (a, b, replicator):
         closable.close()
@@ -153,14 +153,14 @@ def test_dropped_sequence_does_not_block_a_promotion(
     """Otherwise shared data would stay read-only on the only remaining gateway."""
     gateway, replicator = follower_with_sequences
     gateway.connection.execute(migration.encode())
-    replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
+    replicator.role.promote(Promote(term=2, until_s=boot_time_s() + 60))
     gateway.connection.execute("INSERT INTO voucher VALUES (1)")
 
 
 def test_sequences_are_maintained_after_migrations(follower_with_sequences: tuple[GatewayDatabase, Replicator]) -> None:
     gateway, replicator = follower_with_sequences
     gateway.connection.execute("DROP TABLE batch; CREATE TABLE bill (id serial); INSERT INTO bill VALUES (7)")
-    replicator.maintain_passive()
+    replicator.upkeep.maintain_passive()
     assert gateway.connection.execute("SELECT nextval('bill_id_seq') > 7").fetchone() == (True,)
 
 
@@ -190,12 +190,12 @@ def test_replicator_remembers_applied_wal_positions_until_a_promotion_stores_the
     a.connection.execute("INSERT INTO voucher VALUES (1)")
     b.wait_for(a)
     replicator = build_replicator(b)
-    replicator.maintain_active()
+    replicator.upkeep.maintain_active()
     with pytest.raises(RequestRefused):
-        replicator.get_divergence_point(GetForkPoint())
+        replicator.positions.get_divergence_point(GetForkPoint())
     assert [stream.name for stream in subscriptions.read_subscription_states(b.connection)] == [SUBSCRIPTION]
-    replicator.renew_write_lease(RenewWriteLease(term=2, until_s=boot_time_s() + 60))
-    assert replicator.get_divergence_point(GetForkPoint())["lsn"] != "0/0"
+    replicator.role.renew_write_lease(RenewWriteLease(term=2, until_s=boot_time_s() + 60))
+    assert replicator.positions.get_divergence_point(GetForkPoint())["lsn"] != "0/0"
     assert subscriptions.read_subscription_states(b.connection) == []
     for closable in (a, b, replicator):
         closable.close()
@@ -210,7 +210,9 @@ def test_applied_wal_positions_are_forgotten_when_replicating_from_a_different_s
     b.follow(a)
     replicator = build_replicator(a)
     replicator.follower_monitor.poll()
-    assert [lsn_to_int(replicator.get_divergence_point(GetForkPoint())[name]) for name in ("lsn", "bulk_lsn")] == [0, 0]
+    assert [
+        lsn_to_int(replicator.positions.get_divergence_point(GetForkPoint())[name]) for name in ("lsn", "bulk_lsn")
+    ] == [0, 0]
     for closable in (a, b, replicator):
         closable.close()
 
@@ -230,7 +232,7 @@ def test_lost_slot_on_the_passive_gateway_is_recreated_once_replication_is_runni
     state = "SELECT wal_status FROM pg_replication_slots"
     assert b.connection.execute(state).fetchall() == [("lost",)]
     replicator = build_replicator(b)
-    replicator.maintain_passive()
+    replicator.upkeep.maintain_passive()
     assert b.connection.execute(state).fetchall() == [("reserved",)]
     for closable in (a, b, replicator):
         closable.close()
@@ -241,14 +243,14 @@ def test_replicator_outside_a_cluster_removes_only_database_objects_of_its_own_n
 ) -> None:
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     left = Replicator()
-    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id="c" * 32))
+    left.installer.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id="c" * 32))
     assert slots(gateway)
     assert schema.installed(gateway.connection)
-    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
+    left.installer.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
     assert not slots(gateway)
     assert not schema.installed(gateway.connection)
     gateway.connection.execute("INSERT INTO voucher VALUES (1)")
-    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
+    left.installer.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
     gateway.close()
     left.close()
 
@@ -262,12 +264,12 @@ def test_stand_by_request_keeps_the_replication_state_and_leaves_no_commit_waiti
     a.enable_synchronous_commits()
     before = slots(a), slots(b)
     replicator = Replicator()
-    replicator.stand_by(StandBy(dsn=a.server.dsn, node_id="c" * 32))
+    replicator.installer.stand_by(StandBy(dsn=a.server.dsn, node_id="c" * 32))
     assert commit_mode.read_configured_standby_name(a.connection) == SUBSCRIPTION, (
         "what another machine has left is not touched"
     )
     for gateway in (a, b):
-        replicator.stand_by(StandBy(dsn=gateway.server.dsn, node_id=gateway.node_id))
+        replicator.installer.stand_by(StandBy(dsn=gateway.server.dsn, node_id=gateway.node_id))
     assert commit_mode.read_configured_standby_name(a.connection) == ""
     assert a.connection.execute("SELECT hsmx_cluster.writable()").fetchone() == (False,)
     assert [stream.enabled for stream in subscriptions.read_subscription_states(b.connection)] == [False]
@@ -288,12 +290,12 @@ def test_leaving_the_cluster_stops_a_running_initial_copy(
     conninfo = make_conninfo(a.server.dsn, user=FOLLOWER, password=PASSWORD)
     with a.server.connect(autocommit=False) as host:  # the copy waits for this transaction
         host.execute("INSERT INTO voucher VALUES (3)")
-        replicator.following.begin(ReplicationSource(b.node_id, a.node_id, conninfo, a.server.dsn, {"system": "7"}))
-        wait_until(lambda: replicator.following.state()["step"].startswith("Waiting for open transactions"))
+        replicator.follower.task.begin(ReplicationSource(b.node_id, a.node_id, conninfo, a.server.dsn, {"system": "7"}))
+        wait_until(lambda: replicator.follower.task.state()["step"].startswith("Waiting for open transactions"))
         ReplicatorDispatcher(replicator).dispatch(request_type(dsn=b.server.dsn, node_id=b.node_id))
-    wait_until(lambda: not replicator.following.under_way())
+    wait_until(lambda: not replicator.follower.task.under_way())
     if request_type is LeaveCluster:
-        assert replicator.following.state() == {**NOT_BEGUN, "error": "", "remedy": "", "under_way": False}
+        assert replicator.follower.task.state() == {**NOT_BEGUN, "error": "", "remedy": "", "under_way": False}
     assert b.connection.execute("SELECT id FROM voucher").fetchall() == [(2,)]
     assert slots(b) == []
     assert not any(stream.enabled for stream in subscriptions.read_subscription_states(b.connection))
@@ -314,7 +316,7 @@ def test_leaving_the_cluster_archives_the_quarantined_rows(pair: Pair) -> None:
                    jsonb_build_object('id', %s::int))""",
             (NODE_IDS[0], number),
         )
-        left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
+        left.installer.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
     (kept,) = archived_copies.list_archives(gateway.connection)
     schema_name = kept["name"]
     rows = [
@@ -324,7 +326,7 @@ def test_leaving_the_cluster_archives_the_quarantined_rows(pair: Pair) -> None:
     assert {copied["table"] for copied in kept["listed"]} == {"hsmx_cluster.quarantine"}
     assert sorted(row["id"] for ((row,),) in rows) == [1, 2]
     schema.install(gateway.connection, NODE_IDS[0], "")
-    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
+    left.installer.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
     assert len(archived_copies.list_archives(gateway.connection)[0]["listed"]) == 2, "an empty one is not kept"
     gateway.close()
     left.close()

@@ -136,7 +136,7 @@ class Database:
     # What the replicator does -------------------------------------------------------------------------------
 
     def start_worker(self, keep_lease: bool) -> None:
-        """Demote the database unless the agent goes on as the active one, as ``Replicator.configure`` does."""
+        """Demote the database unless the agent goes on as the active one, as ``Installer.configure`` does."""
         if not (self.broken or self.silent or (keep_lease and self.takes_writes())):
             self._demote()
 

@@ -12,7 +12,8 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Iterable
-from typing import Final, Protocol
+from functools import partial
+from typing import Final
 
 from psycopg.errors import LockNotAvailable
 from psycopg.types.json import Jsonb
@@ -23,7 +24,7 @@ from ...core.rpc.dispatch import handles
 from ...errors import Finding, RequestRefused
 from ..checks import checks, repair
 from ..checks.verify_task import SESSION_NAME as VERIFY_SESSION
-from ..config import ReplicatorConfig
+from ..databases import Databases
 from ..failover import promotion
 from ..peer_api import PeerDivergencePoint
 from ..postgres import search_path
@@ -87,37 +88,27 @@ WHERE datname = current_database()
     AND application_name IN ('{VERIFY_SESSION}', 'hsmx_cluster follow', '{VIEWS_SESSION}')""".encode()
 
 
-class Replicator(Protocol):
-    """The interface of the replicator process that a migration uses."""
-
-    views: ViewRefresher
-
-    @property
-    def setup(self) -> ReplicatorConfig: ...
-
-    def connection(self) -> Connection: ...
-
-    def confirm_writes(self, request: ConfirmWrites) -> WriteConfirmation: ...
-
-    def share_present_tables(self, force: bool = False) -> None: ...
-
-
 class Migrator:
     """Carries out the database steps of a migration, one at a time, on the replicator's thread for slow requests.
 
-    :param open_peer: connects to the other gateway's database.
+    :param confirm_writes: waits until the peer has all writes so far.
+    :param share_present_tables: publishes the shared tables again if they have changed. With True, it always does.
     :param stop_following: ends a resync or a check that is under way.
     """
 
     def __init__(
         self,
-        replicator: Replicator,
-        open_peer: Callable[[], Connection],
+        databases: Databases,
+        confirm_writes: Callable[[ConfirmWrites], WriteConfirmation],
+        share_present_tables: Callable[[bool], None],
         stop_following: Callable[[Connection], None],
     ) -> None:
-        self._replicator = replicator
-        self._open_peer = open_peer
+        self._databases = databases
+        self._open_peer = partial(databases.open_peer, "hsmx_cluster migration")
+        self._confirm_writes = confirm_writes
+        self._share_present_tables = share_present_tables
         self._stop_following = stop_following
+        self.views = ViewRefresher(lambda: databases.open(VIEWS_SESSION))
         self._ticket: str | None = None
         self.admits_sessions = False  #: True while the host app's migration may be changing tables and sequences.
         self._migration_deadline = math.inf
@@ -151,11 +142,11 @@ class Migrator:
     @handles(worker_api.PlanMigration)
     def plan_migration(self, request: worker_api.PlanMigration) -> worker_api.MigrationModeReply:
         self.require_no_running_migration()
-        own = self._replicator.connection()
+        own = self._databases.connection()
         own_state = self._read_local_migration_state()
         with self._open_peer() as peer:
             peer_state = migration_state.exchange_migration_steps_with_peer(own, peer)
-        name, peer_name = self._replicator.setup.name, self._replicator.setup.peer_name
+        name, peer_name = self._databases.setup.name, self._databases.setup.peer_name
         if peer_state is None:
             raise RequestRefused(
                 Sentence("%(name)s runs an older version of the cluster extension.", name=peer_name),
@@ -179,9 +170,9 @@ class Migrator:
     def begin_migration(self, request: worker_api.BeginMigration) -> None:
         self.require_no_running_migration()
         if request.mode == "in_place" and self._pause_deadline < math.inf:
-            raise _build_already_running_error(self._replicator.setup.peer_name)
+            raise _build_already_running_error(self._databases.setup.peer_name)
         self.resume(cut_off=False)  # the other gateway has taken over
-        own = self._replicator.connection()
+        own = self._databases.connection()
         self._stop_following(own)
         unwritten = request.mode == "lead" or (
             request.fork is not None and self._quarantine_unreplicated_rows(own, request.fork)
@@ -198,7 +189,7 @@ class Migrator:
 
         :return: False if a replication slot is lost. The next resync then quarantines the rows that differ.
         """
-        setup = self._replicator.setup
+        setup = self._databases.setup
         with self._open_peer() as peer:
             unreplicated = [name for name in synced_tables.list_never_shared_tables(own, peer) if _has_rows(own, name)]
         if unreplicated:
@@ -225,7 +216,7 @@ class Migrator:
     @handles(worker_api.RenewMigration)
     def renew_migration(self, request: worker_api.MigrationTicketArguments) -> worker_api.MigrationModeReply:
         self._require_current_migration_ticket(request.ticket)
-        own = self._replicator.connection()
+        own = self._databases.connection()
         former, self._migration_deadline = self._migration_deadline, boot_time_s() + RENEW_TIMEOUT_S
         if blocker := own.execute(_BLOCKER).fetchone():
             self._lock_wait_s += self._migration_deadline - former
@@ -236,13 +227,13 @@ class Migrator:
     @handles(worker_api.SetRowsAside)
     def set_rows_aside(self, request: worker_api.SetRowsAside) -> worker_api.MigrationModeReply:
         if self.renew_migration(request)["mode"] == "follow":
-            set_aside.empty_shared_tables(self._replicator.connection(), self._replicator.setup.scope)
+            set_aside.empty_shared_tables(self._databases.connection(), self._databases.setup.scope)
         return self.renew_migration(request)
 
     @handles(worker_api.CloseMigrationSessions)
     def close_migration_sessions(self, request: worker_api.MigrationTicketArguments) -> Outcome:
         self._require_current_migration_ticket(request.ticket)
-        own = self._replicator.connection()
+        own = self._databases.connection()
         own.execute("UPDATE hsmx_cluster.migration SET closed = true")
         self.load(own)
         promotion.terminate_sessions(own, _SESSIONS.encode())
@@ -251,15 +242,15 @@ class Migrator:
     @handles(worker_api.PublishMigratedTables)
     def publish_migrated_tables(self, request: worker_api.PublishMigratedTables) -> Outcome:
         self._require_current_migration_ticket(request.ticket)
-        outcome = self._read_outcome(self._replicator.connection())
-        self._replicator.share_present_tables(force=outcome["changed"])
+        outcome = self._read_outcome(self._databases.connection())
+        self._share_present_tables(outcome["changed"])
         return outcome
 
     @handles(worker_api.EndMigration)
     def end_migration(self, request: worker_api.EndMigration) -> Outcome:
         outcome = self.close_migration_sessions(request)
-        own = self._replicator.connection()
-        set_aside.end_migration(own, self._replicator.setup.scope, outcome["changed"])
+        own = self._databases.connection()
+        set_aside.end_migration(own, self._databases.setup.scope, outcome["changed"])
         with own.transaction():
             [(_, _, term)] = own.execute(_OUTCOME).fetchall()
             if outcome["changed"]:
@@ -283,9 +274,9 @@ class Migrator:
     @handles(worker_api.PauseWrites)
     def pause_writes(self) -> None:
         self.require_no_running_migration()
-        own = self._replicator.connection()
+        own = self._databases.connection()
         if self._pause_deadline < math.inf:
-            raise _build_already_running_error(self._replicator.setup.peer_name)
+            raise _build_already_running_error(self._databases.setup.peer_name)
         self._require_peer_caught_up()  # writes are not paused for a peer that lags
         try:
             with own.transaction():
@@ -305,15 +296,15 @@ class Migrator:
         self.renew_pause()
 
     def _require_peer_caught_up(self) -> None:
-        reply = self._replicator.confirm_writes(ConfirmWrites(patience_s=CATCH_UP_TIMEOUT_S))
+        reply = self._confirm_writes(ConfirmWrites(patience_s=CATCH_UP_TIMEOUT_S))
         if not reply["confirmed"] or not reply["writable"]:
-            raise _build_missing_rows_error(self._replicator.setup.peer_name, self._replicator.setup.name)
+            raise _build_missing_rows_error(self._databases.setup.peer_name, self._databases.setup.name)
 
     @handles(worker_api.ExtendWritePause)
     def renew_pause(self) -> None:
         if self._pause_deadline == math.inf:
             raise RequestRefused(
-                Sentence("%(name)s has resumed its writes.", name=self._replicator.setup.name),
+                Sentence("%(name)s has resumed its writes.", name=self._databases.setup.name),
                 Sentence("Run `hsmx-cluster migrate` again."),
             )
         self._pause_deadline = boot_time_s() + RENEW_TIMEOUT_S
@@ -328,7 +319,7 @@ class Migrator:
         :param cut_off: whether to stop replicating to the peer, because its tables may already be migrated.
         """
         if self._pause_deadline < math.inf:
-            own = self._replicator.connection()
+            own = self._databases.connection()
             if cut_off:
                 drop_all_slots(own)
             own.execute(_RESUME)
@@ -339,17 +330,17 @@ class Migrator:
     @handles(worker_api.ShareNewTables)
     def share_new_tables(self) -> None:
         if not self.running:
-            self._replicator.share_present_tables()
+            self._share_present_tables(False)
 
     @handles(worker_api.RequireMigratedRows)
     def require_migrated_rows(self) -> None:
         if not self.running:
             _raise_first_finding(self._find_failover_obstacles())
-            self._replicator.views.require_filled(self._replicator.connection())
+            self.views.require_filled(self._databases.connection())
 
     @handles(worker_api.FindMisfits)
     def find_misfits(self, request: worker_api.FindMisfits) -> worker_api.Misfits:
-        own = self._replicator.connection()
+        own = self._databases.connection()
         places = search_path.resolve_table_names(own, [(model.schema, model.table) for model in request.models])
         wanted = [(*places[model.schema, model.table], name) for model in request.models for name in model.columns]
         filled = [(*places[model.schema, model.table], model.schema, model.required) for model in request.models]
@@ -360,10 +351,10 @@ class Migrator:
 
     def _find_failover_obstacles(self) -> list[Finding]:
         with self._open_peer() as peer:
-            migration_state.exchange_migration_steps_with_peer(self._replicator.connection(), peer)
-            self._replicator.share_present_tables()
-            own = self._replicator.connection()
-            setup = self._replicator.setup
+            migration_state.exchange_migration_steps_with_peer(self._databases.connection(), peer)
+            self._share_present_tables(False)
+            own = self._databases.connection()
+            setup = self._databases.setup
             sent = read_shared_tables(peer, PUBLICATIONS)
             shared = [sent[name] for name in setup.scope.shared_table_names() if name in sent]
             redefined = repair.list_redefined_tables(ComparedDatabases(peer, own, setup.scope, setup.node_id))
@@ -374,13 +365,13 @@ class Migrator:
         ]
 
     def _read_local_migration_state(self) -> MigrationState:
-        own_state = migration_state.read_state(self._replicator.connection())
+        own_state = migration_state.read_state(self._databases.connection())
         assert own_state is not None
         return own_state
 
     def require_no_running_migration(self) -> None:
         if self.running:
-            raise _build_already_running_error(self._replicator.setup.name)
+            raise _build_already_running_error(self._databases.setup.name)
 
     def _require_current_migration_ticket(self, ticket: str) -> None:
         if ticket != self._ticket:

@@ -15,8 +15,8 @@ from flask_hsmx_cluster.replication.worker import MAX_REQUEST_AGE_S, ReplicatorD
 @pytest.fixture
 def replicator(monkeypatch: pytest.MonkeyPatch) -> Replicator:
     replicator = Replicator()
-    monkeypatch.setattr(replicator, "promote", lambda request: {"term": request.term, "lsn": "0/1"})
-    monkeypatch.setattr(replicator, "demote", lambda: None)
+    monkeypatch.setattr(replicator.role, "promote", lambda request: {"term": request.term, "lsn": "0/1"})
+    monkeypatch.setattr(replicator.role, "demote", lambda: None)
     return replicator
 
 
@@ -55,5 +55,5 @@ def test_exception_becomes_a_readable_error_reply(
     def fail() -> None:
         raise error
 
-    monkeypatch.setattr(replicator, "demote", fail)
+    monkeypatch.setattr(replicator.role, "demote", fail)
     assert text in str(send(ReplicatorDispatcher(replicator), "demote")["error"])

@@ -67,6 +67,6 @@ def test_replicator_reports_commits_only_if_the_agent_has_requested_that(tmp_pat
     written: list[dict[str, Any]] = []
     agent: Any = SimpleNamespace(write=written.append)
     worker = ReplicationWorker(agent, agent)
-    worker._replicator._setup = parse_config(setup)
+    worker._replicator.databases._setup = parse_config(setup)
     worker._report_test_commit(True)
     assert written == ([] if older_agent else [{"event": "commit", "waited": True}])

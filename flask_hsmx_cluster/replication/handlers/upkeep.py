@@ -1,0 +1,33 @@
+"""The periodic work that the agent requests in each role."""
+
+from __future__ import annotations
+
+from ...core.rpc.dispatch import handles
+from .. import worker_api
+from ..databases import Databases
+from ..turnaround import Turnaround
+from .follower import Follower
+from .role import DatabaseRole
+
+
+class Upkeep:
+    """Lets the role and the follower do their periodic work in turn."""
+
+    def __init__(self, databases: Databases, role: DatabaseRole, follower: Follower, turnaround: Turnaround) -> None:
+        self._databases = databases
+        self._role = role
+        self._follower = follower
+        self._turnaround = turnaround
+
+    @handles(worker_api.MaintainActive)
+    def maintain_active(self) -> None:
+        connection = self._databases.connection()
+        self._follower.forget_stalls()
+        self._role.maintain_active(connection)
+
+    @handles(worker_api.MaintainPassive)
+    def maintain_passive(self) -> None:
+        self._turnaround.await_outcome()
+        connection = self._databases.connection()
+        self._role.maintain_passive(connection)
+        self._follower.maintain(connection)
