@@ -118,7 +118,7 @@ class SubscriptionStatus(TypedDict):
     blocked_by: NotRequired[int | None]
 
 
-class ResyncSummary(TypedDict):
+class RejoinSummary(TypedDict):
     """The result of a resync."""
 
     ways: dict[str, str]  #: the strategy that was used for each subscription
@@ -128,7 +128,7 @@ class ResyncSummary(TypedDict):
     seconds: float
 
 
-class CopyOrResyncStatus(TypedDict, total=False):
+class CopyOrRejoinStatus(TypedDict, total=False):
     """The initial copy or the resync that is under way, or else the last one."""
 
     under_way: bool
@@ -141,7 +141,7 @@ class CopyOrResyncStatus(TypedDict, total=False):
     tables_done: int
     tables: int
     left_s: float | None  #: None while there is no estimate
-    rejoined: ResyncSummary | None
+    rejoined: RejoinSummary | None
     first_error: str  #: the first error of the current series of failed attempts
     error: str
     remedy: str
@@ -219,7 +219,7 @@ class DatabaseReport(TypedDict, total=False):
     streams: list[SubscriptionStatus]
     follows: bool
     stall: str
-    following: CopyOrResyncStatus
+    following: CopyOrRejoinStatus
     outgoing: OutgoingStreamsStatus
     quarantined: int
     kept_last: int

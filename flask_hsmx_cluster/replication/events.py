@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from ..core.decision.events import Severity
 from ..core.i18n.sentence import Sentence, join_sentences
-from .api import Comparison, CopyOrResyncStatus, DatabaseReport, ResyncSummary, TableComparison
+from .api import Comparison, CopyOrRejoinStatus, DatabaseReport, RejoinSummary, TableComparison
 from .checks.verdict import get_overall_verdict
 
 #: Maximum number of tables named in an event.
@@ -30,14 +30,14 @@ def derive_events(before: DatabaseReport, now: DatabaseReport, peer: str) -> lis
     :param peer: the peer's name.
     """
     return [
-        *_derive_copy_and_resync_events(before["following"], now["following"], peer),
+        *_derive_copy_and_rejoin_events(before["following"], now["following"], peer),
         *_derive_quarantine_events(before, now, peer),
         *_derive_comparison_events(before.get("verify"), now.get("verify"), peer),
     ]
 
 
-def _derive_copy_and_resync_events(
-    before: CopyOrResyncStatus, now: CopyOrResyncStatus, peer: str
+def _derive_copy_and_rejoin_events(
+    before: CopyOrRejoinStatus, now: CopyOrRejoinStatus, peer: str
 ) -> Iterator[DataEvent]:
     was = _classify_copy_state(before)
     is_now = _classify_copy_state(now)
@@ -68,16 +68,16 @@ def _derive_copy_and_resync_events(
                 peer=peer,
                 seconds=f"{rejoined['seconds']:.1f}",
             ),
-            tuple(_describe_resync(rejoined)),
+            tuple(_describe_rejoin(rejoined)),
         )
 
 
-def _get_first_error(following: CopyOrResyncStatus) -> str:
+def _get_first_error(following: CopyOrRejoinStatus) -> str:
     """Return the error of the first of several consecutive failures. Up to version 0.2, only the last is reported."""
     return following.get("first_error", following["error"])
 
 
-def _classify_copy_state(following: CopyOrResyncStatus) -> str:
+def _classify_copy_state(following: CopyOrRejoinStatus) -> str:
     """Return the state of the initial copy: ``none``, ``going``, ``failed`` or ``done``.
 
     A row total in the report distinguishes an initial copy from a resync.
@@ -91,7 +91,7 @@ def _classify_copy_state(following: CopyOrResyncStatus) -> str:
     return "failed" if following["error"] else "done"
 
 
-def _describe_resync(rejoined: ResyncSummary) -> Iterator[str]:
+def _describe_rejoin(rejoined: RejoinSummary) -> Iterator[str]:
     yield Sentence("Rows moved to quarantine: %(n)s", n=f"{rejoined['kept']:,}")
     yield Sentence("Rows fetched from the other gateway: %(n)s", n=f"{rejoined['replaced']:,}")
     yield from rejoined["reasons"]

@@ -101,8 +101,8 @@ class ReceivedPositions(TypedDict):
     bulk_lsn: _Lsn
 
 
-class DivergencePositions(ReceivedPositions):
-    """Where the active gateway's data diverged from the passive one's; see :class:`.DivergencePoint`.
+class ForkPositions(ReceivedPositions):
+    """Where the active gateway's data diverged from the passive one's; see :class:`.ForkPoint`.
 
     ``system`` identifies the active gateway's database.
     """
@@ -112,12 +112,12 @@ class DivergencePositions(ReceivedPositions):
     system: _SystemId
 
 
-class PeerDivergencePoint(DivergencePositions):
+class PeerForkPoint(ForkPositions):
     role: str  #: the positions are zero unless this is ``active``, or the asking gateway may fetch
     peer_id: NotRequired[object]
 
 
-class GetPeerForkPoint(PeerRequest[PeerDivergencePoint], name="data_fork", direct=True):
+class GetPeerForkPoint(PeerRequest[PeerForkPoint], name="data_fork", direct=True):
     """Ask the active gateway where its data diverged from ours."""
 
     fetches: bool = False  #: The asking gateway is the active one, and its writes wait for this one's rows.

@@ -15,10 +15,10 @@ from .handlers.role import DatabaseRole
 from .handlers.upkeep import Upkeep
 from .migration.migrator import Migrator
 from .postgres.connections import FAST_KEEPALIVES
-from .postgres.names import FOLLOWING, TURNAROUND
+from .postgres.names import FOLLOWING, REVERSAL
 from .quarantine.reapply_runner import ReapplyRunner
 from .quarantine.view import QuarantineView
-from .turnaround import Turnaround
+from .reversal import Reversal
 
 
 class Replicator:
@@ -41,19 +41,19 @@ class Replicator:
             share_present_tables=lambda force: self.installer.share_present_tables(force),
             stop_following=lambda connection: self.follower.stop_tasks(connection),
         )
-        turnaround = Turnaround(
-            lambda: databases.open(TURNAROUND),
+        reversal = Reversal(
+            lambda: databases.open(REVERSAL),
             lambda: databases.open_peer("hsmx_cluster follow", **FAST_KEEPALIVES),
-            on_reversed=lambda took_s: self.follower.task.record_turnaround(took_s),
+            on_reversed=lambda took_s: self.follower.task.record_reversal(took_s),
         )
-        role = self.role = DatabaseRole(databases, migrator, turnaround)
+        role = self.role = DatabaseRole(databases, migrator, reversal)
         self.follower: Follower = Follower(
-            databases, role, migrator, turnaround, audit, checking, follows=lambda: self.monitor.get_report()["follows"]
+            databases, role, migrator, reversal, audit, checking, follows=lambda: self.monitor.get_report()["follows"]
         )
-        self.positions = Positions(databases, role, self.follower.task, migrator, turnaround)
-        self.handover: Handover = Handover(databases, role, self.follower, self.positions, migrator, turnaround)
-        self.upkeep = Upkeep(databases, role, self.follower, turnaround)
-        self.installer: Installer = Installer(databases, role, self.follower, migrator, turnaround, audit)
+        self.positions = Positions(databases, role, self.follower.task, migrator, reversal)
+        self.handover: Handover = Handover(databases, role, self.follower, self.positions, migrator, reversal)
+        self.upkeep = Upkeep(databases, role, self.follower, reversal)
+        self.installer: Installer = Installer(databases, role, self.follower, migrator, reversal, audit)
         self.monitor: Monitor = Monitor(databases, role, self.follower, self.installer, migrator, audit, checking)
         self.follower_monitor = FollowerMonitor(
             databases.connection, lambda: databases.setup, role.commits.notice_name, databases.continuity.note_received

@@ -46,7 +46,7 @@ def try_server(connection: Connection) -> Iterator[Finding]:
                 promotion.read_applied_positions(connection)
                 promotion.prepare_handover_statements(connection)
                 commit_mode.read_standby_names(connection)
-                follower_monitor.follower(connection, "")
+                follower_monitor.read_follower_state(connection, "")
                 StreamMonitor().poll(connection, ReplicatorConfig("", _NODE_ID, None, _SCOPE), writable=True)
     except DatabaseFailure as error:
         yield Finding(

@@ -13,7 +13,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import format_time, number
 from ..core.i18n.translate import gettext as _
 from ..core.rpc.worker_api import FollowerReport
-from .api import STATUS, CopyOrResyncStatus, DataStatus, SubscriptionStatus
+from .api import STATUS, CopyOrRejoinStatus, DataStatus, SubscriptionStatus
 
 #: After a takeover, a read-only database is reported only after this many seconds.
 WRITABLE_TIMEOUT_S = 5.0
@@ -218,7 +218,7 @@ def _describe_asynchronous_commits(data: DataStatus, peer: str, details: Details
 def _describe_passive_gateway(status: Status, data: DataStatus, peer: str) -> DataSummary:
     details = _list_details(data, peer)
     streams = data.get("streams", ())
-    following = data.get("following") or CopyOrResyncStatus()
+    following = data.get("following") or CopyOrRejoinStatus()
     alarms = {alarm["key"]: alarm for alarm in status["alarms"]}
     no_changes = _("This gateway currently receives no changes from %(peer)s.", peer=peer)
     if describe_separation(status):  # PostgreSQL needs some seconds to notice
@@ -261,7 +261,7 @@ def _is_receiving(stream: SubscriptionStatus) -> bool:
     return stream["enabled"] and is_connected and not stream.get("blocked_by")
 
 
-def _describe_copy_or_resync(following: CopyOrResyncStatus, peer: str, details: Details) -> DataSummary:
+def _describe_copy_or_resync(following: CopyOrRejoinStatus, peer: str, details: Details) -> DataSummary:
     step = following["step"]
     if not step:
         return DataSummary("info", _("Replication from %(peer)s is starting.", peer=peer), facts=details)
@@ -280,7 +280,7 @@ def _describe_copy_or_resync(following: CopyOrResyncStatus, peer: str, details: 
     )
 
 
-def _describe_copy_progress(following: CopyOrResyncStatus) -> Iterator[str]:
+def _describe_copy_progress(following: CopyOrRejoinStatus) -> Iterator[str]:
     """Yield the progress of a copy in tables, bytes and time."""
     if tables := following.get("tables"):
         yield _("%(done)s of %(total)s tables", done=following["tables_done"], total=tables)

@@ -5,15 +5,9 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 from ..core.rpc.request import Arguments, WorkerRequest
-from .api import (
-    Comparison,
-    ComparisonMode,
-    CopyOrResyncStatus,
-    DatabaseReport,
-    ExpandedReplicationScope,
-)
+from .api import Comparison, ComparisonMode, CopyOrRejoinStatus, DatabaseReport, ExpandedReplicationScope
 from .config import ReplicatorConfigJson
-from .peer_api import DivergencePositions, ReceivedPositions, ServerInfo
+from .peer_api import ForkPositions, ReceivedPositions, ServerInfo
 from .prepare.preflight import DatabasePreflightReport
 from .scope.table_schema import LayoutJson
 
@@ -185,7 +179,7 @@ class ConfirmWrites(WorkerRequest[WriteConfirmation], name="confirm", timeout_s=
     patience_s: float
 
 
-class PrepareTurnaround(WorkerRequest[None], name="prepare_turnaround", timeout_s=5.0):
+class PrepareReversal(WorkerRequest[None], name="prepare_turnaround", timeout_s=5.0):
     """Before a planned handover: prepare to follow the peer, and wait at most ``patience_s`` for that."""
 
     addresses: list[str]  #: the peer's, in the order in which they are tried
@@ -219,17 +213,17 @@ class FindOwnWrites(WorkerRequest[OwnWrites], name="own_writes"):
     received: ReceivedPositions  #: how far the other gateway has this WAL
 
 
-class OwnDivergencePositions(DivergencePositions):
+class OwnForkPositions(ForkPositions):
     peer_id: str | None
 
 
-class GetForkPoint(WorkerRequest[OwnDivergencePositions], name="fork"):
+class GetForkPoint(WorkerRequest[OwnForkPositions], name="fork"):
     """On the active gateway: read the fork point for the peer's resync. Refused until the database is promoted."""
 
     is_passive: bool = False  #: The peer is active, and fetches the rows of this gateway's last term.
 
 
-class Follow(WorkerRequest[CopyOrResyncStatus], name="follow"):
+class Follow(WorkerRequest[CopyOrRejoinStatus], name="follow"):
     """On the passive gateway: start the initial copy or the resync in the background."""
 
-    fork: DivergencePositions
+    fork: ForkPositions

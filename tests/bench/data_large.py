@@ -171,7 +171,7 @@ def _forming() -> Iterator[Run]:
             began = time.monotonic()
             _first_copy(a, b)
             ours_s = time.monotonic() - began
-            wait_until(lambda: follower_monitor.follower(a.connection, a.slot)["streaming"])
+            wait_until(lambda: follower_monitor.read_follower_state(a.connection, a.slot)["streaming"])
             subscriptions.drop_local_subscriptions(b.connection)
             return {"forming_10m_ratio": ours_s / theirs_s, "forming_10m": ours_s}
 

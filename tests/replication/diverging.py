@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import uuid
 
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from tests.support.waiting import wait_until
 
 from .gateways import TwoGateways
@@ -43,7 +43,7 @@ def filled(gateways: TwoGateways) -> TwoGateways:
     return gateways
 
 
-def diverge(gateways: TwoGateways, lost: str = "", written: str = "") -> DivergencePoint:
+def diverge(gateways: TwoGateways, lost: str = "", written: str = "") -> ForkPoint:
     """Let the gateways diverge: ``a`` makes unreplicated writes and stops, then ``b`` takes over and writes."""
     for name in ("hsmx_cluster", "hsmx_cluster_bulk"):
         gateways.b.execute(f"ALTER SUBSCRIPTION {name} DISABLE")

@@ -7,7 +7,7 @@ import time
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.failover import commit_mode, promotion, timelines, write_fence
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
@@ -76,7 +76,7 @@ class GatewayDatabase:
         """The slot from which the other gateway's synchronous subscription reads."""
         return subscriptions.get_slot_name(SUBSCRIPTION, self.peer_id)
 
-    def promote(self, term: int, lease_s: float = 1000) -> DivergencePoint:
+    def promote(self, term: int, lease_s: float = 1000) -> ForkPoint:
         fork = promotion.promote(self.promoter, self.sequences, term, boot_time_s() + lease_s)
         timelines.assign_server_run_number(self.connection, self.node_id)
         return fork

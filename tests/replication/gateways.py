@@ -6,9 +6,9 @@ from typing import Any
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication.api import ResyncSummary
+from flask_hsmx_cluster.replication.api import RejoinSummary
 from flask_hsmx_cluster.replication.failover import promotion
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.catalog import read_shared_tables
 from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
@@ -136,14 +136,14 @@ class TwoGateways:
             most_s,
         )
 
-    def promote(self, new: Gateway, old: Gateway) -> DivergencePoint:
+    def promote(self, new: Gateway, old: Gateway) -> ForkPoint:
         """Promote a gateway, regardless of the peer's state."""
         self.term += 1
         fork = promotion.promote(new.connection, SharedSequences(new.connection, self.scope), self.term, 1e9)
         promotion.complete_promotion(new.connection, self.scope, old.id)
         return fork
 
-    def rejoin(self, own: Gateway, active: Gateway, fork: DivergencePoint, **parameters: Any) -> ResyncSummary:
+    def rejoin(self, own: Gateway, active: Gateway, fork: ForkPoint, **parameters: Any) -> RejoinSummary:
         access.grant_peer_privileges(active.connection)
         with connect(active.server.dsn) as peer:
             peer.execute(f"SET ROLE {PEER_ROLE}")

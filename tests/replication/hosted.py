@@ -7,7 +7,7 @@ from typing import Any
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.failover import timelines, write_fence
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, table_checks
@@ -54,7 +54,7 @@ class HostSchemaPair(TwoGateways):
             active.id,
         )
 
-    def promote(self, new: Gateway, old: Gateway) -> DivergencePoint:
+    def promote(self, new: Gateway, old: Gateway) -> ForkPoint:
         fork = super().promote(new, old)
         timelines.assign_server_run_number(new.connection, new.id)
         return fork

@@ -33,7 +33,7 @@ from flask_hsmx_cluster.replication.backup.archive import write_backup
 from flask_hsmx_cluster.replication.backup.login import Login
 from flask_hsmx_cluster.replication.backup.report import Report
 from flask_hsmx_cluster.replication.failover import write_fence
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -698,7 +698,7 @@ def test_old_rows_come_back_despite_checks_that_they_never_had_to_pass(gateways:
     definitions = read_definitions(a)
 
     restore(a, file)
-    gateways.rejoin(b, a, DivergencePoint(1, "0/0", "0/0"), stalled={"hsmx_cluster_bulk"})  # as the agent does
+    gateways.rejoin(b, a, ForkPoint(1, "0/0", "0/0"), stalled={"hsmx_cluster_bulk"})  # as the agent does
     gateways.settle(a, b)
 
     assert (read(a), read(b)) == before

@@ -50,7 +50,9 @@ class CommitTestPair:
 
     def stop_following(self) -> None:
         self.passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-        wait_until(lambda: not follower_monitor.follower(self.active.connection, self.active.slot)["streaming"])
+        wait_until(
+            lambda: not follower_monitor.read_follower_state(self.active.connection, self.active.slot)["streaming"]
+        )
 
 
 class BackgroundCommit(threading.Thread):

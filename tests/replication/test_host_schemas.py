@@ -17,7 +17,7 @@ from flask_hsmx_cluster import HSMXCluster, Shared
 from flask_hsmx_cluster.replication.checks import checks, schema_comparison
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import commit_mode, write_fence
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import find_apply_remedy
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import table_checks
@@ -36,7 +36,7 @@ from .hosted import HostSchemaPair
 
 Host = Callable[..., HostSchemaPair]
 T = "CREATE TABLE t (id serial PRIMARY KEY, v text);"
-NO_FORK = DivergencePoint(2, "0/0", "0/0")
+NO_FORK = ForkPoint(2, "0/0", "0/0")
 
 
 def shared(*names: str, **declared: object) -> Scope:

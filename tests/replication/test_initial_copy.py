@@ -10,7 +10,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication.api import CopyOrResyncStatus
+from flask_hsmx_cluster.replication.api import CopyOrRejoinStatus
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow, initial_copy
@@ -45,7 +45,7 @@ def gateways(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateway
     gateways.close()
 
 
-def copy(gateways: TwoGateways) -> CopyOrResyncStatus:
+def copy(gateways: TwoGateways) -> CopyOrRejoinStatus:
     progress = follow.NOT_BEGUN.copy()
     with connect(gateways.a.server.dsn) as peer:
         follow.first_copy(gateways.between(gateways.b, peer, gateways.a), gateways.scope, SYSTEM, progress)

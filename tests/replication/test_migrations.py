@@ -14,7 +14,7 @@ import sqlalchemy.exc
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.replication.checks import checks, schema_comparison
 from flask_hsmx_cluster.replication.failover import write_fence
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.streams import publications
@@ -160,7 +160,7 @@ def test_unpublished_rows_of_a_recreated_table_are_copied(gateways: TwoGateways,
     a.execute("INSERT INTO room VALUES ('north', 3)")
     gateways.settle(a, b)
     assert "copied again: room" in new_tables.resync_recreated_tables(b.connection, a.connection)[0]
-    gateways.rejoin(b, a, DivergencePoint(1, "0/0", "0/0"))
+    gateways.rejoin(b, a, ForkPoint(1, "0/0", "0/0"))
     assert b.execute("SELECT number FROM room ORDER BY 1") == [(1,), (2,), (3,)]
     assert b.quarantine() == ()
     assert new_tables.resync_recreated_tables(b.connection, a.connection) == []

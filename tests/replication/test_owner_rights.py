@@ -11,7 +11,7 @@ from psycopg import errors, sql
 
 from flask_hsmx_cluster.replication.checks import repair
 from flask_hsmx_cluster.replication.failover import write_fence
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres import copy_in, owner_rights
 from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE
@@ -106,7 +106,7 @@ def test_a_table_that_hides_its_rows_from_its_owner_is_copied_again_after_a_migr
     with closing(HostSchemaPair(pair, tables, Scope((TableScope("public", "t", "shared"),)))) as gateways:
         gateways.migrate("ALTER TABLE t ADD v float8 DEFAULT random()")
         assert new_tables.resync_recreated_tables(gateways.b.connection, gateways.a.connection)
-        gateways.rejoin(gateways.b, gateways.a, DivergencePoint(2, "0/0", "0/0"))
+        gateways.rejoin(gateways.b, gateways.a, ForkPoint(2, "0/0", "0/0"))
         assert gateways.b.execute("TABLE t") == gateways.a.execute("TABLE t")
 
 

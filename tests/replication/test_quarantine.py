@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused, Values
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres import catalog
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
@@ -69,7 +69,7 @@ def get_change(two: TwoGateways, row_id: int, names: dict[str, str], scope: Scop
     return view.get_change(WorkerGetChange(row_id=row_id, names=names))
 
 
-def slots(two: TwoGateways, fork: DivergencePoint) -> list[Slot]:
+def slots(two: TwoGateways, fork: ForkPoint) -> list[Slot]:
     return [Slot(get_slot_name(SUBSCRIPTION, two.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)]
 
 
@@ -124,7 +124,7 @@ def test_quarantined_row_is_labelled_by_name_like_or_unique_columns_by_default(
     assert label.choose_label((), table, {"id": "1"}, [values]) == expected
 
 
-def test_quarantine_refuses_a_divergence_position_in_the_middle_of_a_transaction(two: TwoGateways) -> None:
+def test_quarantine_refuses_a_fork_point_in_the_middle_of_a_transaction(two: TwoGateways) -> None:
     fork = diverge(two, "INSERT INTO voucher VALUES (101, 'lost')")
     quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     end = two.a.quarantine()[0].end_lsn
@@ -132,7 +132,7 @@ def test_quarantine_refuses_a_divergence_position_in_the_middle_of_a_transaction
     within = fetch_first_value(two.a.connection, "SELECT (%s::pg_lsn - 8)::text", end)
     with pytest.raises(MalformedMessage, match="inside a transaction"):
         quarantine_store.quarantine_writes(
-            two.a.connection, Source(two.a.id, 1), slots(two, DivergencePoint(1, within, "0/0"))
+            two.a.connection, Source(two.a.id, 1), slots(two, ForkPoint(1, within, "0/0"))
         )
     assert two.a.quarantine() == ()
 

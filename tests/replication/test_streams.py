@@ -12,7 +12,7 @@ from flask_hsmx_cluster.replication.checks.stream_monitor import StreamMonitor
 from flask_hsmx_cluster.replication.checks.table_watch import TableWatch
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import promotion
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -58,8 +58,8 @@ def gateways(pair: Pair) -> Iterator[HostSchemaPair]:
     gateways.close()
 
 
-def read_fork(active: Gateway) -> DivergencePoint:
-    return DivergencePoint(
+def read_fork(active: Gateway) -> ForkPoint:
+    return ForkPoint(
         2, "0/0", "0/0", active.execute("SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")[0][0]
     )
 
@@ -186,7 +186,7 @@ def deletions(gateway: Gateway) -> list[tuple[object, object]]:
     return [(row.key, row.old_row) for row in gateway.quarantine() if row.operation == "delete"]
 
 
-def delete_without_a_slot(gateways: HostSchemaPair) -> DivergencePoint:
+def delete_without_a_slot(gateways: HostSchemaPair) -> ForkPoint:
     """Gateway ``a`` deletes rows and loses its slot. Gateway ``b`` takes over and creates other rows."""
     stop_streams(gateways)
     gateways.app(gateways.a, "DELETE FROM voucher WHERE code = 'old'; DELETE FROM tag WHERE ctid = '(0,1)'")

@@ -11,7 +11,7 @@ import pytest
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import timelines
 from flask_hsmx_cluster.replication.failover.apply_flush import ApplyFlushController
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.failover.timelines import detect_reverted_publisher
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION
@@ -196,7 +196,7 @@ def test_reverted_disk_forces_a_data_comparison_however_much_wal_was_written_sin
     assert fetch_first_value(gateways.a.connection, "SELECT count(*) FROM public.voucher WHERE id <= 500") == 500
     assert gateways.verify(gateways.b, gateways.a).equal
     [stored] = gateways.b.execute("SELECT term, fork_lsn, fork_bulk_lsn, own_lsn FROM hsmx_cluster.node")
-    assert gateways.rejoin(gateways.a, gateways.b, DivergencePoint(*stored))["reasons"] == [], "once is enough"
+    assert gateways.rejoin(gateways.a, gateways.b, ForkPoint(*stored))["reasons"] == [], "once is enough"
 
 
 def test_server_crash_is_not_mistaken_for_a_database_reverted_to_older_data(gateways: TwoGateways) -> None:

@@ -12,7 +12,7 @@ import pytest
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.replication.api import ComparisonProgress
 from flask_hsmx_cluster.replication.checks import repair
-from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access
@@ -269,7 +269,7 @@ def repair_and_resync(gateways: TwoGateways) -> repair.RepairSummary:
         outcome = repair.quarantine_differences(
             ComparedDatabases(active, passive, gateways.scope, gateways.b.id), result
         )
-        gateways.rejoin(gateways.b, gateways.a, DivergencePoint(1, "0/0", "0/0", "0/0"))
+        gateways.rejoin(gateways.b, gateways.a, ForkPoint(1, "0/0", "0/0", "0/0"))
         repair.wait_for_resync(passive)
     return outcome
 

@@ -192,10 +192,10 @@ def test_replicator_remembers_applied_wal_positions_until_a_promotion_stores_the
     replicator = build_replicator(b)
     replicator.upkeep.maintain_active()
     with pytest.raises(RequestRefused):
-        replicator.positions.get_divergence_point(GetForkPoint())
+        replicator.positions.get_fork_point(GetForkPoint())
     assert [stream.name for stream in subscriptions.read_subscription_states(b.connection)] == [SUBSCRIPTION]
     replicator.role.renew_write_lease(RenewWriteLease(term=2, until_s=boot_time_s() + 60))
-    assert replicator.positions.get_divergence_point(GetForkPoint())["lsn"] != "0/0"
+    assert replicator.positions.get_fork_point(GetForkPoint())["lsn"] != "0/0"
     assert subscriptions.read_subscription_states(b.connection) == []
     for closable in (a, b, replicator):
         closable.close()
@@ -210,9 +210,10 @@ def test_applied_wal_positions_are_forgotten_when_replicating_from_a_different_s
     b.follow(a)
     replicator = build_replicator(a)
     replicator.follower_monitor.poll()
-    assert [
-        lsn_to_int(replicator.positions.get_divergence_point(GetForkPoint())[name]) for name in ("lsn", "bulk_lsn")
-    ] == [0, 0]
+    assert [lsn_to_int(replicator.positions.get_fork_point(GetForkPoint())[name]) for name in ("lsn", "bulk_lsn")] == [
+        0,
+        0,
+    ]
     for closable in (a, b, replicator):
         closable.close()
 

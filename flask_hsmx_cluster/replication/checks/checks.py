@@ -131,21 +131,21 @@ class CheckTask(BackgroundTask[CheckResult]):
         self._number = 0
         self._peer_unreachable = FailureLog(log, "The other gateway's tables are compared again")
 
-    def begin(self, setup: ReplicatorConfig, declared: Scope, peer_here: str) -> int:
+    def begin(self, setup: ReplicatorConfig, declared: Scope, peer_dsn: str) -> int:
         """Start the checks unless they are already running, and return the number that their report will have.
 
-        :param peer_here: the DSN of the active gateway's database. An empty string skips the schema comparison.
+        :param peer_dsn: the DSN of the active gateway's database. An empty string skips the schema comparison.
         """
         if not self.under_way():
             self._number += 1
             self._result = self._state
-            self._start(lambda: self._check(setup, declared, peer_here), **self._state)
+            self._start(lambda: self._check(setup, declared, peer_dsn), **self._state)
         return self._number
 
-    def _check(self, setup: ReplicatorConfig, declared: Scope, peer_here: str) -> None:
+    def _check(self, setup: ReplicatorConfig, declared: Scope, peer_dsn: str) -> None:
         with (
             translate_errors(Sentence("The shared tables cannot be inspected")),
-            self._connect_to_peer(peer_here) or nullcontext() as peer,
+            self._connect_to_peer(peer_dsn) or nullcontext() as peer,
             self._open() as connection,
         ):
             report = check_database(connection, setup, declared, peer)
@@ -153,18 +153,18 @@ class CheckTask(BackgroundTask[CheckResult]):
             self._result = CheckResult(
                 number=self._number, findings=findings, done=list(report.done), renew=False, error=""
             )
-            failure = read_last_worker_error(connection) if peer_here else ""
+            failure = read_last_worker_error(connection) if peer_dsn else ""
             self._result |= {"failure": failure, "failure_remedy": find_apply_remedy(failure)}
 
     def _finish(self, **outcome: object) -> None:
         error = outcome.get("error")
         self._state = {**self._result, "error": error if isinstance(error, str) else "", "number": self._number}
 
-    def _connect_to_peer(self, peer_here: str) -> Connection | None:
-        if not peer_here:
+    def _connect_to_peer(self, peer_dsn: str) -> Connection | None:
+        if not peer_dsn:
             return None
         try:
-            connection = connect(peer_here, "hsmx_cluster checks")
+            connection = connect(peer_dsn, "hsmx_cluster checks")
         except ClusterError as error:
             self._peer_unreachable.failed(f"The other gateway's tables are not compared: {error.message}")
             return None

@@ -225,7 +225,7 @@ class DatabaseReplacementDetector:
         """Stop waiting for the peer's takeover, because this gateway is no longer active."""
         self._waiting_since = None
 
-    def request_resync_if_ahead_of_peer(self, connection: Connection, peer_system: str) -> None:
+    def request_rejoin_if_ahead_of_peer(self, connection: Connection, peer_system: str) -> None:
         """Request a resync instead of an initial copy if this database may have newer writes than the peer.
 
         The resync quarantines those writes.
@@ -239,7 +239,7 @@ class DatabaseReplacementDetector:
         self._condition = DatabaseCondition.SOUND
 
 
-def prepare_resync_with_replaced_peer(own: Connection, peer: Connection, peer_system: str) -> None:
+def prepare_rejoin_with_replaced_peer(own: Connection, peer: Connection, peer_system: str) -> None:
     """Prepare a resync if the peer has taken over with a replaced database.
 
     An initial copy would archive the rows that the peer lacks, without any alarm. A resync quarantines those rows

@@ -41,7 +41,7 @@ NO_FOLLOWER: Final = FollowerReport(
 )
 
 
-def follower(connection: Connection, slot: str) -> FollowerReport:
+def read_follower_state(connection: Connection, slot: str) -> FollowerReport:
     """Return whether the peer streams, how much WAL it has not confirmed, and how much its slot retains.
 
     :meth:`FollowerMonitor.poll` completes the report.
@@ -103,7 +103,7 @@ class FollowerMonitor:
         connection = self._connection()
         setup = self._setup()
         slot = subscriptions.get_slot_name(SUBSCRIPTION, setup.peer_id)
-        replica = follower(connection, slot)
+        replica = read_follower_state(connection, slot)
         row = connection.execute(
             _FOLLOWER_QUERY, (self._previous_lsn, FOLLOWS, self._previous_lsn, slot), prepare=True
         ).fetchone()

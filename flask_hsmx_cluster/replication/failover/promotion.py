@@ -13,7 +13,7 @@ import psycopg
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import wait_until
 from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
-from ..postgres.names import FOLLOWING, NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK, TURNAROUND
+from ..postgres.names import FOLLOWING, NOBODY, REVERSAL, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..scope.scope import Scope
 from ..storage.schema import PROMOTION_LOCK, is_writable
 from ..streams import slots, subscriptions, synced_tables
@@ -61,12 +61,12 @@ _APPLYING = b"""SELECT pid FROM pg_stat_subscription w JOIN pg_subscription s ON
 JOIN pg_database d ON d.oid = s.subdbid
 WHERE datname = current_database() AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')
 AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')"""
-_FOLLOWING = f"""SELECT pid FROM pg_stat_activity WHERE application_name IN ('{FOLLOWING}', '{TURNAROUND}')
+_FOLLOWING = f"""SELECT pid FROM pg_stat_activity WHERE application_name IN ('{FOLLOWING}', '{REVERSAL}')
 AND datname = current_database()""".encode()
 _OBSTACLES = b"SELECT bool_or(copying), min(joined_system), EXISTS (" + _FOLLOWING + b") FROM hsmx_cluster.node"
 _WRITERS = f"""SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND backend_xid IS NOT NULL
 AND datname = current_database() AND pid <> pg_backend_pid()
-AND application_name NOT IN ('{COMMIT_PROBE}', '{TURNAROUND}')""".encode()
+AND application_name NOT IN ('{COMMIT_PROBE}', '{REVERSAL}')""".encode()
 _MARK = b"""INSERT INTO hsmx_cluster.sequence_position AS mark VALUES ('confirmed', 1)
 ON CONFLICT (name) DO UPDATE SET last_value = mark.last_value + 1
 RETURNING (pg_current_wal_insert_lsn() - '0/0')::bigint"""
@@ -82,7 +82,7 @@ _warm: WeakSet[Connection] = WeakSet()
 
 
 @dataclass(frozen=True)
-class DivergencePoint:
+class ForkPoint:
     """Where this gateway's data diverged from the peer's.
 
     :param lsn: the last position of the peer's WAL that was applied here, or "0/0" if nothing was ever applied.
@@ -101,7 +101,7 @@ def promote(
     term: int,
     until_s: float,
     before_lease: Callable[[], None] = lambda: None,
-) -> DivergencePoint:
+) -> ForkPoint:
     """Make the database writable, whatever the peer's state.
 
     Stop applying, record both WAL positions, advance the sequences, and grant the write lease. No step waits for
@@ -126,7 +126,7 @@ def promote(
             finding = FINDINGS[joined]
             raise DatabaseFailure(finding.text, finding.remedy)
         if following:
-            terminate_resync_sessions(connection)
+            terminate_following_sessions(connection)
         connection.execute(_DISABLE)
         # Only busy apply workers are terminated, because terminating takes 10 ms, or 1 s if the peer is frozen.
         # An idle worker exits by itself when it sees the disabled subscription.
@@ -144,7 +144,7 @@ def promote(
                 row = connection.execute(_REMEMBER_TERM, (term,), prepare=True).fetchone()
         before_lease()
         write_fence.grant_lease(connection, term, until_s)
-        return DivergencePoint(term, main, bulk, row[0] if row else ZERO_LSN)
+        return ForkPoint(term, main, bulk, row[0] if row else ZERO_LSN)
 
 
 @contextmanager
@@ -205,7 +205,7 @@ def terminate_apply_workers(connection: Connection) -> None:
     terminate_sessions(connection, _APPLYING)
 
 
-def terminate_resync_sessions(connection: Connection) -> None:
+def terminate_following_sessions(connection: Connection) -> None:
     """Terminate the sessions of an initial copy, a rejoin or a check, which may change rows and subscriptions."""
     terminate_sessions(connection, _FOLLOWING)
 
@@ -248,7 +248,7 @@ def fence_writes(connection: Connection, timeout_s: float) -> bool:
         return orderly
 
 
-def drain_writes(connection: Connection, timeout_s: float) -> bool:
+def stop_writes(connection: Connection, timeout_s: float) -> bool:
     """Refuse new writes for a handover, and wait for the open write transactions to end.
 
     :return: True if they ended in time, so that the standby name can be cleared without ending sessions. False if a

@@ -9,7 +9,7 @@ from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
 from ...core.rpc.dispatch import handles
 from .. import worker_api
-from ..api import CopyOrResyncStatus
+from ..api import CopyOrRejoinStatus
 from ..checks import schema_comparison
 from ..checks.audit import ServerAudit
 from ..checks.checks import CheckTask
@@ -22,9 +22,9 @@ from ..migration.migrator import Migrator
 from ..postgres.connections import FAST_KEEPALIVES, Connection, connect, fetch_first_value, translate_errors
 from ..postgres.names import FOLLOWING
 from ..resync.follow import CopyOrRejoinTask, ReplicationSource
+from ..reversal import Reversal
 from ..streams import slots, subscriptions
 from ..streams.launcher import ReplicationLauncherWatchdog
-from ..turnaround import Turnaround
 from .role import DatabaseRole
 
 #: Seconds to wait for a background copy or resync to end after its sessions were terminated.
@@ -44,7 +44,7 @@ class Follower:
         databases: Databases,
         role: DatabaseRole,
         migrator: Migrator,
-        turnaround: Turnaround,
+        reversal: Reversal,
         audit: ServerAudit,
         checking: CheckTask,
         follows: Callable[[], bool],
@@ -52,7 +52,7 @@ class Follower:
         self._databases = databases
         self._role = role
         self._migrator = migrator
-        self._turnaround = turnaround
+        self._reversal = reversal
         self._audit = audit
         self._checking = checking
         self._follows = follows
@@ -79,15 +79,15 @@ class Follower:
     # -- starting ----------------------------------------------------------------------------------------------
 
     @handles(worker_api.Follow)
-    def follow(self, request: worker_api.Follow) -> CopyOrResyncStatus:
+    def follow(self, request: worker_api.Follow) -> CopyOrRejoinStatus:
         setup = self._databases.setup
         self._databases.require_peer()
         self._role.require_read_only(self._databases.connection())
         self._migrator.resume(cut_off=False)  # the other gateway has taken over
-        if self._turnaround.await_outcome() and self._follows():  # the agent's report was older
+        if self._reversal.await_outcome() and self._follows():  # the agent's report was older
             return self.task.state()
-        self._turnaround.cancel()
-        self._databases.continuity.request_resync_if_ahead_of_peer(
+        self._reversal.cancel()
+        self._databases.continuity.request_rejoin_if_ahead_of_peer(
             self._databases.connection(), request.fork.get("system", "")
         )
         # A stalled stream is not resynced while the last copy or rejoin still reports an error.
@@ -186,11 +186,11 @@ class Follower:
     def stop_tasks(self, connection: Connection) -> None:
         """Stop the background tasks that follow the peer. A task that has just started may have no session yet."""
         deadline = time.monotonic() + STOP_FOLLOWING_TIMEOUT_S
-        self._turnaround.cancel()
-        promotion.terminate_resync_sessions(connection)
+        self._reversal.cancel()
+        promotion.terminate_following_sessions(connection)
         while (self.task.under_way() or self._checking.under_way()) and time.monotonic() < deadline:
             time.sleep(STOP_FOLLOWING_TIMEOUT_S / 50)
-            promotion.terminate_resync_sessions(connection)
+            promotion.terminate_following_sessions(connection)
 
     def forget_stalls(self) -> None:
         self.stalls.observe((), boot_time_s())

@@ -14,9 +14,9 @@ from ..databases import Databases
 from ..failover import promotion
 from ..migration.migrator import Migrator
 from ..postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
+from ..reversal import Reversal
 from ..storage import schema
 from ..streams import subscriptions
-from ..turnaround import Turnaround
 from .follower import Follower
 from .positions import Positions
 from .role import DatabaseRole
@@ -32,23 +32,23 @@ class Handover:
         follower: Follower,
         positions: Positions,
         migrator: Migrator,
-        turnaround: Turnaround,
+        reversal: Reversal,
     ) -> None:
         self._databases = databases
         self._role = role
         self._follower = follower
         self._positions = positions
         self._migrator = migrator
-        self._turnaround = turnaround
+        self._reversal = reversal
 
-    @handles(worker_api.PrepareTurnaround)
-    def prepare_turnaround(self, request: worker_api.PrepareTurnaround) -> None:
+    @handles(worker_api.PrepareReversal)
+    def prepare_reversal(self, request: worker_api.PrepareReversal) -> None:
         setup = self._databases.setup
         if not self._migrator.running and promotion.complete_promotion(
             self._databases.connection(), setup.scope, setup.peer_id
         ):
             self._follower.order_peer_addresses(worker_api.OrderPeerAddresses(addresses=request.addresses))
-            self._turnaround.prepare(setup, self._databases.subscription_dsn, request.patience_s)
+            self._reversal.prepare(setup, self._databases.subscription_dsn, request.patience_s)
 
     @handles(worker_api.ConfirmWrites)
     def confirm_writes(self, request: worker_api.ConfirmWrites) -> worker_api.WriteConfirmation:
@@ -61,14 +61,14 @@ class Handover:
     @handles(failover_api.StopWrites)
     def stop_writes(self, request: failover_api.StopWrites) -> failover_api.WritesStopped:
         until = time.monotonic() + request.within_s
-        orderly = self._role.drain_writes(request.patience_s)
+        orderly = self._role.stop_writes(request.patience_s)
         if request.search:
             self._positions.require_no_own_writes()
             return {"orderly": orderly, "confirmed": True}
         self._role.publish_final_sequence_positions()
         with self._role.promotion_lock:
             last_write = self._wait_for_confirmation(until - time.monotonic(), request.bulk)
-        reverses = self._turnaround.on_delivered(last_write if request.bulk else None)
+        reverses = self._reversal.on_delivered(last_write if request.bulk else None)
         return {"orderly": orderly, "confirmed": last_write is not None, "reverses_streams": reverses}
 
     def _wait_for_confirmation(self, patience_s: float, bulk: bool) -> int | None:

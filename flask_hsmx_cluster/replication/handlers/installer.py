@@ -21,10 +21,10 @@ from ..postgres.names import SCHEMA
 from ..prepare import access, table_checks
 from ..prepare.prepare import move_certificate, upgrade_server_settings
 from ..resync import follow
+from ..reversal import Reversal
 from ..scope.scope import Scope, build_mirror_trigger_sql
 from ..storage import archived_copies, quarantine_store, schema
 from ..streams import publications, slots, subscriptions
-from ..turnaround import Turnaround
 from .follower import Follower
 from .role import DEMOTE_TIMEOUT_S, DatabaseRole
 
@@ -42,14 +42,14 @@ class Installer:
         role: DatabaseRole,
         follower: Follower,
         migrator: Migrator,
-        turnaround: Turnaround,
+        reversal: Reversal,
         audit: ServerAudit,
     ) -> None:
         self._databases = databases
         self._role = role
         self._follower = follower
         self._migrator = migrator
-        self._turnaround = turnaround
+        self._reversal = reversal
         self._audit = audit
         self.declared = Scope(())
         self.tables = TableWatch()
@@ -62,7 +62,7 @@ class Installer:
     def configure(self, setup: ReplicatorConfig, keep_lease: bool) -> None:
         """Set up the cluster's schema, publications, write fence, slots and peer access for a configuration."""
         self._audit.suspend()
-        self._turnaround.cancel()
+        self._reversal.cancel()
         self._databases.configure(setup)
         self._role.close_promotion_connection()
         connection = self._databases.connection()

@@ -16,9 +16,9 @@ from ..peer_api import ReceivedPositions
 from ..postgres import identity
 from ..postgres.names import SUBSCRIPTION
 from ..resync.follow import CopyOrRejoinTask
+from ..reversal import Reversal
 from ..storage import migration_state, schema
 from ..streams import subscriptions
-from ..turnaround import Turnaround
 from .role import DatabaseRole
 
 
@@ -31,18 +31,18 @@ class Positions:
         role: DatabaseRole,
         following: CopyOrRejoinTask,
         migrator: Migrator,
-        turnaround: Turnaround,
+        reversal: Reversal,
     ) -> None:
         self._databases = databases
         self._role = role
         self._following = following
         self._migrator = migrator
-        self._turnaround = turnaround
+        self._reversal = reversal
         self._peer_received = ReceivedPositions(lsn="0/0", bulk_lsn="0/0")  #: at the last comparison
 
     @handles(worker_api.GetReceivedPositions)
     def get_received_positions(self) -> worker_api.OwnReceivedPositions:
-        is_delivered = self._turnaround.await_outcome()
+        is_delivered = self._reversal.await_outcome()
         connection = self._databases.connection()
         is_whole = not self._following.under_way() and own_writes.is_whole(
             connection, self._databases.require_peer().system
@@ -86,7 +86,7 @@ class Positions:
                 raise RequestRefused(Sentence("its database is not replicating"))
 
     @handles(worker_api.GetForkPoint)
-    def get_divergence_point(self, request: worker_api.GetForkPoint) -> worker_api.OwnDivergencePositions:
+    def get_fork_point(self, request: worker_api.GetForkPoint) -> worker_api.OwnForkPositions:
         connection = self._databases.connection()
         setup = self._databases.setup
         if not (request.is_passive or promotion.complete_promotion(connection, setup.scope, setup.peer_id)):

@@ -15,10 +15,10 @@ from ..failover import promotion, timelines, write_fence
 from ..failover.commit_control import CommitControl
 from ..migration.migrator import Migrator
 from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value
+from ..reversal import Reversal
 from ..scope.scope import Scope
 from ..storage import schema
 from ..streams.sequences import SharedSequences
-from ..turnaround import Turnaround
 
 #: A demotion terminates sessions whose transactions are still open after this many seconds.
 DEMOTE_TIMEOUT_S = 0.0
@@ -30,20 +30,20 @@ class DatabaseRole:
     """Promotes and demotes the database, and keeps its write lease and its sequences up to date.
 
     :ivar promotion_lock: is held during a promotion, and while a handover waits for the peer to confirm the last
-        write. Work on another thread takes it if it must overlap with neither. Take it before ``_incarnation_lock``.
+        write. Work on another thread takes it if it must overlap with neither. Take it before ``_run_number_lock``.
     """
 
-    def __init__(self, databases: Databases, migrator: Migrator, turnaround: Turnaround) -> None:
+    def __init__(self, databases: Databases, migrator: Migrator, reversal: Reversal) -> None:
         self._databases = databases
         self._migrator = migrator
-        self._turnaround = turnaround
+        self._reversal = reversal
         self.commits = CommitControl(databases.open)
         self.promotion_lock = threading.Lock()
         self._promoter: Connection | None = None
         self._sequences: SharedSequences | None = None
-        self._has_incarnation = False
-        self._incarnation_lock = threading.Lock()
-        self._writes_drained = False  #: writes are fenced, and no commit is still waiting
+        self._has_run_number = False
+        self._run_number_lock = threading.Lock()
+        self._writes_stopped = False  #: writes are fenced, and no commit is still waiting
         self._peer_starts_until = 0.0
         self.fenced_lsn: str | None = None  #: no shared row was written here after this WAL position
         self.findings: list[Finding] = []  #: why the last promotion failed
@@ -53,7 +53,7 @@ class DatabaseRole:
 
     def forget_cluster(self) -> None:
         self._sequences = None
-        self._has_incarnation = False  # the next cluster must give this server run a new identifying number
+        self._has_run_number = False  # the next cluster must give this server run a new identifying number
 
     # -- promotion ---------------------------------------------------------------------------------------------
 
@@ -72,7 +72,7 @@ class DatabaseRole:
 
         with self.promotion_lock:
             self.fenced_lsn = None
-            self._turnaround.cancel()
+            self._reversal.cancel()
             connection = self._get_promotion_connection()
             sequences = self._sequences or SharedSequences(connection, self._databases.setup.scope)
             try:
@@ -84,7 +84,7 @@ class DatabaseRole:
                 if synchronous and not connection.closed:  # the next renewal promotes again, and keeps this mode
                     self.commits.request(connection, True)
                 raise
-            self._writes_drained = False
+            self._writes_stopped = False
             self.findings = []
         return {"term": request.term, "lsn": fork.lsn, "commits_wait": commits_wait}
 
@@ -110,10 +110,10 @@ class DatabaseRole:
 
         The peer must receive the number. It resumes at the position of the promotion, so never call this earlier.
         """
-        with self._incarnation_lock:
-            if not self._has_incarnation or not timelines.has_server_run_number(connection):
+        with self._run_number_lock:
+            if not self._has_run_number or not timelines.has_server_run_number(connection):
                 timelines.assign_server_run_number(connection, self._databases.setup.node_id)
-                self._has_incarnation = True
+                self._has_run_number = True
 
     def is_peer_starting(self) -> bool:
         """Return whether a planned handover has only just ended, so that the peer's apply workers are starting."""
@@ -165,11 +165,11 @@ class DatabaseRole:
 
     # -- demotion ----------------------------------------------------------------------------------------------
 
-    def drain_writes(self, patience_s: float) -> bool:
+    def stop_writes(self, patience_s: float) -> bool:
         """Refuse new writes, and return whether the open ones have ended in time."""
         self.commits.suspend()
-        self._writes_drained = promotion.drain_writes(self._databases.connection(), patience_s)
-        return self._writes_drained
+        self._writes_stopped = promotion.stop_writes(self._databases.connection(), patience_s)
+        return self._writes_stopped
 
     def publish_final_sequence_positions(self) -> None:
         """Send the sequences' positions to the peer, unless it can derive them all from its rows."""
@@ -179,8 +179,8 @@ class DatabaseRole:
     @handles(failover_api.Demote)
     def demote(self) -> None:
         self._databases.continuity.cancel_takeover_wait()
-        self._turnaround.on_demoted()
-        self.make_read_only(self._databases.connection(), end_writes=not self._writes_drained)
+        self._reversal.on_demoted()
+        self.make_read_only(self._databases.connection(), end_writes=not self._writes_stopped)
 
     def make_read_only(self, connection: Connection, end_writes: bool) -> None:
         if end_writes:

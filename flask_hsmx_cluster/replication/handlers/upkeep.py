@@ -5,7 +5,7 @@ from __future__ import annotations
 from ...core.rpc.dispatch import handles
 from .. import worker_api
 from ..databases import Databases
-from ..turnaround import Turnaround
+from ..reversal import Reversal
 from .follower import Follower
 from .role import DatabaseRole
 
@@ -13,11 +13,11 @@ from .role import DatabaseRole
 class Upkeep:
     """Lets the role and the follower do their periodic work in turn."""
 
-    def __init__(self, databases: Databases, role: DatabaseRole, follower: Follower, turnaround: Turnaround) -> None:
+    def __init__(self, databases: Databases, role: DatabaseRole, follower: Follower, reversal: Reversal) -> None:
         self._databases = databases
         self._role = role
         self._follower = follower
-        self._turnaround = turnaround
+        self._reversal = reversal
 
     @handles(worker_api.MaintainActive)
     def maintain_active(self) -> None:
@@ -27,7 +27,7 @@ class Upkeep:
 
     @handles(worker_api.MaintainPassive)
     def maintain_passive(self) -> None:
-        self._turnaround.await_outcome()
+        self._reversal.await_outcome()
         connection = self._databases.connection()
         self._role.maintain_passive(connection)
         self._follower.maintain(connection)

@@ -20,7 +20,7 @@ from ...core.linux.clock import boot_time_s
 from ...core.linux.interpreter import stop_process
 from ...core.node.api import FailOver, GetStatus, SetMaintenance
 from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
-from ..api import STATUS, CopyOrResyncStatus
+from ..api import STATUS, CopyOrRejoinStatus
 from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 from .api import RunMigrationStep, Step, StepResult
 from .cli_directory import PopenArguments, choose_directory
@@ -285,7 +285,7 @@ def _wait_for_resync() -> None:
     began_at = tried_at = boot_time_s()
     while (now := boot_time_s()) - began_at < RESYNC_TIMEOUT_S:
         data = STATUS.of(send(GetStatus()))
-        following: CopyOrResyncStatus = data.get("following", {}) if data else {}
+        following: CopyOrRejoinStatus = data.get("following", {}) if data else {}
         if data and data.get("follows") and not following["under_way"]:
             return
         if not following.get("error"):

@@ -10,7 +10,7 @@ from ...core.node.manager import Manager
 from ...core.node.part import AgentCore, AgentPart
 from ...core.rpc.dispatch import UnknownRequest, handles
 from ...errors import ClusterError, RequestRefused
-from ..peer_api import GetPeerForkPoint, PeerDivergencePoint
+from ..peer_api import GetPeerForkPoint, PeerForkPoint
 from ..process import ReplicatorProcess
 from ..storage.migration_config import RENEW_TIMEOUT_S, Mode
 from ..worker_api import GetReport, StartChecks
@@ -60,7 +60,7 @@ class MigrationManager(AgentPart, Manager):
         if mode == "lead":
             self._pause_peer_writes_and_begin_migration(ticket)
         else:
-            fork = self._fetch_peer_divergence_point() if mode == "follow" else None
+            fork = self._fetch_peer_fork_point() if mode == "follow" else None
             self._worker.send(worker_api.BeginMigration(ticket=ticket, mode=mode, fork=fork), worker_api.STEP_TIMEOUT_S)
         self._store.record("migration", "info", Sentence("A migration of the database has begun"))
         return {"mode": mode}
@@ -84,7 +84,7 @@ class MigrationManager(AgentPart, Manager):
             self._resume_peer_writes(cut_off=False)
             raise
 
-    def _fetch_peer_divergence_point(self) -> PeerDivergencePoint:
+    def _fetch_peer_fork_point(self) -> PeerForkPoint:
         fork = self._rpc.send(GetPeerForkPoint(), peer_api.TIMEOUT_S)
         if fork["role"] != "active":
             raise RequestRefused(Sentence("Neither gateway is active."), Sentence("Try again in a moment."))

@@ -26,7 +26,7 @@ from ..checks import checks, repair
 from ..checks.verify_task import SESSION_NAME as VERIFY_SESSION
 from ..databases import Databases
 from ..failover import promotion
-from ..peer_api import PeerDivergencePoint
+from ..peer_api import PeerForkPoint
 from ..postgres import search_path
 from ..postgres.catalog import Name, read_shared_tables
 from ..postgres.connections import Connection, fetch_first_value, table
@@ -184,7 +184,7 @@ class Migrator:
         if request.mode == "in_place":
             drop_all_slots(own)
 
-    def _quarantine_unreplicated_rows(self, own: Connection, fork: PeerDivergencePoint) -> bool:
+    def _quarantine_unreplicated_rows(self, own: Connection, fork: PeerForkPoint) -> bool:
         """Stop replicating, and quarantine the unreplicated rows before the migration changes them.
 
         :return: False if a replication slot is lost. The next resync then quarantines the rows that differ.

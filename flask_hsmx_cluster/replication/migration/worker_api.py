@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, TypedDict
 
 from ...core.rpc.request import Arguments, WorkerRequest
-from ..peer_api import PeerDivergencePoint
+from ..peer_api import PeerForkPoint
 from ..storage.migration_config import Mode
 from .api import Model, Outcome
 
@@ -34,9 +34,7 @@ class BeginMigration(MigrationTicketArguments, WorkerRequest[None], name="migrat
     """Begin a migration: database sessions that present its ticket may write to shared tables."""
 
     mode: Mode
-    fork: PeerDivergencePoint | None = (
-        None  #: The WAL position where the gateways' data diverged. Set in ``follow`` mode.
-    )
+    fork: PeerForkPoint | None = None  #: The WAL position where the gateways' data diverged. Set in ``follow`` mode.
 
 
 class RenewMigration(

@@ -23,7 +23,7 @@ WAITS = "hsmx_cluster_waits"
 #: Name of sessions that copy or compare the peer's rows. Promotion terminates them.
 FOLLOWING = "hsmx_cluster following"
 #: Name of the session that reverses the streams at a handover. Promotion terminates it too.
-TURNAROUND = "hsmx_cluster turnaround"
+REVERSAL = "hsmx_cluster turnaround"
 #: The name of a synchronous standby that never connects. A demotion sets it, so that no commit is acknowledged.
 NOBODY = "hsmx_cluster_nobody"
 #: Name of the trigger that records sequence positions with each write.

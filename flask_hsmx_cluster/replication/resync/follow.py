@@ -15,10 +15,10 @@ from psycopg import sql
 from ...core.i18n.sentence import Sentence
 from ...core.logs import FailureLog
 from ...errors import ClusterError, cause_of
-from ..api import CopyOrResyncStatus, ResyncSummary
+from ..api import CopyOrRejoinStatus, RejoinSummary
 from ..failover import continuity, timelines
-from ..failover.promotion import DivergencePoint
-from ..peer_api import DivergencePositions
+from ..failover.promotion import ForkPoint
+from ..peer_api import ForkPositions
 from ..postgres import owner_rights
 from ..postgres.catalog import SchemaMismatch, SharedTable, describe_local_copies_of_peer_tables, read_shared_tables
 from ..postgres.connections import (
@@ -47,7 +47,7 @@ _COPIED: Final = "UPDATE hsmx_cluster.node SET copying = false, joined_system = 
 _SUSPENDED_INDEXES: Final = """
 SELECT format('REINDEX INDEX %%s', indexrelid::regclass) FROM pg_index
 WHERE NOT indisready AND indrelid = ANY(%s::oid[])"""
-NOT_BEGUN: Final = CopyOrResyncStatus(
+NOT_BEGUN: Final = CopyOrRejoinStatus(
     step="",
     copying=False,
     done=0,
@@ -64,7 +64,7 @@ log = logging.getLogger(__name__)
 
 
 @translate_errors(Sentence("The other gateway's data cannot be copied"))
-def first_copy(gateways: Gateways, scope: Scope, system: str, progress: CopyOrResyncStatus) -> None:
+def first_copy(gateways: Gateways, scope: Scope, system: str, progress: CopyOrRejoinStatus) -> None:
     """Archive and clear the shared tables, copy the peer's rows, and enable the subscriptions.
 
     :param system: the identifier of the peer's database, which is stored as the source of this copy.
@@ -162,25 +162,25 @@ def _clear_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
 class ReplicationSource:
     """The connection details and the fork position of the peer to replicate from.
 
-    :param dsn: the connection string with which this gateway's PostgreSQL reaches the peer's database.
-    :param here: the connection string with which this process reaches the peer's database.
+    :param subscription_dsn: the connection string with which this gateway's PostgreSQL reaches the peer's database.
+    :param peer_dsn: the connection string with which this process reaches the peer's database.
     :param fork: the WAL positions at which the gateways' data diverged.
     :param stalled: the stalled subscriptions, whose rows must be replaced.
     """
 
     own_id: str
     peer_id: str
-    dsn: str = field(repr=False)
-    here: str = field(repr=False)
-    fork: DivergencePositions
+    subscription_dsn: str = field(repr=False)
+    peer_dsn: str = field(repr=False)
+    fork: ForkPositions
     stalled: frozenset[str] = frozenset()
 
     def connect(self, **parameters: Any) -> Connection:
         """Open another connection from this process to the peer's database."""
-        return connect(self.here, "hsmx_cluster follow", **parameters)
+        return connect(self.peer_dsn, "hsmx_cluster follow", **parameters)
 
 
-class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
+class CopyOrRejoinTask(BackgroundTask[CopyOrRejoinStatus]):
     """Runs the initial copy or the rejoin in the background.
 
     :param open_connection: opens a connection to this gateway's database.
@@ -198,7 +198,7 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
         follows: Callable[[], None],
         still_stalled: Callable[[float], None] = lambda _took_s: None,
     ) -> None:
-        super().__init__("following", CopyOrResyncStatus(error="", remedy=""))
+        super().__init__("following", CopyOrRejoinStatus(error="", remedy=""))
         self._open = open_connection
         self._require_same = require_same
         self._scope = scope
@@ -209,12 +209,12 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
         self._term = 0
         self._trouble = FailureLog(log, "Replication from the other gateway has resumed")
 
-    def state(self) -> CopyOrResyncStatus:
+    def state(self) -> CopyOrRejoinStatus:
         # This is read before the state, so that the state of a finished task includes its error.
         under_way = self.under_way()
         return {**self._progress, **self._state, "under_way": under_way}
 
-    def begin(self, other: ReplicationSource) -> CopyOrResyncStatus:
+    def begin(self, other: ReplicationSource) -> CopyOrRejoinStatus:
         if not self.under_way():
             term = other.fork.get("term", 0)
             first_error = self._progress["first_error"] if term == self._term else ""
@@ -224,10 +224,10 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
             self._start(lambda: self._start_replicating_from_peer(other, self._progress))
         return self.state()
 
-    def record_turnaround(self, took_s: float) -> None:
+    def record_reversal(self, took_s: float) -> None:
         """Report streams that a handover has reversed as a rejoin that found nothing to do."""
         ways = dict.fromkeys(subscriptions.list_subscription_names(self._scope()), "resume")
-        summary = ResyncSummary(ways=ways, reasons=[], kept=0, replaced=0, seconds=took_s)
+        summary = RejoinSummary(ways=ways, reasons=[], kept=0, replaced=0, seconds=took_s)
         self._progress = NOT_BEGUN | {"rejoined": summary}
         self._state = self._idle
         self._follows()
@@ -241,7 +241,7 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
         self._progress = NOT_BEGUN.copy()
         self._state = self._idle
 
-    def _start_replicating_from_peer(self, other: ReplicationSource, progress: CopyOrResyncStatus) -> None:
+    def _start_replicating_from_peer(self, other: ReplicationSource, progress: CopyOrRejoinStatus) -> None:
         began = time.monotonic()
         follows = False
         try:
@@ -250,9 +250,11 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
                 self._open() as own,
                 other.connect() as peer,
             ):
-                gateways = Gateways(own, peer, self._open, other.connect, other.dsn, other.own_id, other.peer_id)
+                gateways = Gateways(
+                    own, peer, self._open, other.connect, other.subscription_dsn, other.own_id, other.peer_id
+                )
                 self._require_same(own, peer)
-                continuity.prepare_resync_with_replaced_peer(own, peer, other.fork["system"])
+                continuity.prepare_rejoin_with_replaced_peer(own, peer, other.fork["system"])
                 if fetch_first_value(own, "SELECT joined_system FROM hsmx_cluster.node") == other.fork["system"]:
                     follows = self._rejoin(gateways, other, progress)
                 else:
@@ -281,10 +283,10 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
         self._progress["first_error"] = self._progress["first_error"] or outcome["error"]
         return outcome
 
-    def _rejoin(self, gateways: Gateways, other: ReplicationSource, progress: CopyOrResyncStatus) -> bool:
+    def _rejoin(self, gateways: Gateways, other: ReplicationSource, progress: CopyOrRejoinStatus) -> bool:
         """Resync, and return whether that has resolved each stall."""
         fork = other.fork
-        where = DivergencePoint(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
+        where = ForkPoint(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
         done = rejoin.rejoin(
             gateways, self._scope(), where, stalled=other.stalled, progress=lambda step: progress.update({"step": step})
         )

@@ -16,7 +16,7 @@ from typing import Final
 from psycopg import sql
 from psycopg.abc import Buffer
 
-from ..api import CopyOrResyncStatus
+from ..api import CopyOrRejoinStatus
 from ..postgres import copy_in, old_rows, owner_rights
 from ..postgres.catalog import SharedTable, describe_local_copies_of_peer_tables
 from ..postgres.connections import Connection, Gateways, Snapshot
@@ -72,7 +72,7 @@ class InitialCopy:
     :param progress: the status in which the rows, bytes and tables are counted.
     """
 
-    def __init__(self, gateways: Gateways, tables: Sequence[SharedTable], progress: CopyOrResyncStatus) -> None:
+    def __init__(self, gateways: Gateways, tables: Sequence[SharedTable], progress: CopyOrRejoinStatus) -> None:
         self._gateways = gateways
         self._tables = tables
         self._progress = progress

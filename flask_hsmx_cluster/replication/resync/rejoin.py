@@ -16,9 +16,9 @@ from typing import Final
 import psycopg
 
 from ...core.i18n.sentence import Sentence
-from ..api import ResyncSummary
+from ..api import RejoinSummary
 from ..failover import timelines
-from ..failover.promotion import DivergencePoint
+from ..failover.promotion import ForkPoint
 from ..postgres.catalog import Name, SchemaMismatch, SharedTable, read_shared_tables
 from ..postgres.connections import Gateways, fetch_first_value, translate_errors
 from ..scope.scope import Scope
@@ -43,13 +43,13 @@ SELECT gen_random_uuid(), 'hsmx_cluster', unnest(%s::text[])"""
 def rejoin(
     gateways: Gateways,
     scope: Scope,
-    fork: DivergencePoint,
+    fork: ForkPoint,
     *,
     progress: Callable[[str], None] = lambda _: None,
     most_applied: int = MAX_APPLIED_BYTES,
     timeout_s: float = OPEN_TRANSACTION_TIMEOUT_S,
     stalled: Collection[str] = (),
-) -> ResyncSummary:
+) -> RejoinSummary:
     """Resynchronise this gateway's data with the active gateway's, and enable the subscriptions.
 
     This gateway must have no write lease, no synchronous standby name and no running apply worker. Afterwards the
@@ -72,7 +72,7 @@ class _Rejoin:
         self,
         gateways: Gateways,
         scope: Scope,
-        fork: DivergencePoint,
+        fork: ForkPoint,
         progress: Callable[[str], None],
         most_applied: int,
         timeout_s: float,
@@ -89,9 +89,9 @@ class _Rejoin:
         self._stalled = stalled
         self._streams = read_streams(gateways, scope, fork)
         self._own_lsn = fetch_first_value(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
-        self._summary = ResyncSummary(ways={}, reasons=[], kept=0, replaced=0, seconds=0.0)
+        self._summary = RejoinSummary(ways={}, reasons=[], kept=0, replaced=0, seconds=0.0)
 
-    def run(self) -> ResyncSummary:
+    def run(self) -> RejoinSummary:
         begun = time.monotonic()
 
         # 1. Find out what has happened to both databases, and plan.

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ..failover import timelines
-from ..failover.promotion import DivergencePoint
+from ..failover.promotion import ForkPoint
 from ..postgres.connections import Connection, Gateways, fetch_first_value
 from ..postgres.names import SUBSCRIPTION
 from ..scope.scope import Scope
@@ -19,7 +19,7 @@ _MARKERS: Final = (
 )
 
 
-def read_streams(gateways: Gateways, scope: Scope, fork: DivergencePoint) -> list[DivergedStream]:
+def read_streams(gateways: Gateways, scope: Scope, fork: ForkPoint) -> list[DivergedStream]:
     return [
         DivergedStream(
             subscription=name,
@@ -33,7 +33,7 @@ def read_streams(gateways: Gateways, scope: Scope, fork: DivergencePoint) -> lis
     ]
 
 
-def _read_start_lsn(own: Connection, subscription: str, fork: DivergencePoint) -> str:
+def _read_start_lsn(own: Connection, subscription: str, fork: ForkPoint) -> str:
     """Return the later of two WAL positions: the peer's promotion, or the end of this gateway's replication."""
     column = "fork_lsn" if subscription == SUBSCRIPTION else "fork_bulk_lsn"
     query = f"SELECT greatest(%s::pg_lsn, {column})::text FROM hsmx_cluster.node"

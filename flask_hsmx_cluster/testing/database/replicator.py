@@ -123,7 +123,7 @@ class Replicator:
     @handles(worker_api.RenewSecrets)
     @handles(worker_api.MaintainActive)
     @handles(worker_api.RetryNow)
-    @handles(worker_api.PrepareTurnaround)
+    @handles(worker_api.PrepareReversal)
     @handles(worker_api.OrderPeerAddresses)
     @handles(WorkerEndReapply)
     def do_nothing(self) -> None:
@@ -176,7 +176,7 @@ class Replicator:
     # -- following --------------------------------------------------------------------------------------------
 
     @handles(worker_api.GetForkPoint)
-    def get_fork_point(self) -> worker_api.OwnDivergencePositions:
+    def get_fork_point(self) -> worker_api.OwnForkPositions:
         term = self._server.term
         return {"term": term, "lsn": "0/0", "bulk_lsn": "0/0", "own_lsn": "0/0", "system": "1", "peer_id": None}
 
@@ -190,7 +190,7 @@ class Replicator:
         return {"has_own_writes": bool(self._server.unreplicated), "has_gone_back": False}
 
     @handles(worker_api.Follow)
-    def follow(self) -> api.CopyOrResyncStatus:
+    def follow(self) -> api.CopyOrRejoinStatus:
         server = self._server
         self._following = _build_following()
         if server.has_copy:
@@ -314,5 +314,5 @@ class Replicator:
         }
 
 
-def _build_following() -> api.CopyOrResyncStatus:
+def _build_following() -> api.CopyOrRejoinStatus:
     return {"under_way": False, "step": "", "copying": False, "done": 0, "total": 0, "error": "", "rejoined": None}

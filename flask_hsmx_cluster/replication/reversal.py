@@ -34,7 +34,7 @@ PROMOTION_POLL_INTERVAL_S: Final = 0.003
 #: A follower's other work waits at most this many seconds for the streams to start, because sales wait for them.
 START_TIMEOUT_S: Final = 1.0
 START_POLL_INTERVAL_S: Final = 0.2
-_IS_IN_STEP: Final = f"""SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = '{FOLLOWS}')
+_IS_IN_SYNC: Final = f"""SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = '{FOLLOWS}')
 AND NOT EXISTS (SELECT FROM hsmx_cluster.dirty_key)"""
 _SHOWS_PROMOTION: Final = "SELECT has_column_privilege('hsmx_cluster.node', 'fork_lsn', 'SELECT')"
 _BLOCKS: Final = (
@@ -50,7 +50,7 @@ _HAS_STARTED: Final = """SELECT bool_and(active) AND max(confirmed_flush_lsn) > 
 WHERE slot_name = ANY(%s)"""
 
 
-class Turnaround:
+class Reversal:
     """Makes one attempt at a time, on a thread.
 
     :param open_own: opens a session that a promotion terminates.
@@ -79,7 +79,7 @@ class Turnaround:
             self._is_prepared = False
             self._last_write = None
             self._decided.clear()
-            self._thread = threading.Thread(target=self._run, args=(setup, conninfo), name="turnaround", daemon=True)
+            self._thread = threading.Thread(target=self._run, args=(setup, conninfo), name="reversal", daemon=True)
             self._thread.start()
         wait_until(lambda: self._is_prepared or not self._thread.is_alive(), timeout_s, LOCK_POLL_INTERVAL_S)
 
@@ -158,7 +158,7 @@ def _subscribe_uncommitted(own: Connection, peer: Connection, setup: ReplicatorC
     """Create disabled subscriptions in an open transaction. Return False if a rejoin would have more to do."""
     if (
         not fetch_first_value(peer, _SHOWS_PROMOTION)  # versions up to 0.5.0 do not
-        or not fetch_first_value(own, _IS_IN_STEP)
+        or not fetch_first_value(own, _IS_IN_SYNC)
         or migration_state.is_pending(own, peer)
         or publication_checks.find_altered_publications(own)
     ):

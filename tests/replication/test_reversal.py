@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from flask_hsmx_cluster.replication import turnaround
+from flask_hsmx_cluster.replication import reversal
 from flask_hsmx_cluster.replication.failover import promotion, write_fence
-from flask_hsmx_cluster.replication.postgres.names import FOLLOWS, TURNAROUND
+from flask_hsmx_cluster.replication.postgres.names import FOLLOWS, REVERSAL
 from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
@@ -24,8 +24,8 @@ UNION ALL SELECT external_id FROM pg_replication_origin_status"""
 
 @pytest.fixture
 def gateways(form: Form, monkeypatch: pytest.MonkeyPatch) -> MigratingPair:
-    monkeypatch.setattr(turnaround, "HANDOVER_TIMEOUT_S", 600)
-    monkeypatch.setattr(turnaround, "PROMOTION_TIMEOUT_S", 30)
+    monkeypatch.setattr(reversal, "HANDOVER_TIMEOUT_S", 600)
+    monkeypatch.setattr(reversal, "PROMOTION_TIMEOUT_S", 30)
     return form()[0]
 
 
@@ -38,7 +38,7 @@ def list_sessions(gateway: Gateway, name: str) -> list[tuple[bool]]:
 def prepare(gateway: Gateway) -> bool:
     wait_until(lambda: list_sessions(gateway, FOLLOWS))
     gateway.ask("prepare_turnaround", addresses=[], patience_s=30)
-    return list_sessions(gateway, TURNAROUND) == [(True,)]
+    return list_sessions(gateway, REVERSAL) == [(True,)]
 
 
 def test_streams_are_reversed_there_and_back_without_a_rejoin(gateways: MigratingPair) -> None:
@@ -118,7 +118,7 @@ def leave(gateway: Gateway) -> None:
 def test_interrupted_attempt_leaves_nothing(gateways: MigratingPair, interrupt: Callable[[Gateway], None]) -> None:
     assert prepare(gateways.a)
     interrupt(gateways.a)
-    wait_until(lambda: not list_sessions(gateways.a, TURNAROUND))
+    wait_until(lambda: not list_sessions(gateways.a, REVERSAL))
     assert gateways.a.sql(_LEFT, user="postgres") == []
 
 
