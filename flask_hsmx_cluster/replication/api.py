@@ -119,7 +119,7 @@ class SubscriptionStatus(TypedDict):
 
 
 class RejoinSummary(TypedDict):
-    """The result of a resync."""
+    """The result of a rejoin."""
 
     ways: dict[str, str]  #: the strategy that was used for each subscription
     reasons: list[str]  #: why rows had to be compared; empty if no comparison was needed
@@ -129,7 +129,7 @@ class RejoinSummary(TypedDict):
 
 
 class CopyOrRejoinStatus(TypedDict, total=False):
-    """The initial copy or the resync that is under way, or else the last one."""
+    """The initial copy or the rejoin that is under way, or else the last one."""
 
     under_way: bool
     step: str  #: empty before the first step and after the last

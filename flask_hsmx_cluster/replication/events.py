@@ -80,7 +80,7 @@ def _get_first_error(following: CopyOrRejoinStatus) -> str:
 def _classify_copy_state(following: CopyOrRejoinStatus) -> str:
     """Return the state of the initial copy: ``none``, ``going``, ``failed`` or ``done``.
 
-    A row total in the report distinguishes an initial copy from a resync.
+    A row total in the report distinguishes an initial copy from a rejoin.
     """
     # A retry of the copy counts as a new start only once it makes more progress.
     first_attempt = following.get("copying") and not following.get("first_error")

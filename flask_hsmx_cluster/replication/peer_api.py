@@ -130,7 +130,7 @@ class RowsReply(ReceivedPositions):
     lacks_copy: NotRequired[bool]  #: no initial copy has joined the two databases
     has_earlier_writes: NotRequired[bool]  #: it has such rows, but those of a gateway that it awaits outrank them
     awaits: NotRequired[bool]  #: its writes wait for the asking gateway, which has served later
-    is_whole: NotRequired[bool]  #: no copy, resync or migration is unfinished there
+    is_whole: NotRequired[bool]  #: no copy, rejoin or migration is unfinished there
 
 
 class CompareRows(PeerRequest[RowsReply], name="data_compare", direct=True):

@@ -1,7 +1,8 @@
-"""Reverses the streams after a handover that has delivered every write. Equal databases need no resync.
+"""Reverses the streams after a handover that has delivered every write. Equal databases need no rejoin.
 
 The active gateway subscribes to its peer while writes go on, but leaves that transaction open. It commits once the peer
-is promoted. In any doubt the session ends instead, so nothing stays behind, and the gateway rejoins as after a fault.
+is promoted. If a condition is not met, the session ends without a commit. Nothing stays behind then, and the gateway
+rejoins as after a fault.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ HANDOVER_TIMEOUT_S: Final = 10.0
 PROMOTION_TIMEOUT_S: Final = 1.0
 LOCK_POLL_INTERVAL_S: Final = 0.05
 PROMOTION_POLL_INTERVAL_S: Final = 0.003
-#: A follower's other work waits at most this many seconds for the streams to start, because sales wait for them.
+#: A follower's other work waits at most this many seconds for the streams to start, because writes wait for them.
 START_TIMEOUT_S: Final = 1.0
 START_POLL_INTERVAL_S: Final = 0.2
 _IS_IN_SYNC: Final = f"""SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = '{FOLLOWS}')
@@ -51,7 +52,7 @@ WHERE slot_name = ANY(%s)"""
 
 
 class Reversal:
-    """Makes one attempt at a time, on a thread.
+    """Reverses the direction of replication on a thread, one attempt at a time.
 
     :param open_own: opens a session that a promotion terminates.
     :param on_reversed: is told how many seconds it took after the handover.
@@ -88,7 +89,8 @@ class Reversal:
 
         :return: whether the streams are about to be reversed.
         """
-        # Only a session from before shows that the peer has not crashed since, and lost unflushed bulk rows.
+        # A crash of the peer could lose bulk rows that it has applied but not flushed. A session that was opened before
+        # the delivery would end with such a crash, so only an attempt that is already prepared may go on.
         if self._is_prepared and not self._decided.is_set():
             self._last_write = last_write
         return self._last_write is not None and self._thread.is_alive()

@@ -50,7 +50,7 @@ class RowComparison(AgentPart):
             return Rows.OUTDATED
         if found["has_own_writes"] and not found.get("only_bulk"):
             return Rows.NEWER
-        # A resync of the peer empties the slot before it has the rows, even during the search.
+        # A rejoin of the peer empties the slot before it has the rows, even during the search.
         if peer.get("awaits") and not self._rpc.send(request).get("is_whole"):
             return Rows.NEWER
         if peer.get("has_earlier_writes"):
@@ -62,7 +62,7 @@ class RowComparison(AgentPart):
         return settings is not None and settings.nodes[0].node_id == self._cluster.node_id
 
     def _has_peer_waited_in_vain(self) -> bool:
-        """Return whether the peer keeps comparing, although this gateway sells and does not hand over."""
+        """Return whether the peer keeps comparing, although this gateway accepts writes and does not hand over."""
         now = boot_time_s()
         standing = self._heartbeat.read_standing()
         if not (standing.sells and standing.takes_newer_data) or now - self._asked_at > HANDOVER_WAIT_TIMEOUT_S:
@@ -74,7 +74,7 @@ class RowComparison(AgentPart):
     def answer(self, request: CompareRows) -> RowsReply:
         own = self._worker.send(GetReceivedPositions())
         found = self._worker.send(FindOwnWrites(received={"lsn": request.lsn, "bulk_lsn": request.bulk_lsn}))
-        # What is left of an earlier term, such as a commit that nobody confirmed, must not outweigh the peer's sales.
+        # What is left of an earlier term, such as a commit that nobody confirmed, must not outweigh the peer's writes.
         awaits = self._heartbeat.awaits_peer_data()
         has_writes = found["has_own_writes"] and not found.get("only_bulk")
         return {

@@ -1,4 +1,4 @@
-"""Tries the cluster's own statements on a PostgreSQL version that no test has seen. Nothing of the trial remains."""
+"""Tries the cluster's own statements on a PostgreSQL version that no test has seen. They leave nothing behind."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def try_server(connection: Connection) -> Iterator[Finding]:
         with translate_errors(Sentence("The state of the database cannot be read")):
             _try_decoding(connection)
             with connection.transaction(force_rollback=True):
-                if not schema.installed(connection):  # A member has done this in earnest.
+                if not schema.installed(connection):  # A cluster's member has run these statements already.
                     _try_forming(connection)
                 subscriptions.read_subscription_states(connection)
                 promotion.read_applied_positions(connection)

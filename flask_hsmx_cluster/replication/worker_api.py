@@ -192,8 +192,8 @@ CopyState = Literal["none", "served alone", "joined"]
 class OwnReceivedPositions(ReceivedPositions):
     copy: NotRequired[CopyState]
     may_be_newest: bool  #: it was the active database since it last followed, and could be that again
-    has_served: NotRequired[bool]  #: the same, even if a resync is unfinished
-    is_whole: NotRequired[bool]  #: no copy, resync or migration is unfinished
+    has_served: NotRequired[bool]  #: the same, even if a rejoin is unfinished
+    is_whole: NotRequired[bool]  #: no copy, rejoin or migration is unfinished
     is_delivered: NotRequired[bool]  #: its handover delivered every row, and it follows already
 
 
@@ -218,12 +218,12 @@ class OwnForkPositions(ForkPositions):
 
 
 class GetForkPoint(WorkerRequest[OwnForkPositions], name="fork"):
-    """On the active gateway: read the fork point for the peer's resync. Refused until the database is promoted."""
+    """On the active gateway: read the fork point for the peer's rejoin. Refused until the database is promoted."""
 
     is_passive: bool = False  #: The peer is active, and fetches the rows of this gateway's last term.
 
 
 class Follow(WorkerRequest[CopyOrRejoinStatus], name="follow"):
-    """On the passive gateway: start the initial copy or the resync in the background."""
+    """On the passive gateway: start the initial copy or the rejoin in the background."""
 
     fork: ForkPositions

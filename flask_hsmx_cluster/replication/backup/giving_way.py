@@ -1,4 +1,7 @@
-"""Ends a dump that is in replication's way: a replicated TRUNCATE would wait for its locks, and so would all sales."""
+"""Ends a dump that blocks replication.
+
+A replicated TRUNCATE would wait for the dump's locks, and all synchronous commits would wait behind it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads back all that the cluster needs of its PostgreSQL server, puts back what it can, and names the rest."""
+"""Checks that PostgreSQL is still set up as the cluster needs. It repairs what it can, and reports the rest."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Makes the passive gateway's rows equal to the active one's, after a comparison has found differences.
 
-One transaction quarantines the rows that differ and lists them in ``dirty_key``. The agent then starts a resync
+One transaction quarantines the rows that differ and lists them in ``dirty_key``. The agent then starts a rejoin
 (:mod:`..resync.rejoin`), which replaces the listed rows without a race against the change stream, and also after a
 crash.
 

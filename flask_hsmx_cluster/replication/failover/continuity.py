@@ -1,7 +1,7 @@
-"""Notices that the database is no longer the one that this gateway had, and keeps it from passing for that one.
+"""Detects that this gateway's database has been replaced, so that its data is not trusted as before.
 
 A major upgrade, a restore or a new ``initdb`` voids all slots, WAL positions and oids, and may have lost rows. The
-database cannot testify to that itself. So a *census* in the state directory has its fingerprint and names the shared
+database cannot detect that itself. So a *census* in the state directory has its fingerprint and names the shared
 tables that had rows. A snapshot has the same fingerprint, but its WAL ends before what the peer has received.
 
 A replaced database is not promoted and counts as ill health, so the peer takes over and this gateway copies its rows.
@@ -226,24 +226,24 @@ class DatabaseReplacementDetector:
         self._waiting_since = None
 
     def request_rejoin_if_ahead_of_peer(self, connection: Connection, peer_system: str) -> None:
-        """Request a resync instead of an initial copy if this database may have newer writes than the peer.
+        """Request a rejoin instead of an initial copy if this database may have newer writes than the peer.
 
-        The resync quarantines those writes.
+        The rejoin quarantines those writes.
         """
         if self._condition is DatabaseCondition.RESTORED_AHEAD:
             self._record_source_database_id(connection, peer_system)
 
     def _record_source_database_id(self, connection: Connection, peer_system: str) -> None:
-        # Once any value is stored here, a missing slot is not recreated, so the resync can detect lost changes.
+        # Once any value is stored here, a missing slot is not recreated, so the rejoin can detect lost changes.
         connection.execute(_SET_JOINED, (peer_system or "0",))
         self._condition = DatabaseCondition.SOUND
 
 
 def prepare_rejoin_with_replaced_peer(own: Connection, peer: Connection, peer_system: str) -> None:
-    """Prepare a resync if the peer has taken over with a replaced database.
+    """Prepare a rejoin if the peer has taken over with a replaced database.
 
-    An initial copy would archive the rows that the peer lacks, without any alarm. A resync quarantines those rows
-    instead. The resync also compares each table that the peer has not copied from here, because the peer may have an
+    An initial copy would archive the rows that the peer lacks, without any alarm. A rejoin quarantines those rows
+    instead. The rejoin also compares each table that the peer has not copied from here, because the peer may have an
     older dump.
     """
     joined = fetch_first_value(own, "SELECT joined_system FROM hsmx_cluster.node")

@@ -1,4 +1,7 @@
-"""Finds out whether this database has writes that the other gateway's lacks. The WAL knows, also after a power cut."""
+"""Finds out whether this database has writes that the other gateway's lacks.
+
+They are looked up in the WAL, so they are found even after a power cut.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +63,7 @@ def read_received_positions(connection: Connection) -> ReceivedPositions:
 
 
 def is_whole(connection: Connection, peer_system: str) -> bool:
-    """Return whether this database is a copy of the peer's, with no copy or resync unfinished."""
+    """Return whether this database is a copy of the peer's, with no copy or rejoin unfinished."""
     return bool(fetch_first_value(connection, _IS_WHOLE, peer_system, MIGRATED))
 
 

@@ -32,7 +32,7 @@ ZERO_LSN = "0/0"
 # The positions stay when the same term is promoted again, unless rows were fetched in between.
 # A promotion that was never completed leaves its subscriptions behind.
 # If nothing was applied since then, the peer still lacks that term's writes, so the slots must not skip them.
-# An interrupted resync leaves subscriptions without a position, so the fork position never moves back.
+# An interrupted rejoin leaves subscriptions without a position, so the fork point never moves back.
 _REMEMBER_FORK = b"""UPDATE hsmx_cluster.node
 SET term = %s, fork_lsn = greatest(fork_lsn, applied), fork_bulk_lsn = greatest(fork_bulk_lsn, bulk_applied),
     own_lsn = CASE WHEN fork_lsn > '0/0' AND fork_lsn >= applied AND fork_bulk_lsn >= bulk_applied

@@ -40,7 +40,7 @@ class SlotGuard:
     """Drops the slots whose WAL is about to fill the disk.
 
     :param open_connection: opens a session in this gateway's database.
-    :ivar has_dropped: a slot was dropped, and no resync has created it again.
+    :ivar has_dropped: a slot was dropped, and no rejoin has created it again.
     """
 
     def __init__(self, open_connection: Callable[[], Connection]) -> None:

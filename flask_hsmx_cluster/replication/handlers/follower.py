@@ -27,7 +27,7 @@ from ..streams import slots, subscriptions
 from ..streams.launcher import ReplicationLauncherWatchdog
 from .role import DatabaseRole
 
-#: Seconds to wait for a background copy or resync to end after its sessions were terminated.
+#: Seconds to wait for a background copy or rejoin to end after its sessions were terminated.
 STOP_FOLLOWING_TIMEOUT_S = 1.0
 
 
@@ -174,7 +174,7 @@ class Follower:
 
     @handles(worker_api.PauseSubscriptions)
     def pause_subscriptions(self) -> None:
-        if self.task.under_way():  # a resync checks the peer's history itself
+        if self.task.under_way():  # a rejoin checks the peer's history itself
             return
         with self._role.promotion_lock:
             if any(stream.enabled for stream in subscriptions.read_subscription_states(self._databases.connection())):

@@ -1,4 +1,4 @@
-"""The agent's part of a migration by the command: it passes each step to both gateways' replicators."""
+"""The agent's part of ``hsmx-cluster migrate``: it passes each step to both gateways' replicators."""
 
 from __future__ import annotations
 

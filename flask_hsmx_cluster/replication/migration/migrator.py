@@ -1,4 +1,4 @@
-"""The replicator's part of a migration by the command.
+"""The replicator's part of ``hsmx-cluster migrate``.
 
 A leading gateway keeps its subscriptions, so the failover at the end is an ordinary planned one. No row arrives
 meanwhile, because the active gateway pauses its writes. If that gateway resumes them after all, it drops its slots
@@ -93,7 +93,7 @@ class Migrator:
 
     :param confirm_writes: waits until the peer has all writes so far.
     :param share_present_tables: publishes the shared tables again if they have changed. With True, it always does.
-    :param stop_following: ends a resync or a check that is under way.
+    :param stop_following: ends a rejoin or a check that is under way.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Lets a gateway that was away follow a migration that its old rows would fail.
+"""Lets a gateway that was away run a migration that fails on its outdated rows.
 
 The rows are archived and deleted, and the gateway counts as being in its initial copy, so it cannot take over. If the
 migration then works, the active gateway's rows are copied. Otherwise the old rows are put back.

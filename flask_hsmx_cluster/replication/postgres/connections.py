@@ -288,7 +288,7 @@ def _first_line(error: psycopg.Error) -> str:
 
 @dataclass(frozen=True)
 class Gateways:
-    """The connections for an initial copy or resync, all in autocommit mode.
+    """The connections for an initial copy or a rejoin, all in autocommit mode.
 
     :param own: a superuser's connection to this gateway's database.
     :param open_own: opens another such connection.

@@ -1,4 +1,4 @@
-"""Finds changes to a prepared server. The cluster's own settings are put back, and the host's are named."""
+"""Finds changes to a prepared server. The cluster's own settings are restored, and the host's are reported."""
 
 from __future__ import annotations
 
@@ -8,12 +8,7 @@ from typing import Final
 
 from ...core.i18n.sentence import Sentence
 from ...errors import Finding
-from ..postgres.connections import (
-    Connection,
-    fetch_first_value,
-    file_exists,
-    resolve_server_file_path,
-)
+from ..postgres.connections import Connection, fetch_first_value, file_exists, resolve_server_file_path
 from ..postgres.names import PUBLICATIONS
 from ..postgres.server_shell import run_test_on_server
 from . import server_certificate

@@ -1,4 +1,4 @@
-"""Does by queries what foreign keys and deferrable constraints do by triggers, which the replica role switches off.
+"""Enforces foreign keys and deferrable constraints by queries, because the replica role switches their triggers off.
 
 The queries read the notes of :mod:`.replay_mode`: each written row, before and after. Like PostgreSQL's own, they run
 as the owner of the table that they search.

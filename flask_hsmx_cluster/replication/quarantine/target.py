@@ -1,4 +1,4 @@
-"""A table of the active gateway that changes are applied to: reads its rows, and words the statements.
+"""A table of the active gateway that changes are applied to: reads its rows, and builds the statements.
 
 Values are text, as PostgreSQL writes them and the quarantine stores them.
 """

@@ -1,1 +1,1 @@
-"""Bringing a database back in step: the initial copy, the rejoin and the comparison of rows."""
+"""Bringing a database back in sync: the initial copy, the rejoin and the comparison of rows."""

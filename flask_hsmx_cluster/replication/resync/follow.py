@@ -1,4 +1,4 @@
-"""Starts replication on the passive gateway, by an initial copy or a resync."""
+"""Starts replication on the passive gateway, by an initial copy or a rejoin."""
 
 from __future__ import annotations
 
@@ -160,7 +160,7 @@ def _clear_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
 
 @dataclass(frozen=True)
 class ReplicationSource:
-    """The connection details and the fork position of the peer to replicate from.
+    """The connection details and the fork point of the peer to replicate from.
 
     :param subscription_dsn: the connection string with which this gateway's PostgreSQL reaches the peer's database.
     :param peer_dsn: the connection string with which this process reaches the peer's database.
@@ -284,7 +284,7 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrRejoinStatus]):
         return outcome
 
     def _rejoin(self, gateways: Gateways, other: ReplicationSource, progress: CopyOrRejoinStatus) -> bool:
-        """Resync, and return whether that has resolved each stall."""
+        """Rejoin, and return whether that has resolved each stall."""
         fork = other.fork
         where = ForkPoint(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
         done = rejoin.rejoin(

@@ -11,7 +11,7 @@ It takes one of three ways:
 A peer whose disk is full can neither create nor read a slot. If it is read-only, its rows stand still, so they are
 compared without one.
 
-After a migration by the command (:mod:`..migration`) the streams no longer fit the tables, so all rows are compared.
+After ``hsmx-cluster migrate`` (:mod:`..migration`) the streams no longer fit the tables, so all rows are compared.
 """
 
 from __future__ import annotations

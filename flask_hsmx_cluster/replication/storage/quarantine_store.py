@@ -1,6 +1,6 @@
 """The quarantine table: unreplicated local writes, saved row by row before a resync overwrites them.
 
-The source is this gateway's outgoing slot. A transaction is quarantined if it ends after the peer's fork position and
+The source is this gateway's outgoing slot. A transaction is quarantined if it ends after the peer's fork point and
 is local (transactions applied from the peer carry an origin). Each run is one local transaction, so it is atomic.
 Transactions that are already stored are recognised, so a repeated run adds nothing.
 """
@@ -248,7 +248,7 @@ def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) ->
 
     :param own: connection to this gateway's database, in autocommit mode.
     :raises DatabaseFailure: a slot is missing or lost.
-    :raises MalformedMessage: the slot's content cannot be read, or the fork position is inside a transaction.
+    :raises MalformedMessage: the slot's content cannot be read, or the fork point is inside a transaction.
     """
     batch = uuid4()
     with translate_errors(Sentence("The quarantine cannot be written")), ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""A gateway reports the end of its resync to the peer's database, whose tables it may not write itself."""
+"""A gateway reports the end of its rejoin to the peer's database, whose tables it may not write itself."""
 
 from __future__ import annotations
 

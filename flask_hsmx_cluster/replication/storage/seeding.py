@@ -1,8 +1,8 @@
-"""Lets seeding that finds its rows already there pass the write fence of a passive gateway.
+"""Lets an app insert its default rows (*seeding*) on a passive gateway, provided that they exist already.
 
 The guard runs before a statement, and cannot know whether it will change a row. A trigger for rows would know, but
 costs the active gateway 6 to 13 % more instructions in each small transaction. So the guard admits a conditional
-statement on trial, and the commit is refused if the session's count of changed rows has moved.
+statement provisionally, and the commit is refused if the session's count of changed rows has moved.
 
 Other statements are refused at once, also an UPDATE or DELETE by key, as an ORM writes it. They nearly always change
 rows, which would stay locked against the apply worker until the commit.

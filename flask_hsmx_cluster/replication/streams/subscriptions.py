@@ -71,7 +71,7 @@ def list_subscription_names(scope: Scope) -> tuple[str, ...]:
 def get_slot_name(subscription: str, consumer: str) -> str:
     """Return the name of the slot on the peer from which a gateway's subscription reads.
 
-    The passive gateway also keeps such a slot, from which its peer resyncs after a failover.
+    The passive gateway also keeps such a slot, from which its peer rejoins after a failover.
 
     :param consumer: the reader's node id, 32 hex digits.
     """
