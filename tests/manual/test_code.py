@@ -52,7 +52,7 @@ ON_A_GATEWAY = {
     "/home/hotel/site/venv/bin/pip",
     "/home/hotel/site/venv/bin/flask",
 }
-UPGRADING = Page(DOCS / "upgrading.md")
+UPGRADE_NOTES = Page(DOCS / "upgrade-notes.md")
 
 
 def shell(text: str) -> None:
@@ -84,6 +84,7 @@ CHECKS: dict[str, Callable[[str], object]] = {
     "json": json_values,
     "ini": ini_files,
     "yaml": yaml.safe_load,
+    "mermaid": str,
     "text": str,
 }
 
@@ -122,7 +123,7 @@ def bash(text: str, programs: Path) -> str:
 
 def test_upgrade_from_0_1_finds_flask_in_the_agents_unit(tmp_path: Path) -> None:
     """Its manual put the app and the path of ``flask`` in the unit, and nowhere else."""
-    (block,) = UPGRADING.blocks("Upgrading from 0.1")
+    (block,) = UPGRADE_NOTES.blocks("Upgrading from 0.1")
     (tmp_path / "unit").write_text(unit.render(unit.Site("/opt/firmware.py", (f"{tmp_path}/venv/flask",))))
     (tmp_path / "venv").mkdir()
     for name, does in (("systemctl", f"cat {tmp_path}/unit"), ("venv/flask", 'echo "$FLASK_APP" "$@"')):
@@ -132,7 +133,7 @@ def test_upgrade_from_0_1_finds_flask_in_the_agents_unit(tmp_path: Path) -> None
 
 
 def test_documented_shell_profile_loads_the_systemd_units_directory_and_environment_files(tmp_path: Path) -> None:
-    (block,) = UPGRADING.blocks("Upgrading from 0.1")
+    (block,) = UPGRADE_NOTES.blocks("Upgrading from 0.1")
     (tmp_path / "the app").mkdir()
     (tmp_path / "variables").write_text('# a comment\nURL=postgresql:///app?host=/run&port=1\nKEY="a b"\n')
     (tmp_path / "unit").write_text(
