@@ -30,8 +30,9 @@ declare_alarms(
     "networks",
     #: The kernel can't run the uplink test. Fix: Load the named kernel modules.
     AlarmKind("uplink", Sentence("uplink test")),
-    #: Critical: the site is dark, or a formerly served guest gets no answer while the uplink test fails. Warning: no
-    #: guest was answered since then, or the test fails and no served guest refutes it. Fix: Check what the alarm names.
+    #: Critical: no guest gets through to the internet, or the uplink test fails and a guest who was online before gets
+    #: no answer. Warning: guests have stopped trying since then, so nobody knows whether the outage is over. It is also
+    #: a warning if the test fails while no guest is served. Fix: Check what the alarm names.
     AlarmKind(
         "uplink_*",
         Sentence("way to the internet from %(name)s", name=""),

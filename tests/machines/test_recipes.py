@@ -107,7 +107,7 @@ def hotel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
                 gateway.put(wheel, f"/root/{wheel.name}")
             gateway.run(
                 f"set -e; cd /opt/firmware; pip install /root/{wheels[0].name}\n"
-                "sed -i '/^HSMXCluster/i import release; release.extend(app, db)' firmware.py\n"
+                "sed -i '/^cluster = /i import release; release.extend(app, db)' firmware.py\n"
                 "runuser -u firmware -- flask db upgrade; systemctl restart firmware",
                 timeout=TIMEOUT_S,
             )
