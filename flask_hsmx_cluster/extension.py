@@ -77,6 +77,7 @@ class _State(AppState):
 class HSMXCluster:
     """Make a Flask-based gateway part of an active/passive cluster.
 
+    Register its :attr:`blueprint` with an app, or call :meth:`init_app`. Either adds the pages and the commands.
     One object may serve several apps; per-app state is kept in ``app.extensions``.
 
     :param app: call :meth:`init_app` on this app at once.

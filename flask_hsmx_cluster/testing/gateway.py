@@ -74,10 +74,12 @@ class Gateway:
 
     @property
     def is_on(self) -> bool:
+        """Whether the machine has power."""
         return self.machine.stack.is_on
 
     @property
     def agent_runs(self) -> bool:
+        """Whether the agent has been started. A frozen one counts too."""
         return self._agent is not None
 
     @property
@@ -134,6 +136,7 @@ class Gateway:
             self._fail_over()
 
     def power_off(self) -> None:
+        """Cut the machine's power without warning."""
         with self.pair.act():
             self._agent = None
             if self.is_on:
@@ -142,6 +145,7 @@ class Gateway:
                 self.server.lease_until = 0.0
 
     def power_on(self) -> None:
+        """Boot the machine and its agent, unless it is on."""
         with self.pair.act():
             if not self.is_on:
                 self.machine.power_on()
@@ -170,6 +174,7 @@ class Gateway:
                 self.machine.scheduler.freeze(self._agent)
 
     def thaw_agent(self) -> None:
+        """Let a frozen agent go on, as SIGCONT does."""
         with self.pair.act():
             if self._agent is not None:
                 self.machine.scheduler.thaw(self._agent)

@@ -127,6 +127,7 @@ class SimulatedPair:
 
     @property
     def passive(self) -> Gateway | None:
+        """The passive gateway, if there is one."""
         return next((gateway for gateway in self.gateways if gateway.role == "passive"), None)
 
     @property

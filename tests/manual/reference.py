@@ -12,7 +12,8 @@ from pathlib import Path
 
 import click
 
-from flask_hsmx_cluster import features, models
+import flask_hsmx_cluster
+from flask_hsmx_cluster import ClusterError, HSMXCluster, features, models, testing
 from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.config import ConfigVars
 from flask_hsmx_cluster.core.cli.base import HELP_POSITIONS, HelpSection
@@ -20,9 +21,11 @@ from flask_hsmx_cluster.core.health.alarm_kinds import KINDS
 from flask_hsmx_cluster.core.settings import interfaces, model, networks, notify, pppoe
 from flask_hsmx_cluster.core.store import store
 from flask_hsmx_cluster.replication.scope import scope
+from flask_hsmx_cluster.testing import fixtures
 from flask_hsmx_cluster.web.api import OPERATIONS
 from tests.tools.guarantees.markdown import anchor, render_table
 
+from . import docstrings
 from .pages import DOCS, PACKAGE, REPOSITORY
 
 COMMAND = "python -m tests.manual.reference"
@@ -262,6 +265,34 @@ def render_signals() -> str:
     )
 
 
+def render_python() -> str:
+    exported, simulated = map(docstrings.list_exports, (flask_hsmx_cluster, testing))
+    errors = [each for each in exported if inspect.isclass(each) and issubclass(each, ClusterError)]
+    return render_page(
+        "# Python interface",
+        """Import these names from `flask_hsmx_cluster`. [Your app](../your-app.md) shows them in use, and
+        [Signals](signals.md) has a page of its own. The *host* is your app, and the *peer* is the other gateway.""",
+        "## The extension",
+        docstrings.render(HSMXCluster, with_members=True),
+        "## Functions and data classes",
+        *(docstrings.render(each) for each in exported if each not in (HSMXCluster, *errors)),
+        "## Exceptions",
+        """Each is a `ClusterError`, with the attributes `message` and `remedy`. Its `code` also names it in the
+        [API's errors](../api.md#errors).""",
+        *(
+            f"### {error.__name__}\n\nCode `{error.code}`. {docstrings.describe(error)}"
+            for error in sorted(errors, key=lambda error: error is not ClusterError)
+        ),
+        "## Testing",
+        """Import these names from `flask_hsmx_cluster.testing`. [Test your integration](../testing.md) shows them in
+        use. A `Link` is `"lan"`, `"wan"`, `"sync"` or `"backup"`.""",
+        *(docstrings.render(each, with_members=True) for each in reversed(simulated)),
+        "## Fixtures",
+        docstrings.describe(fixtures),
+        *(f"### {name}\n\n{docstrings.describe(getattr(fixtures, name))}" for name in ("cluster_pair", "gateway")),
+    )
+
+
 def read_requirements() -> Iterator[list[str]]:
     """Yield the requirement, page, command and name of each test of the HSMX manual."""
     for node in ast.parse((REPOSITORY / "tests/lab/test_manual.py").read_text()).body:
@@ -286,6 +317,7 @@ GENERATED: dict[Path, Callable[[], str]] = {
     DOCS / "reference" / "configuration.md": render_configuration,
     DOCS / "reference" / "commands.md": render_commands,
     DOCS / "reference" / "alarms.md": render_alarms,
+    DOCS / "reference" / "python.md": render_python,
     DOCS / "reference" / "rest.md": render_rest,
     DOCS / "reference" / "signals.md": render_signals,
     DOCS / "reference" / "hsmx.md": render_hsmx,
