@@ -105,6 +105,8 @@ def load(load_app: Callable[[], Flask]) -> Flask:
     event.listen(Engine, "handle_error", note_refusal)
     try:
         return load_app()
+    except ClusterError:
+        raise
     except (Exception, SystemExit) as error:
         failure = describe_failure(error)
         if refusals and not failure.refused_write:  # the app has caught the refusal, and has failed later

@@ -52,6 +52,11 @@ class LocalTables(AgentPart):
         # Rows that are still under way could collide with the app's.
         self._assume(tables if reply["is_delivered"] else tables & assumed)
 
+    def recheck(self) -> None:
+        """Ask again while a fence is lifted, because the active gateway may share that table again."""
+        if self._scope.assumed_local:
+            self.assume_those_of_peer()
+
     def confirm(self, scope_json: str) -> bool:
         """Return whether the loaded app declares all that was assumed. The other tables get their fence back."""
         assumed = self._scope.assumed_local

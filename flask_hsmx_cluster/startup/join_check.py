@@ -47,10 +47,10 @@ class JoinCheck(AgentPart, Manager):
         return {JOIN_JOB: (self._choose_interval_s, self.advance)}
 
     def on_join(self) -> None:
-        self._is_due = self._replication.notice()  # without a shared database, no write is refused
+        self._is_due = True
         self._failure = None
         self._is_result_void = True
-        self._wake(JOIN_JOB)
+        self._replication.when_shared(lambda: self._wake(JOIN_JOB))
 
     def on_role_change(self) -> None:
         self._is_result_void = True
@@ -65,7 +65,7 @@ class JoinCheck(AgentPart, Manager):
         """Take the next step: wait for the initial copy, start a loader, or collect its report."""
         if self._loader is not None:
             return self._collect_report(self._loader)
-        if not self._is_due or self._cluster.role() == "standalone":
+        if not self._is_due or not self._replication.shared or self._cluster.role() == "standalone":
             return "nothing to test"
         if not self._can_test():
             return AWAITS_COPY
@@ -104,6 +104,6 @@ class JoinCheck(AgentPart, Manager):
     def _choose_interval_s(self) -> float:
         if self._loader is not None:
             return POLL_INTERVAL_S
-        if not self._is_due:
+        if not self._is_due or not self._replication.shared:
             return DONE_INTERVAL_S
         return MAX_RETRY_INTERVAL_S if self._failure or self._cluster.role() != "passive" else POLL_INTERVAL_S

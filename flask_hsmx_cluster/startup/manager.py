@@ -75,6 +75,7 @@ class StartupManager(Manager):
     def advance(self) -> str:
         """Take the next step: start a loader, collect its report, or restart with the new configuration."""
         if self._loader is not None:
+            self._local_tables.recheck()
             self._collect_loader_report(self._loader)
         elif self._loaded is None:
             self._start_loader()

@@ -54,10 +54,12 @@ def test_healthy_app_is_loaded_once_after_the_initial_copy(gateway: Gateway) -> 
     assert gateway.spawn.call_count == 1
 
 
-def test_app_without_a_shared_database_is_not_loaded(gateway: Gateway) -> None:
-    gateway.replication.notice.return_value = False
+def test_app_is_not_loaded_until_its_database_is_shared(gateway: Gateway) -> None:
+    gateway.replication.shared = False
     gateway.check.on_join()
     assert gateway.load(REFUSED) == []
+    gateway.replication.shared = True
+    assert gateway.load(REFUSED) == ["app_writes_at_start"]
 
 
 def test_refused_write_is_an_alarm_until_the_app_is_repaired(gateway: Gateway) -> None:
