@@ -8,7 +8,7 @@ from ..core.health.alarm_kinds import DEAD_PORT, NO_CABLE, PEER_PREFIX, identify
 from ..core.health.alarms import WEB_APP
 from ..core.health.status import AlarmStatus, HealthStatus, ProofStatus, Status
 from ..core.health.text import describe_separation
-from ..core.health.verdict import get_gateway_name, get_verdict, list_alarms_of
+from ..core.health.verdict import get_gateway_name, get_guest_path, get_verdict, list_alarms_of
 
 #: A wait's remedy names the first of these alarms as the reason why the data has not arrived.
 _OBSTACLES_IN_A_WAIT = {"stale_wait": ("peer", "peer_database", NO_CABLE), "peer_stale_wait": ("database", NO_CABLE)}
@@ -21,7 +21,7 @@ _SPOILED_PROOFS: dict[str, tuple[str, ...]] = {
     **dict.fromkeys(("not_following", "apply_stopped", "apply_blocked"), (*_REPLICATION, "database_tables")),
     **dict.fromkeys(("database", "data_problem"), (*_REPLICATION, "database_server")),
     **dict.fromkeys(("files_failed_*", "files_behind_*", "files_absent_*", "files_asks_*"), ("files_*",)),
-    **dict.fromkeys(DEAD_PORT, ("port_*", "uplink")),
+    **dict.fromkeys(DEAD_PORT, ("port_*",)),
     "uplink_*": ("uplink",),
     "standby_*": ("guests_*",),
     "conntrack_sync": ("conntrack",),
@@ -45,8 +45,9 @@ def list_headline_alarms(status: Status) -> list[AlarmStatus]:
 
 
 def list_explained_topics(status: Status) -> set[str]:
-    """Return the topics whose cards need give no advice, because an alarm does. Maintenance advises no repair."""
-    return {identify(alarm["key"]).kind.topic for alarm in status["alarms"] if alarm.get("cause") != "maintenance"}
+    """Return the topics whose cards leave the advice to the headline. Maintenance advises no repair."""
+    alarms = list_headline_alarms(status)
+    return {identify(alarm["key"]).kind.topic for alarm in alarms if alarm.get("cause") != "maintenance"}
 
 
 def list_unreported_faults(status: Status, own: bool) -> list[HealthStatus]:
@@ -80,4 +81,6 @@ def _list_spoiled_proofs(alarm_key: str, gateway: str, status: Status) -> Iterat
     for key in (alarm_key.removeprefix(PEER_PREFIX), *_SPOILED_PROOFS.get(kind.name, ())):
         if is_same_gateway or key in _REPLICATION:
             yield key.replace("*", subject)
+    if is_same_gateway and kind.name in DEAD_PORT and subject in get_guest_path(status)["uplinks"]:
+        yield "uplink"
     yield from (f"guest_link_{path['port']}" for path in status["paths"] if alarm_key == f"path_{path['name']}")

@@ -131,6 +131,20 @@ def test_the_services_are_not_green_while_one_fails_on_the_other_gateway(client:
     assert "The services work on this gateway, but" in client.get(PREFIX + "/").text
 
 
+@pytest.mark.parametrize(("port", "is_shown"), [("lan1", True), ("wan0", False)])
+def test_only_a_dead_uplink_explains_a_failed_test_of_the_uplink(
+    client: Any, paired: RealAgent, port: str, is_shown: bool
+) -> None:
+    failed = proof("uplink", "Uplink", "failed", "No route.", "gateway-b")
+    paired.amend(
+        "status",
+        alarms=[alarm(f"peer_carrier_{port}", "critical", "No carrier.", "")],
+        guest_path={"uplinks": ["wan0"]},
+        readiness=make_unready_status(failed) | {"reasons": ["gateway-b: No route."]},
+    )
+    assert ("No route." in read_at_first_sight(client.get(PREFIX + "/").text)) is is_shown
+
+
 def test_a_part_that_cannot_be_tested_does_not_look_like_a_fault(client: Any, paired: RealAgent) -> None:
     proofs = [proof("peer", "Heartbeats", "proven", "Heard."), proof("uplink", "Uplink", "untested", "No address.")]
     paired.amend("status", readiness={"proofs": proofs})
