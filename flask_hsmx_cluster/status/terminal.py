@@ -19,6 +19,7 @@ from ..notify import text as notify_text
 from ..replication import text as data_text
 from ..services import text as services_text
 from . import text as status_text
+from .consequences import list_explained_topics
 from .next_step import next_step
 from .repairs import find_repair
 
@@ -134,7 +135,8 @@ def _describe_path(path: PathStatus) -> str:
 
 def _build_feature_rows(status: Status) -> Iterator[Row]:
     if (data := data_text.describe(status)) is not None:
-        yield Row("Data", data.kind, f"{data.text} {data.remedy}".rstrip())
+        remedy = "" if "data" in list_explained_topics(status) else data.remedy
+        yield Row("Data", data.kind, f"{data.text} {remedy}".rstrip())
         details = (data.progress, *(f"{label}: {value}" for label, value in data.facts))
         yield from (Row("", None, line) for line in details if line)
     if (files := files_text.describe(status)) is not None:

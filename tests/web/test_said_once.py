@@ -69,6 +69,8 @@ def test_a_loose_sync_cable_and_a_wait_are_each_told_once(shop: Flask) -> None:
         with pair.b.serve():
             page = client.get(PREFIX + "/").text
             history = client.get(PREFIX + "/history").text
+            printed = shop.test_cli_runner().invoke(args=["cluster", "status"]).output
+    assert " ".join(printed.split()).count("choose Take over anyway") == 1
     assert read_at_first_sight(page).count("choose Take over anyway") == 1
     assert "unreachable on every link" not in read_at_first_sight(page)
     assert "has not stored" not in page
