@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from fnmatch import fnmatch
 from pathlib import Path
 from typing import NamedTuple
 
@@ -37,24 +38,12 @@ MISSES = {
     # The gateway that is behind wins the split-brain, and gives the role back at once.
     "sync_cable_out/dead_lan_port/passive": Miss("moved for nothing", outage_s=0.5, failovers=2),
 }
-#: These states vary ``after_provider_outage`` and ``in_step`` only in what is known of the guests' traffic. Continuous
-#: integration plays them with the events that are judged by this traffic.
-TRAFFIC_STATES = (
-    "after_modem_restart",
-    "after_hung_switch",
-    "empty_night",
-    "names_at_gateway",
-    "names_outside",
-    "udp_only",
-    "dead_server",
-)
-TRAFFIC_EVENTS = ("dead_lan_port", "answers_dropped", "failover", "provider_outage", "modem_restart", "hung_switch")
+#: These cells are more of the kind of ``after_provider_outage`` and ``in_step``.
+THOROUGH = ("after_modem_restart/*/passive", "after_hung_switch/*/passive", "empty_night/*/passive")
 
 
 def list_marks(episode: Episode) -> list[pytest.MarkDecorator]:
-    state, event, role = episode.cell.split("/")
-    is_variation = state in TRAFFIC_STATES and not (event in TRAFFIC_EVENTS and role == "active")
-    return [pytest.mark.thorough] if is_variation else []
+    return [pytest.mark.thorough for pattern in THOROUGH if fnmatch(episode.cell, pattern)]
 
 
 @pytest.mark.parametrize("number", make_seed_params(4, range(1, 61)))
