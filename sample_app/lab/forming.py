@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.errors import AgentUnavailable, ClusterError
 from flask_hsmx_cluster.membership import cli
 
 from .gateway import Gateway
@@ -97,13 +97,15 @@ def wait_for_roles(lab: Lab, active: Gateway | None = None, timeout_s: float = T
         if time.monotonic() > deadline:
             logs = "\n".join(f"{each!r}:\n{each.log('agent')[-2000:]}" for each in lab.gateways)
             raise LabError(f"roles are {roles(lab)} after {timeout_s:.0f} s, wanted active: {active}\n{logs}")
-        time.sleep(0.05)
+        time.sleep(0.1)
 
 
 def _ready(gateway: Gateway) -> bool:
-    if gateway.role() != "passive":
+    try:
+        status = gateway.call("status")
+    except AgentUnavailable:
         return False
-    return bool(gateway.call("status")["readiness"]["ready"])
+    return status["node"]["role"] == "passive" and bool(status["readiness"]["ready"])
 
 
 def ends(lab: Lab, gateway: Gateway) -> list[str]:
