@@ -26,8 +26,9 @@ from .config import FETCHED, TEMPORARY, Tree
 from .manifest import flush_file_system
 from .merge_base import Copies, MergeBase, read_version
 from .modes import apply_file_permissions, compute_permissions_of_copy, open_subdirectory
-from .puller import Puller, require_free_disk_space
+from .puller import Puller
 from .rsync import Source, pull
+from .sync_pass import SyncPass, require_free_disk_space
 from .worker_api import PullResult
 
 _recording = threading.Lock()
@@ -43,74 +44,87 @@ class Fetcher(Puller):
     ) -> None:
         """Record the files with which a term began: see :class:`.RecordMergeBases`."""
         with _recording, suppress(OSError, ClusterError):  # a fetch tries again, and reports the error
-            file = self._state.get_merge_base_path(tree.name)
-            MergeBase(file, self._state.locate(tree), since_ns, common_ns, copies, tombstones)
+            file = self._files.get_merge_base_path(tree.name)
+            MergeBase(file, self._files.locate(tree), since_ns, common_ns, copies, tombstones)
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
         result.of = self._file_count(tree.name)
         common_ns = self.common_ns.get(tree.name, 0)
         with _recording:  # Without a record, every file since the last common one is this gateway's own.
-            base = MergeBase(self._state.get_merge_base_path(tree.name), tree, common_ns + 1, common_ns, {}, {})
-        rules = self._get_rule_files(tree)
-        dry = pull(self._rsync, source, tree, *rules, dry=True, max_deletions=10**9, checksum=repair, exact=True)
-        changes = list(dry_run.items(self._run_rsync(dry, b"", result)))
-        coming = [item for item in changes if _is_wanted(tree, base, item)]
+            base = MergeBase(self._files.get_merge_base_path(tree.name), tree, common_ns + 1, common_ns, {}, {})
+        self._begin(FetchPass, tree, source, result).merge(base, repair)
+
+
+class FetchPass(SyncPass):
+    """Takes the peer's state of each path that still matches the merge base."""
+
+    def merge(self, base: MergeBase, repair: bool) -> None:
+        rules = self._get_rule_files()
+        dry = pull(
+            self._rsync.program,
+            self._source,
+            self._tree,
+            *rules,
+            dry=True,
+            max_deletions=10**9,
+            checksum=repair,
+            exact=True,
+        )
+        changes = list(dry_run.items(self._rsync.run(dry, b"", self._result)))
+        coming = [item for item in changes if _is_wanted(self._tree, base, item)]
         gone = (item.path for item in changes if item.is_deleted or item.is_directory)
-        leaving = moves.read_sizes(tree.path, filter(base.is_unchanged, gone))
-        inbox = str(create_private_directory(Path(tree.path, FETCHED)))
-        arrived = self._download(replace(tree, path=inbox), source, coming, result)
-        unmoved = leaving.keys() - moves.find_moves(tree.path, leaving, arrived, inbox).keys()
-        deleted = sorted(unmoved - _select_short_lived(tree, unmoved))
-        if dry_run.deletions_need_approval(len(deleted), result.of, self._allowed.get(tree.name, 0)):
-            result.asks = len(deleted)
-            result.examples = tuple(map(dry_run.printable_path, deleted[: dry_run.EXAMPLES]))
+        leaving = moves.read_sizes(self._tree.path, filter(base.is_unchanged, gone))
+        inbox = str(create_private_directory(Path(self._tree.path, FETCHED)))
+        arrived = self._download(replace(self._tree, path=inbox), coming)
+        unmoved = leaving.keys() - moves.find_moves(self._tree.path, leaving, arrived, inbox).keys()
+        deleted = sorted(unmoved - _select_short_lived(self._tree, unmoved))
+        if dry_run.deletions_need_approval(len(deleted), self._result.of, self._state.approved or 0):
+            self._result.asks = len(deleted)
+            self._result.examples = tuple(map(dry_run.printable_path, deleted[: dry_run.EXAMPLES]))
             leaving = dict.fromkeys(leaving.keys() - deleted, 0)
         there = {item.path: item for item in changes}
-        with self._archive_replaced_and_deleted_files(tree, result) as (directory, _):
-            holding = os.fsencode(os.path.relpath(directory, tree.path))
+        with self._archive_replaced_and_deleted_files() as (directory, _):
+            holding = os.fsencode(os.path.relpath(directory, self._tree.path))
             try:
                 for path in leaving:
-                    with self._change(tree, path, result):
-                        _delete(tree.path, path, holding, base, there)
+                    with self._change(path):
+                        _delete(self._tree.path, path, holding, base, there)
                 for path in arrived:
-                    with self._change(tree, path, result):
-                        is_current = _install(tree.path, path, holding, base, there)
-                        result.in_use |= not is_current
+                    with self._change(path):
+                        is_current = _install(self._tree.path, path, holding, base, there)
+                        self._result.in_use |= not is_current
             finally:
-                flush_file_system(os.fsencode(tree.path))  # the peer gives its originals up next
+                flush_file_system(os.fsencode(self._tree.path))  # the peer gives its originals up next
                 base.store()
         shutil.rmtree(inbox)
-        self._allowed.pop(tree.name, None)
+        self._state.approved = None
 
-    def _download(
-        self, inbox: Tree, source: Source, coming: list[dry_run.RsyncItem], result: PullResult
-    ) -> dict[bytes, int]:
+    def _download(self, inbox: Tree, coming: list[dry_run.RsyncItem]) -> dict[bytes, int]:
         """Copy files into the private directory, and return the size of each that has arrived."""
-        progress = self._running[inbox.name]
-        progress.of_files = len(coming)
-        progress.of_size = sum(item.size for item in coming)
+        self._progress.of_files = len(coming)
+        self._progress.of_size = sum(item.size for item in coming)
         if not coming:
             return {}
         for item in coming:  # A pass that was cut short may have left another version here.
             with suppress(OSError):
                 os.unlink(os.path.join(os.fsencode(inbox.path), item.path))
-        require_free_disk_space(inbox, progress.of_size)
+        require_free_disk_space(inbox, self._progress.of_size)
         Path(inbox.path, TEMPORARY).mkdir(exist_ok=True)
-        argv = pull(self._rsync, source, inbox, *self._get_rule_files(inbox), paths=True)
-        self._transfer_files(argv, inbox, result, [], b"".join(item.path + b"\0" for item in coming))
-        result.partly = self._apply_file_permissions(inbox, coming) or result.partly
+        argv = pull(self._rsync.program, self._source, inbox, *self._get_rule_files(), paths=True)
+        self._transfer_files(argv, inbox, [], b"".join(item.path + b"\0" for item in coming))
+        self._result.partly = self._apply_file_permissions(inbox, coming) or self._result.partly
         return moves.read_sizes(inbox.path, (item.path for item in coming))
 
     @contextmanager
-    def _change(self, tree: Tree, path: bytes, result: PullResult) -> Iterator[None]:
-        self._abort_if_stopped()
+    def _change(self, path: bytes) -> Iterator[None]:
+        self._rsync.abort_if_stopped()
         try:
             yield
         except (FileExistsError, FileNotFoundError, NotADirectoryError):
             pass  # a change of this gateway is in the way, and wins
         except OSError as error:
-            name = Path(tree.path, dry_run.printable_path(path))
-            result.partly = Sentence("%(path)s cannot be written: %(why)s.", path=name, why=cause_of(error))
+            name = Path(self._tree.path, dry_run.printable_path(path))
+            self._result.partly = Sentence("%(path)s cannot be written: %(why)s.", path=name, why=cause_of(error))
 
 
 def _select_short_lived(tree: Tree, paths: Iterable[bytes]) -> set[bytes]:

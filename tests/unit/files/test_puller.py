@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.files import dry_run
+from flask_hsmx_cluster.files import dry_run, sync_pass
 from flask_hsmx_cluster.files import puller as pullers
 from flask_hsmx_cluster.files.config import STAGING, Tree
 from flask_hsmx_cluster.files.puller import Puller
@@ -136,8 +136,10 @@ def test_nothing_is_overwritten_without_space_for_the_archive(
 ) -> None:
     (gateway.passive_root / "changed").write_text("ours")
     (gateway.active_root / "changed").write_text("theirs")
-    monkeypatch.setattr(pullers, "_is_same_file_system", lambda _one, _other: False)
-    monkeypatch.setattr(pullers, "_get_free_bytes", lambda path: 10**12 if path == str(gateway.passive_root) else 1000)
+    monkeypatch.setattr(sync_pass, "_is_same_file_system", lambda _one, _other: False)
+    monkeypatch.setattr(
+        sync_pass, "_get_free_bytes", lambda path: 10**12 if path == str(gateway.passive_root) else 1000
+    )
     result = gateway.pull()
     assert "to archive" in result.error
     assert str(gateway.state_files.directory) in result.remedy
@@ -155,7 +157,7 @@ def test_transfer_stops_before_the_disk_is_full(
     gateway.pull()  # the first pass is always a full pass
     (gateway.active_root / "big").write_bytes(os.urandom(4_000_000))
     free = iter([10**12] if not paths else [])
-    monkeypatch.setattr(pullers, "_get_free_bytes", lambda _path: next(free, dry_run.RESERVED_BYTES - 1))
+    monkeypatch.setattr(sync_pass, "_get_free_bytes", lambda _path: next(free, dry_run.RESERVED_BYTES - 1))
     result = gateway.pull(*paths)
     assert "disk is nearly full" in result.error
     assert result.remedy
@@ -208,7 +210,8 @@ def test_full_sync_of_one_directory_neither_drops_queued_files_nor_delays_other_
     other = Tree("other", "/srv/other")
     puller = Puller(RSYNC, StateFiles(str(tmp_path)), lambda _name: 0)
     puller.configure([entry, other], passive=True)
-    puller._fresh.clear()
+    for state in puller._states.values():
+        state.is_fresh = False
     puller.queue_sync_passes([], {"one": None})
     puller.queue_sync_passes([], {"one": ["a"]})
     puller.queue_sync_passes([], {"other": ["b"]})
@@ -224,7 +227,7 @@ def test_file_sync_aborted_by_a_takeover_is_not_reported_as_an_error(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (gateway.active_root / "leases").write_text("x")
-    monkeypatch.setattr(gateway.puller, "_prepare_tree", lambda _tree: gateway.puller.stop())
+    monkeypatch.setattr(pullers, "prepare_tree", lambda _tree: gateway.puller.stop())
     assert not gateway.pull().error
     assert not (gateway.passive_root / "leases").exists()
 
@@ -233,7 +236,7 @@ def test_changed_file_is_pulled_while_its_tree_is_being_compared(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     gateway.pull()
-    real = gateway.puller._run_rsync
+    real = gateway.puller._rsync.run
     compared = threading.Event()
     go_on = threading.Event()
     commands: list[list[str]] = []
@@ -245,7 +248,7 @@ def test_changed_file_is_pulled_while_its_tree_is_being_compared(
             compared.set()
             go_on.wait(120)
 
-    monkeypatch.setattr(gateway.puller, "_run_rsync", slow)
+    monkeypatch.setattr(gateway.puller._rsync, "run", slow)
     (gateway.active_root / "leases").write_text("new")
     gateway.puller.queue_sync_passes([gateway.source], {NAME: None})
     try:

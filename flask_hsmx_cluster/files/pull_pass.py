@@ -1,0 +1,156 @@
+"""One pass of the passive gateway: copies the reported files, or the whole tree with its moves and deletions."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Iterable
+
+from ..core.linux.clock import boot_time_s
+from . import dry_run, moves
+from .config import compile_exclusions
+from .rsync import pull
+from .sync_pass import SyncPass, remove_staging_directories, require_free_disk_space
+
+#: Runs the command of a dry run, and returns the changes that it lists.
+DryRun = Callable[[list[str]], list[dry_run.RsyncItem]]
+
+
+class PullPass(SyncPass):
+    """Replaces this gateway's files with the peer's, and archives those that only this gateway had."""
+
+    def pull_paths(self, paths: set[str]) -> None:
+        names = sorted(map(os.fsencode, paths))
+        if not names:
+            require_free_disk_space(self._tree, 0)
+        self._state.record_new_files(self._tree, names)
+        self._state.archive.forget_locally_changed_copies(self._tree.path, names)
+        with self._archive_replaced_and_deleted_files() as (holding, received):
+            argv = pull(
+                self._rsync.program, self._source, self._tree, *self._get_rule_files(), paths=True, backup_dir=holding
+            )
+            self._transfer_files(argv, self._tree, received, b"".join(name + b"\0" for name in names))
+
+    def pull_tree(self, repair: bool, local_files: int, common_ns: int, awaits_approval: bool, run_dry: DryRun) -> None:
+        """Make the whole tree a copy of the peer's.
+
+        :param common_ns: the latest ``ctime`` of the files that both gateways have had; 0 if that is unknown.
+        :param awaits_approval: the last pass has left deletions for the operator to approve.
+        """
+        if not self._state.knows_arrivals and common_ns:
+            # A restart may have come between the two halves of a move.
+            is_excluded = compile_exclusions(self._tree.exclude).fullmatch
+            self._state.record_arrivals(moves.list_files_changed_since(self._tree.path, common_ns, is_excluded))
+        self._state.knows_arrivals = True
+        arrived_before = self._state.arrived.copy()
+        dry = pull(
+            self._rsync.program,
+            self._source,
+            self._tree,
+            *self._get_rule_files(),
+            dry=True,
+            max_deletions=10**9,
+            checksum=repair,
+        )
+        changes = run_dry(dry)
+        self._files.forget_merge_base(self._tree.name)
+        # Set the permissions first, so that no new content lands in a file that too many users may read.
+        mode_problem = self._apply_file_permissions(self._tree, changes)
+        routine = self._list_routine_deletions(changes, common_ns)
+        plan = dry_run.summarise_dry_run(changes, routine)
+        require_free_disk_space(self._tree, plan.size)
+        self._progress.of_files = plan.files
+        self._progress.of_size = plan.size
+        if not self._state.is_fresh:
+            self._state.record_new_files(self._tree, plan.coming)
+        elif self._state.approved is not None:
+            self._state.archive.start_new_archive()
+        moved = self._pull_moves(changes, repair) if plan.deleted_files else {}
+        for old in moved.keys() - routine:  # A new name does not make a file short-lived.
+            self._state.new.pop(moved[old], None)
+        local_files -= len(arrived_before.intersection(moved.values()))  # they were counted under both names
+        changes = [item for item in changes if not (item.is_deleted and item.path in moved)]
+        plan = dry_run.summarise_dry_run(changes, routine)
+        with self._state.lock:
+            asks = dry_run.deletions_need_approval(
+                plan.deleted_files,
+                local_files,
+                self._state.approved or 0,
+                self._state.count_recent_deletions(),
+                awaits_approval,
+            )
+        if asks:
+            self._result.asks = plan.deleted_files
+            self._result.of = local_files
+            self._result.examples = plan.examples
+        received = self._pull_changes(changes, 0 if asks else plan.deletions, repair)
+        # Set the permissions again, because a default ACL may have restricted those of the new entries.
+        mode_problem = (
+            self._apply_file_permissions(self._tree, changes) if mode_problem or received or plan.files else ""
+        )
+        self._result.partly = self._result.partly or mode_problem
+        remove_staging_directories(self._tree)
+        if self._state.is_fresh:
+            is_excluded = compile_exclusions(self._tree.exclude).fullmatch
+            self._state.archive.record_listing(moves.list_files_changed_since(self._tree.path, 0, is_excluded))
+        with self._state.lock:
+            if not moved and not asks:  # The dry run would have shown the old names of these files.
+                self._state.arrived -= arrived_before | {item.path for item in changes}
+            if not asks:
+                self._state.record_full_pass(min(self._result.deleted, plan.deleted_files))
+
+    def _pull_moves(self, changes: list[dry_run.RsyncItem], repair: bool) -> dict[bytes, bytes]:
+        """Remove the files whose content arrives under another name, and return the new path of each."""
+        leaving = moves.read_sizes(self._tree.path, (item.path for item in changes if item.is_deleted))
+        if {item.size for item in changes if item.is_received}.intersection(leaving.values()):
+            partly = self._result.partly
+            self._pull_changes(changes, 0, repair)
+            self._result.partly = partly  # An old name may have been in the way. The next transfer reports what lasts.
+        with self._state.lock:
+            self._state.arrived.difference_update(leaving)
+            arrived = list(self._state.arrived)
+        found = moves.find_moves(self._tree.path, leaving, moves.read_sizes(self._tree.path, arrived))
+        moved = {}
+        self._prepare_archive(list(found))
+        with self._archive_replaced_and_deleted_files() as (holding, _):
+            for old, new in found.items():
+                self._rsync.abort_if_stopped()
+                with contextlib.suppress(OSError):  # rsync then deletes the file, or says why it cannot
+                    moves.displace(self._tree.path, old, holding)
+                    self._state.arrived.discard(new)
+                    moved[old] = new
+        return moved
+
+    def _pull_changes(self, changes: list[dry_run.RsyncItem], deletions: int, repair: bool) -> list[bytes]:
+        """Make the changes of a dry run, with at most so many deletions. Return the received files."""
+        displaced = [item.path for item in changes if item.update != "." and (deletions or not item.is_deleted)]
+        self._prepare_archive(displaced)
+        with self._archive_replaced_and_deleted_files() as (holding, received):
+            if any(item.update != "." for item in changes):
+                rules = self._get_rule_files()
+                argv = pull(
+                    self._rsync.program,
+                    self._source,
+                    self._tree,
+                    *rules,
+                    max_deletions=deletions,
+                    backup_dir=holding,
+                    checksum=repair,
+                )
+                self._transfer_files(argv, self._tree, received)
+        return received
+
+    def _list_routine_deletions(self, changes: Iterable[dry_run.RsyncItem], common_ns: int) -> set[bytes]:
+        """Return the files whose deletion needs no approval.
+
+        At first, those are the files that this gateway had written and not delivered when it lost the active role.
+        Nobody has deleted them, and they are archived. Later, they are the few files that have only just arrived.
+        """
+        if self._state.is_fresh and common_ns:
+            return {
+                item.path
+                for item in changes
+                if item.is_deleted and moves.read_ctime_ns(self._tree.path, item.path) > common_ns
+            }
+        since = boot_time_s() - dry_run.DELETION_WINDOW_S
+        return {path for path, at in self._state.new.items() if at > since}

@@ -1,0 +1,190 @@
+"""What a pull and a fetch have in common: transfers, permissions, the archive, and the disk's free space."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..errors import ClusterError, cause_of
+from . import dry_run, moves
+from .archive import create_private_directory
+from .config import FETCHED, STAGING, TEMPORARY, Tree
+from .modes import apply_file_permissions
+from .rsync import Source
+from .rsync_runner import RsyncRunner, SourceUnreachable, SyncPassAborted
+from .state_files import StateFiles
+from .sync_state import ACCESS_REMEDY
+from .tree_state import TreeState
+from .walk import walk
+from .worker_api import PullProgress, PullResult
+
+
+class SyncPass:
+    """One pass over one tree and one link. It fills in ``progress`` and ``result``."""
+
+    def __init__(
+        self,
+        rsync: RsyncRunner,
+        files: StateFiles,
+        tree: Tree,
+        state: TreeState,
+        source: Source,
+        progress: PullProgress,
+        result: PullResult,
+    ) -> None:
+        self._rsync = rsync
+        self._files = files
+        self._tree = tree
+        self._state = state
+        self._source = source
+        self._progress = progress
+        self._result = result
+
+    def _get_rule_files(self) -> tuple[str, str]:
+        return (
+            str(self._files.get_receiver_exclude_file_path(self._tree)),
+            str(self._files.get_deletion_protection_file_path(self._tree)),
+        )
+
+    def _apply_file_permissions(self, tree: Tree, changes: Iterable[dry_run.RsyncItem]) -> str:
+        """Give the local entries the modes that a dry run has listed; return the first failure, or ""."""
+        archive = self._state.archive
+        problem = ""
+        for item in (item for item in changes if not item.is_deleted):
+            self._rsync.abort_if_stopped()
+            is_replica = archive.is_replica(tree.path, item.path)
+            try:
+                if apply_file_permissions(tree.path, item.path, item.mode) and is_replica:
+                    archive.record_file_copied_from_peer(tree.path, item.path)
+            except (FileNotFoundError, NotADirectoryError):
+                continue  # the transfer will create the entry
+            except OSError as error:
+                path = dry_run.printable_path(item.path)
+                why = cause_of(error)
+                problem = problem or Sentence("The mode of %(path)s cannot be set: %(why)s.", path=path, why=why)
+        return problem
+
+    def _prepare_archive(self, displaced: list[bytes]) -> None:
+        """Find out which of these files only this gateway has, and require the space to archive them."""
+        archive = self._state.archive
+        archive.forget_locally_changed_copies(self._tree.path, displaced)
+        only_here = (path for path in displaced if not archive.is_replica(self._tree.path, path))
+        size = sum(moves.read_sizes(self._tree.path, only_here).values())
+        directory = self._files.directory
+        if (
+            size
+            and not _is_same_file_system(self._tree.path, directory)
+            and not dry_run.has_space(size, _get_free_bytes(str(directory)))
+        ):
+            raise ClusterError(
+                Sentence(
+                    "There is not enough disk space to archive the %(replaced)s bytes of %(name)s "
+                    "that only this gateway has. Nothing is overwritten until they are archived.",
+                    replaced=f"{size:,}",
+                    name=self._tree.name,
+                ),
+                Sentence(
+                    "Free some space on the disk of %(parent)s. You can move its contents elsewhere.",
+                    parent=directory / "aside" / self._tree.name,
+                ),
+            )
+
+    @contextlib.contextmanager
+    def _archive_replaced_and_deleted_files(self) -> Iterator[tuple[str, list[bytes]]]:
+        """Archive the files that the transfer inside this context replaces or deletes.
+
+        Yield the backup directory for rsync, and a list to which the caller adds the received files.
+        """
+        archive = self._state.archive
+        received: list[bytes] = []
+        with _report_write_errors(self._tree):
+            holding = archive.create_rsync_backup_directory(self._tree.path)
+            since_ns = os.stat(holding).st_ctime_ns
+        try:
+            yield holding, received
+        finally:
+            with self._state.lock:
+                self._state.record_arrivals(received)
+            self._result.aside = archive.archive_replaced_and_deleted_files(self._tree.path) or self._result.aside
+            for path in received:
+                archive.record_file_copied_from_peer(self._tree.path, path, since_ns)
+
+    def _transfer_files(self, argv: list[str], tree: Tree, received: list[bytes], input_data: bytes = b"") -> None:
+        try:
+            with contextlib.closing(self._rsync.run(argv, input_data, self._result)) as lines:
+                for line in lines:
+                    if (counts := dry_run.progress(line)) is not None:
+                        self._record_progress(tree, *counts)
+                    for item in dry_run.items([line]):
+                        if item.is_received:
+                            received.append(item.path)
+                        elif item.is_deleted and not item.is_directory:
+                            self._result.deleted += 1
+        except (SourceUnreachable, SyncPassAborted):
+            raise  # keep partial files for resuming
+        except ClusterError:
+            remove_staging_directories(tree)  # partial files would keep a full disk from recovering
+            raise
+
+    def _record_progress(self, tree: Tree, files: int, size: int) -> None:
+        """Record the transfer's progress, and check the free disk space, since more may arrive than was predicted."""
+        self._result.files = max(self._result.files, files)  # a pass may end with a transfer that only deletes
+        self._result.size = max(self._result.size, size)
+        self._progress.files = files
+        self._progress.size = size
+        require_free_disk_space(tree, 0)
+
+
+def prepare_tree(tree: Tree) -> None:
+    root = Path(tree.path)
+    if not root.is_dir():
+        raise ClusterError(
+            Sentence("%(path)s is not a directory on this gateway.", path=tree.path),
+            join_sentences([Sentence("Create the directory."), ACCESS_REMEDY]),
+        )
+    with _report_write_errors(tree):
+        # Remove the temporary files that an interrupted transfer has left behind.
+        for former in create_private_directory(root / TEMPORARY).iterdir():
+            former.unlink()
+
+
+def remove_staging_directories(tree: Tree) -> None:
+    """Remove staging directories, with partial files of failed passes or of files that the peer has deleted."""
+    for _path, entry in walk(tree.path):
+        if os.fsdecode(entry.name) in (STAGING, FETCHED):
+            shutil.rmtree(entry.path, ignore_errors=True)
+
+
+@contextlib.contextmanager
+def _report_write_errors(tree: Tree) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise ClusterError(
+            Sentence("%(path)s cannot be written: %(why)s.", path=tree.path, why=cause_of(error)), ACCESS_REMEDY
+        ) from None
+
+
+def require_free_disk_space(tree: Tree, size: int) -> None:
+    if dry_run.has_space(size, _get_free_bytes(tree.path)):
+        return
+    if size:
+        text = Sentence(
+            "There is not enough disk space for %(size)s bytes of %(name)s.", size=f"{size:,}", name=tree.name
+        )
+    else:
+        text = Sentence("Copying %(name)s was stopped: the disk is nearly full.", name=tree.name)
+    raise ClusterError(text, Sentence("Free some disk space."))
+
+
+def _is_same_file_system(path: str, other: Path) -> bool:
+    """Return whether both paths are on one file system, so that a move needs no space."""
+    return os.stat(path).st_dev == os.stat(other).st_dev
+
+
+def _get_free_bytes(path: str) -> int:
+    return shutil.disk_usage(path).free

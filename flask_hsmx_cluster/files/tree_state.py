@@ -1,0 +1,68 @@
+"""What the passes over one tree remember from one to the next."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Iterable, Mapping
+
+from ..core.linux.clock import boot_time_s
+from . import dry_run
+from .archive import Archive
+from .config import Tree
+from .manifest import FileVersionStamp
+from .state_files import StateFiles
+
+
+class TreeState:
+    """The state of one tree. Times are seconds on the boot clock.
+
+    :param lock: the lock of the queue, which guards this state too.
+    """
+
+    def __init__(self, name: str, files: StateFiles, lock: threading.Condition) -> None:
+        self._name = name
+        self._files = files
+        self.lock = lock
+        self.needs_repair = False  #: the next full pass compares contents
+        self.approved: int | None = None  #: the number of deletions that the operator has approved
+        self.reset(is_fresh=False)
+
+    def reset(self, is_fresh: bool) -> None:
+        """Forget the passes of an earlier role."""
+        self.is_fresh = is_fresh  #: no full pass has finished in this role
+        self.is_complete = False  #: the last full pass copied everything, and none has failed since
+        self.pulled_at: float | None = None  #: when the last successful pass began
+        self.archive = Archive(self._name, self._files)
+        self.deleted: list[tuple[float, int]] = []  #: the time and the size of each recent batch of deletions
+        self.new: dict[bytes, float] = {}  #: recently created files, with their times
+        self.arrived: set[bytes] = set()  #: received files that may turn out to be the new names of others
+        self.knows_arrivals = False
+
+    def record_arrivals(self, paths: Iterable[bytes]) -> None:
+        self.knows_arrivals = True
+        self.arrived.update(paths)
+
+    def confirm(self, stamps: Mapping[bytes, FileVersionStamp], during_pass: bool) -> None:
+        """Record that the peer has exactly these files."""
+        self.archive.confirm(stamps, during_pass)
+        self.knows_arrivals = True
+        self.arrived.difference_update(stamps)
+
+    def record_full_pass(self, deletions: int) -> None:
+        """Record a full pass that has left no deletion pending. Approved ones do not count towards the limit."""
+        self.is_fresh = False
+        self.deleted = [*self.deleted, (boot_time_s(), deletions)] if self.approved is None else []
+        self.approved = None
+
+    def count_recent_deletions(self) -> int:
+        since = boot_time_s() - dry_run.DELETION_WINDOW_S
+        self.deleted = [entry for entry in self.deleted if entry[0] > since]
+        return sum(count for _at, count in self.deleted)
+
+    def record_new_files(self, tree: Tree, coming: Iterable[bytes]) -> None:
+        """Remember some new files, so that deleting them soon after, as log rotation does, needs no approval."""
+        root = os.fsencode(tree.path)
+        new = {path: boot_time_s() for path in coming if not os.path.lexists(os.path.join(root, path))}
+        by_age = sorted((self.new | new).items(), key=lambda item: item[1])
+        self.new = dict(by_age[-dry_run.ROUTINE_DELETIONS :])
