@@ -117,7 +117,7 @@ class SyncEvidence:
 
     @property
     def can_delay_next_comparison(self) -> bool:
-        """Whether nothing about the directory is in doubt, so that the next comparison need not be made early."""
+        """Whether the directory is known to be up to date, so that the next comparison need not be made early."""
         last = self._last
         return last is not None and self._behind_since is None and (last.complete or not last.declared)
 

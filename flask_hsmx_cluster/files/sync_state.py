@@ -9,6 +9,7 @@ from enum import Enum, auto
 from ..core.i18n.sentence import Sentence
 from .api import LastSyncPass, TreeStatus
 from .peer_api import TreeDetails
+from .proof import SyncEvidence
 from .worker_api import PullResult, Summary, WorkerReport
 
 #: The web app gets this many seconds to share its private files with the agent.
@@ -41,6 +42,8 @@ class SyncState:
     :param synchronised_at: the wall time at which each tree was last equal.
     :param offered_at: on the active gateway, since when each tree is to be fetched, on the boot clock.
     :param delivered: on the passive gateway, what has become of the last changes to each tree.
+    :param names: the trees that this gateway declares.
+    :param evidence: the comparisons of each tree since the last change of the role.
     """
 
     report: WorkerReport = field(default_factory=WorkerReport)
@@ -52,8 +55,16 @@ class SyncState:
     synchronised_at: dict[str, str] = field(default_factory=dict)
     offered_at: dict[str, float] = field(default_factory=dict)
     delivered: dict[str, Delivery] = field(default_factory=dict)
+    names: tuple[str, ...] = ()
+    evidence: dict[str, SyncEvidence] = field(default_factory=dict)
     _changed_at: dict[str, float] = field(default_factory=dict)
     _unreadable_since: dict[str, float] = field(default_factory=dict)
+
+    def reset_evidence(self) -> None:
+        self.evidence = {name: SyncEvidence(name) for name in self.names}
+
+    def forget_peer(self) -> None:
+        vars(self).update(vars(SyncState(names=self.names, evidence=self.evidence)))
 
     def record_comparison(self, equal: dict[str, bool], now: float, wall: str) -> None:
         """Record the result of comparing both gateways' files.

@@ -48,8 +48,8 @@ IDLE_INTERVAL_S = 1.0
 SCAN_INTERVAL_S = 20.0
 SCAN_SHARE = 0.0005
 #: Scans are more frequent while inotify cannot watch every directory, or while the peer's files differ.
-DOUBT_SCAN_INTERVAL_S = 5.0
-DOUBT_SCAN_SHARE = 0.01
+FREQUENT_SCAN_INTERVAL_S = 5.0
+FREQUENT_SCAN_SHARE = 0.01
 MAX_SCAN_INTERVAL_S = 300.0
 #: The longest time that a scan is assumed to spend on one unchanged file, in seconds.
 MAX_STAT_S = 0.00005
@@ -226,7 +226,7 @@ class Tracker:
 
     def _compute_scan_interval_s(self) -> float:
         if self._watch.unwatched or self.peer_digest not in ("", self.summary.digest):
-            interval_s = max(DOUBT_SCAN_INTERVAL_S, self._scan_cost_s / DOUBT_SCAN_SHARE)
+            interval_s = max(FREQUENT_SCAN_INTERVAL_S, self._scan_cost_s / FREQUENT_SCAN_SHARE)
         else:
             interval_s = max(SCAN_INTERVAL_S, self._scan_cost_s / SCAN_SHARE)
         return min(interval_s, MAX_SCAN_INTERVAL_S)

@@ -263,7 +263,7 @@ def _add_worker_features(gateway: Gateway) -> None:
     files_worker: Any = FakeFilesWorker()
     services_worker: Any = FakeServicesWorker()
     files = agent.add(FilesManager(agent, files_worker))
-    files._own_keys = {"key": KEY, "secret": "5" * 64}
+    files._keys.set_own({"key": KEY, "secret": "5" * 64})
     client = ServicesClient(None, store.record)
     services = ServicesManager(cluster, config, heartbeat, rpc, services_worker, client)
     agent.add(ConntrackMonitor(agent, services.conntrack_status))

@@ -70,9 +70,9 @@ class FuzzTarget(Target):
             replication.choose_replication_link,
             lambda: service.leave(force=True),
             agent.get(NotifyManager).poll,
-            files.run_full_sync,
-            files._refresh_credentials,
-            files.compare,
+            files.comparer.run_full_sync,
+            files._keys.refresh,
+            files.comparer.compare,
         ]
 
     def _deliver(self) -> object:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.files import manager
+from flask_hsmx_cluster.files import peer_client
 from flask_hsmx_cluster.files.config import MAX_LINKS, Tree
 from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.sync_state import SyncState
@@ -36,7 +36,7 @@ class Gateway:
 
     def alarms(self, passive: Gateway) -> str:
         report = passive.report()
-        sync_state = SyncState(self.report(), report.digests, manager._extract_tree_details(report))
+        sync_state = SyncState(self.report(), report.digests, peer_client.extract_tree_details(report))
         return " ".join(alarm.text for alarm in build_tree_alarms(self.tree, "active", sync_state))
 
 

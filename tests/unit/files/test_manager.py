@@ -66,14 +66,16 @@ def test_identical_directories_show_as_synchronised_and_a_later_change_is_copied
 ) -> None:
     active = start_manager(world.a, workers[0], tmp_path / "active")
     passive = start_manager(world.b, workers[1], tmp_path / "passive")
-    passive.run_full_sync()
+    passive.comparer.run_full_sync()
     assert workers[1].pulls == [], "the worker has not been given the peer's keys yet"
     passive.set_up()
-    assert within(20, lambda: passive.compare() and get_tree_state(passive) == get_tree_state(active) == "synchronised")
+    assert within(
+        20, lambda: passive.comparer.compare() and get_tree_state(passive) == get_tree_state(active) == "synchronised"
+    )
     (tmp_path / "active" / "new").write_text("x")
     expected = ([("10.9.0.2", "10.9.0.1"), ("10.8.0.2", "10.8.0.1")], {"portal": ["new"]}, False)
     pulls = workers[1].pulls
-    assert within(20, lambda: active.report_changes() and expected in [(p.routes, p.trees, p.repair) for p in pulls])
+    assert within(20, lambda: active.changes.report() and expected in [(p.routes, p.trees, p.repair) for p in pulls])
 
 
 @pytest.mark.parametrize(
@@ -90,7 +92,7 @@ def test_file_saved_at_the_very_end_of_a_term_is_offered(
     former = start_manager(world.a, workers[0], tmp_path / "former")
     other = start_manager(world.b, workers[1], tmp_path / "other")
     world.a.agent.heartbeat.peer_revision = lambda: 1
-    assert within(20, lambda: other.compare() and get_tree_state(former) == "synchronised")
+    assert within(20, lambda: other.comparer.compare() and get_tree_state(former) == "synchronised")
     former.set_up()
     (tmp_path / "former" / "new").write_text("x")
     with (
@@ -99,7 +101,7 @@ def test_file_saved_at_the_very_end_of_a_term_is_offered(
     ):
         former.set_up()
         assert former.offer_own_changes() is is_offered, "also before the worker has seen the file"
-        assert within(20, lambda: former.compare() and former.status()["trees"][0]["files"] == 2)
+        assert within(20, lambda: former.comparer.compare() and former.status()["trees"][0]["files"] == 2)
         assert former.offer_own_changes() is is_offered
 
 
@@ -109,13 +111,13 @@ def test_gateway_that_stops_offers_its_last_file_without_storing_the_offer(
 ) -> None:
     former = start_manager(world.a, workers[0], tmp_path / "former")
     other = start_manager(world.b, workers[1], tmp_path / "other")
-    assert within(20, lambda: other.compare() and get_tree_state(former) == "synchronised")
+    assert within(20, lambda: other.comparer.compare() and get_tree_state(former) == "synchronised")
     former.set_up()
     (tmp_path / "former" / "new").write_text("x")
     waiting = DigestsReply("active", {"portal": "1" * 64}, fetched=())
     last = replace(waiting, fetched=("portal",)) if is_fetched else RequestRefused("gone")
     with mock.patch.object(world.a.agent.rpc, "send", side_effect=[waiting, waiting, last]) as send:
-        former.deliver_at_stop(world.a.agent.rpc.peer(), 60)
+        former.offers.deliver_at_stop(world.a.agent.rpc.peer(), 60)
     assert [call.args[0].offers for call in send.call_args_list] == [(), ("portal",), ("portal",)]
     restarted = OwnChanges(Path(world.a.config.state_dir, "files", DIGESTS_FILE))
     assert restarted.list_offered({}) == []
@@ -126,6 +128,6 @@ def test_directory_shows_as_undeclared_if_the_peer_replicates_no_files(
     world: World, workers: list[OfflineWorker], tmp_path: Path
 ) -> None:
     passive = start_manager(world.b, workers[1], tmp_path / "passive")
-    assert within(20, lambda: passive.compare() and get_tree_state(passive) == "undeclared")
+    assert within(20, lambda: passive.comparer.compare() and get_tree_state(passive) == "undeclared")
     with pytest.raises(RequestRefused, match="declares no files"):
         world.a.service.files_sync()

@@ -1,0 +1,66 @@
+"""The alarms of file replication as a whole. Those of a single directory are in :mod:`.tree_alarms`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ..core.health.alarms import Alarm
+from ..core.health.proofs import Proof
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.part import AgentCore, AgentPart
+from ..errors import ClusterError
+from .config import Files, Transport
+from .preflight import LOGIN_REMEDY, find_ssh_login_problem, host_key
+from .sync_state import SyncState
+from .tree_alarms import build_tree_alarms
+
+#: Once a copy has run for this many seconds, a failed readiness check is expected and raises no alarm.
+LONG_PASS_S = 5.0
+
+
+class FileAlarms(AgentPart):
+    def __init__(self, core: AgentCore, files: Files, state: SyncState) -> None:
+        super().__init__(core)
+        self._files = files
+        self._state = state
+
+    def build(self, problem: ClusterError | None, transport: Transport, proofs: list[Proof]) -> Iterator[Alarm]:
+        """Yield the alarms that hold now. ``problem`` is why the worker could not be set up."""
+        if problem is not None:
+            yield Alarm(
+                "files", "warning", Sentence("Files are not replicated: %(why)s", why=problem.message), problem.remedy
+            )
+        if transport == "ssh" and (obstacle := find_ssh_login_problem(self._config.state_dir, host_key(self._files))):
+            yield Alarm(
+                "files_login",
+                "warning",
+                Sentence("The other gateway cannot log in to copy files: %(wrong)s.", wrong=obstacle),
+                LOGIN_REMEDY,
+            )
+        by_key = {proof.key: proof for proof in proofs}
+        for tree in self._files.trees:
+            alarms = list(build_tree_alarms(tree, self._cluster.role(), self._state))
+            yield from alarms
+            yield from self._build_unverified_sync_alarm(
+                tree.name, by_key.get(f"files_{tree.name}"), bool(problem or alarms)
+            )
+
+    def _build_unverified_sync_alarm(self, name: str, proof: Proof | None, is_explained: bool) -> Iterator[Alarm]:
+        """Yield an alarm if a directory fails its readiness check and no other alarm reports the cause."""
+        now = boot_time_s()
+        progress = self._state.report.progress
+        if proof is None or is_explained or (progress and now - progress.began_at > LONG_PASS_S):
+            return
+        if proof.evaluate("", now).is_obstacle and self._is_peer_active():
+            yield Alarm(
+                "files_behind_*",
+                "warning",
+                Sentence("Directory %(name)s is not known to be up to date on the passive gateway.", name=name),
+                Sentence("Open the Files page of both gateways. Check the links between them, and the agents' logs."),
+                subject=name,
+            )
+
+    def _is_peer_active(self) -> bool:
+        peer = self._heartbeat.snapshot()["peer"]
+        return peer is not None and peer["role"] == "active"

@@ -1,0 +1,87 @@
+"""Exchanges the keys with which the gateways pull files from each other."""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import UnreadableReply
+from ..errors import PeerUnavailable, RequestRefused
+from .config import Files
+from .jobs import SET_UP_JOB
+from .peer_api import (
+    Credentials,
+    CredentialsReply,
+    ExchangeCredentials,
+)
+from .peer_client import ask_peer
+from .preflight import host_key
+from .sync_state import SyncState
+from .worker_api import (
+    OwnKeys,
+)
+
+log = logging.getLogger(__name__)
+#: Seconds between requests for the peer's keys: once the keys are known, and while they are still unknown.
+CREDENTIALS_INTERVAL_S = 60.0
+CREDENTIALS_RETRY_INTERVAL_S = 3.0
+
+
+class KeyExchange(AgentPart):
+    """Holds both gateways' credentials. The worker makes the own ones."""
+
+    def __init__(self, core: AgentCore, files: Files, state: SyncState) -> None:
+        super().__init__(core)
+        self._files = files
+        self._state = state
+        self._own_keys: OwnKeys | None = None
+        self._exchanged_at = float("-inf")
+        self.peer: Credentials | None = None
+
+    def set_own(self, keys: OwnKeys) -> None:
+        if keys != self._own_keys:  # The keys differ if the worker has replaced a lost key.
+            self._own_keys = keys
+            self._exchanged_at = float("-inf")
+
+    def forget_peer(self) -> None:
+        self.peer = None
+
+    def refresh(self) -> None:
+        # A pass may fail because the peer has a new host key.
+        failing = any(result.error for result in self._state.report.results.values())
+        every_s = CREDENTIALS_INTERVAL_S if self.peer and not failing else CREDENTIALS_RETRY_INTERVAL_S
+        if boot_time_s() - self._exchanged_at < every_s:
+            return
+        self._exchanged_at = boot_time_s()
+        try:
+            self.peer = ask_peer(self._rpc, self._state, ExchangeCredentials(facts=self._get_own_credentials()))[
+                "facts"
+            ]
+        except UnreadableReply:
+            raise  # the caller raises an alarm
+        except (PeerUnavailable, RequestRefused) as error:
+            # No alarm is needed here: the peer is either starting, or its absence has its own alarm.
+            log.debug("The other gateway has not sent its keys: %s", error.message)
+
+    def answer(self, request: ExchangeCredentials) -> CredentialsReply:
+        own = self._get_own_credentials()
+        self._state.peer_declares_no_files = False
+        if request.facts != self.peer:
+            self.peer = request.facts
+            self._wake(SET_UP_JOB)
+        return {"facts": own}
+
+    def _get_own_credentials(self) -> Credentials:
+        if not self._own_keys:
+            raise RequestRefused(
+                Sentence("File replication is not set up on this gateway yet."), Sentence("Try again in a few seconds.")
+            )
+        return {"key": self._own_keys["key"], "secret": self._own_keys["secret"], "host_key": host_key(self._files)}
+
+
+def has_file_sync_keys(state_dir: str) -> bool:
+    """Return whether this gateway has keys for file replication from a current or former cluster."""
+    return (Path(state_dir) / "files" / "key").exists()

@@ -1,0 +1,206 @@
+"""Brings the last changes of a term to the gateway that is active next.
+
+1. The former active gateway records the end of its term. From then on, no pull replaces its changes.
+2. Once its rows are in service, it offers the changed directories with each exchange of digests.
+3. The active gateway fetches them (:mod:`.fetcher`), and says so in its reply.
+4. The former one releases the offer, and pulls again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from ..core.heartbeat.interface import Standing
+from ..core.linux.clock import boot_time_s, wait_until
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import Recipient
+from ..errors import ClusterError
+from .config import DIGESTS_FILE
+from .jobs import FULL_PASS_JOB
+from .own_changes import OwnChanges
+from .peer_api import (
+    DigestsReply,
+    ExchangeDigests,
+)
+from .peer_client import extract_tree_details
+from .state_files import StateFiles
+from .sync_state import Delivery, SyncState
+from .worker_api import (
+    Pull,
+    RecordMergeBases,
+)
+from .worker_client import WorkerClient
+
+#: A fetch compares contents in a directory of up to this many bytes. In a larger one, sizes and times must do.
+MAX_CHECKSUM_SIZE = 256 * 1024 * 1024
+#: A gateway that stops asks at this interval, in seconds, whether its files have been fetched.
+STOP_POLL_INTERVAL_S = 0.1
+#: The heartbeat rounds the age of its role to this many seconds.
+ROLE_AGE_PRECISION_S = 0.1
+
+
+class Offers(AgentPart):
+    """Makes offers while this gateway is passive, and takes them up while it is active.
+
+    :param may_follow: returns whether this gateway's own changes may be replaced by the active gateway's files.
+    """
+
+    def __init__(self, core: AgentCore, client: WorkerClient, state: SyncState, may_follow: Callable[[], bool]) -> None:
+        super().__init__(core)
+        self._client = client
+        self._state = state
+        self._may_follow = may_follow
+        self._own_changes = OwnChanges(Path(core.config.state_dir, "files", DIGESTS_FILE))
+        self.is_term_open = False  #: this gateway has been active, and has not recorded the end of that term
+
+    def pull(self, trees: dict[str, list[str] | None], repair: bool = False) -> None:
+        """Queue those passes that the offers allow: fetches on the active gateway, and pulls on the passive one."""
+        if self._client.configuration is None or not self._client.configuration.peer.secret:
+            return  # The worker lacks the peer's keys, as after a boot. A full pass follows when it gets them.
+        routes = self._client.list_addresses()
+        if fetches := self._client.configuration.role == "active":
+            trees = dict.fromkeys(filter(self._state.awaits_fetch, trees))
+        else:
+            trees = {name: trees[name] for name in self._admit_pull(trees)}
+        common_ns = self._own_changes.list_common_times()
+        self._client.worker.send(Pull(routes=routes, trees=trees, repair=repair, common_ns=common_ns, fetches=fetches))
+
+    def _admit_pull(self, names: Iterable[str]) -> list[str]:
+        """Return those directories that the active gateway's files may replace now, and record that they do."""
+        if self.is_term_open:
+            return []
+        changes = self._own_changes
+        own = self._state.report.digests
+        changed = changes.list_changed(own)
+        kept = set(changes.list_offered(own) if changed and self._may_follow() else changed)
+        if not own:  # whether they have changes is not known yet
+            kept.update(changes.list_handed_over())
+        admitted = [name for name in names if name not in kept]
+        for name in changes.record_pull(admitted, own):
+            self._state.delivered[name] = Delivery.INTERRUPTED
+        return admitted
+
+    # -- the term ---------------------------------------------------------------------------------------------
+
+    def open_term(self) -> None:
+        self.is_term_open = True
+
+    def close_term(self, standing: Standing, is_alone: bool) -> None:
+        # Where writes never wait, nothing is fetched, and a last file would only force the role back.
+        if is_alone or standing.is_strict:
+            self._record_end_of_term(standing.served_in_step)
+        self.is_term_open = False
+
+    def _record_end_of_term(self, is_in_sync: bool) -> None:
+        """Count the files as own changes, and forget the digests, which may predate the last write."""
+        self._client.expire_digests()
+        self._own_changes.record_end_of_term(self._state, is_in_sync)
+        self._state.report.trees = {}
+        self._state.peer_digests = {}
+        for name in self._own_changes.list_handed_over():  # If the role returns, the peer's later versions must win.
+            StateFiles(self._config.state_dir).forget_merge_base(name)
+
+    def record_digests(self, is_active: bool, is_alone: bool) -> None:
+        self._own_changes.record(self._state, is_active, is_alone)
+
+    def forget_peer(self) -> None:
+        self.is_term_open = False
+        self._own_changes.record_no_peer(self._state.names if self._cluster.role() == "active" else ())
+
+    # -- on the former active gateway -------------------------------------------------------------------------
+
+    def list_changed(self, own: dict[str, str]) -> dict[str, str]:
+        """Return the last common digest of each directory with own changes."""
+        return self._own_changes.list_changed(own)
+
+    def offer(self) -> bool:
+        """Keep the own changes for the active gateway to fetch. Return whether there are any."""
+        self._own_changes.offer(self._state.report.digests)
+        return bool(self._own_changes.list_offered(self._state.report.digests))
+
+    def list_offered(self, own: dict[str, str]) -> tuple[str, ...]:
+        return self._select_differing(self._own_changes.list_offered(own), own)
+
+    def _select_differing(self, names: Iterable[str], own: dict[str, str]) -> tuple[str, ...]:
+        """Return those directories that are known to differ. The peer drops the merge base of an equal one."""
+        peer = self._state.peer_digests
+        return tuple(name for name in names if own.get(name) and peer.get(name) not in (None, own[name]))
+
+    def release(self, request: ExchangeDigests, reply: DigestsReply) -> None:
+        """Let the active gateway's files replace the own changes that it has, or will never fetch."""
+        for name in self._own_changes.list_changed(request.trees):
+            if delivery := self._find_delivery(name, request, reply):
+                if self._own_changes.release(name):
+                    self._state.delivered[name] = delivery
+                self._state.evidence[name].retries.reset()
+                self._wake(FULL_PASS_JOB)
+
+    def _find_delivery(self, name: str, request: ExchangeDigests, reply: DigestsReply) -> Delivery | None:
+        if _has_peer_changes(name, request, reply):
+            # After a handover, a service has begun with a nearly current file, and has its own state by now.
+            is_refused = name in reply.in_use and name not in self._own_changes.list_handed_over()
+            return Delivery.REFUSED if is_refused else Delivery.FETCHED
+        cannot_fetch = reply.fetched is None and name in (request.offers or ())
+        return Delivery.REFUSED if cannot_fetch and self._may_follow() else None
+
+    def deliver_at_stop(self, peer: Recipient, timeout_s: float) -> None:
+        """Have the peer fetch the last changes. The offer is not stored: the next start may be from a restored disk."""
+        deadline = boot_time_s() + timeout_s
+        if self.is_term_open:
+            self._record_end_of_term(is_in_sync=True)
+        with suppress(ClusterError):
+            wait_until(lambda: self._offer_at_stop(peer, deadline), timeout_s, STOP_POLL_INTERVAL_S)
+
+    def _offer_at_stop(self, peer: Recipient, deadline: float) -> bool:
+        """Exchange the digests once. Return whether there is nothing more to wait for."""
+        changes = self._own_changes
+        if not changes.list_handed_over() or (left_s := deadline - boot_time_s()) <= 0:
+            return True
+        report = self._client.fetch_report(timeout_s=left_s)
+        if not (own := report.digests):
+            return False
+        waiting = [name for name in changes.list_handed_over() if own.get(name) and name in changes.list_changed(own)]
+        if not waiting or (left_s := deadline - boot_time_s()) <= 0:
+            return True
+        offers = self._select_differing(waiting, own)
+        request = ExchangeDigests(trees=own, details=extract_tree_details(report), offers=offers)
+        reply = self._rpc.send(request, left_s, peer)
+        self._state.peer_digests = reply.trees
+        for name in waiting:
+            if _has_peer_changes(name, request, reply):
+                changes.release(name)
+        return reply.role != "active" or reply.fetched is None
+
+    # -- on the active gateway --------------------------------------------------------------------------------
+
+    def record_merge_bases(self) -> None:
+        times = self._own_changes.list_common_times()
+        common_ns = {name: times.get(name, 0) for name in self._own_changes.list_changed({})}
+        active_s = self._heartbeat.snapshot()["node"]["since_s"] + ROLE_AGE_PRECISION_S
+        self._client.worker.send(RecordMergeBases(active_s=active_s, common_ns=common_ns))
+
+    def fetch(self, offers: tuple[str, ...] | None) -> None:
+        """On the active gateway: fetch the peer's changes, unless the peer is about to get the role back."""
+        state = self._state
+        now = boot_time_s()
+        standing = self._heartbeat.read_standing()
+        if offers is None:  # A version up to 0.5.0 only says that its data is newer.
+            differing = (name for name, digest in state.peer_digests.items() if digest and not state.matches(name))
+            offers = tuple(name for name in differing if standing.takes_newer_data or state.awaits_fetch(name))
+        state.offered_at = {
+            name: state.offered_at.get(name, now)
+            for name in offers
+            if name in state.report.trees and (standing.keeps_role or name in state.offered_at)
+        }
+        for name in filter(state.awaits_fetch, state.offered_at):
+            is_needless = name in state.report.in_full_pass or state.matches(name)
+            if not is_needless and self._state.evidence[name].retries.begin_attempt_if_due(now):
+                self.pull({name: None}, state.report.trees[name].size <= MAX_CHECKSUM_SIZE)
+
+
+def _has_peer_changes(name: str, request: ExchangeDigests, reply: DigestsReply) -> bool:
+    """Return whether the peer has fetched a directory, or has the same files anyway."""
+    is_equal = bool(request.trees.get(name)) and request.trees[name] == reply.trees.get(name)
+    return is_equal or (name in (request.offers or ()) and name in (reply.fetched or ()))

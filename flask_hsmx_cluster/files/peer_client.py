@@ -1,0 +1,46 @@
+"""What the requests about files to the other gateway have in common."""
+
+from __future__ import annotations
+
+from ..core.linux.clock import boot_time_s
+from ..core.node.peer import PeerRPC
+from ..core.rpc.dispatch import UnknownRequest
+from ..core.rpc.request import PeerRequest, Reply
+from ..errors import RequestRefused
+from .peer_api import (
+    TreeDetails,
+)
+from .proof import Comparison
+from .sync_state import SyncState
+from .worker_api import (
+    WorkerReport,
+)
+
+
+def ask_peer(rpc: PeerRPC, state: SyncState, request: PeerRequest[Reply]) -> Reply:
+    """Send a request to the peer. A peer without replicated directories refuses the request as unknown."""
+    try:
+        reply = rpc.send(request)
+    except RequestRefused as error:
+        state.peer_declares_no_files = isinstance(error, UnknownRequest)
+        if state.peer_declares_no_files:
+            now = boot_time_s()
+            for evidence in state.evidence.values():
+                evidence.record_comparison(Comparison(now, declared=False), now)
+        raise
+    state.peer_declares_no_files = False
+    return reply
+
+
+def extract_tree_details(report: WorkerReport) -> dict[str, TreeDetails]:
+    now = boot_time_s()
+    return {
+        name: TreeDetails(
+            modes=summary.modes,
+            age_s=int(max(0.0, now - report.checked_at.get(name, now))),
+            unreadable=bool(summary.unreadable_count),
+            links=tuple(fingerprint for _path, fingerprint in summary.links),
+            complete=name in report.complete,
+        )
+        for name, summary in report.trees.items()
+    }

@@ -1,0 +1,109 @@
+"""The agent's side of the files worker: its configuration, its passes and its reports."""
+
+from __future__ import annotations
+
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import list_peer_routes
+from ..core.rpc.http_client import PeerRoute
+from ..core.settings.model import DIRECT_LINKS
+from ..core.values import read
+from .config import Transport, choose_transport
+from .peer_api import (
+    Credentials,
+)
+from .process import FilesProcess, FilesWorkerDown
+from .sync_state import SyncState
+from .worker_api import (
+    Configure,
+    GetReport,
+    OwnKeys,
+    PeerKeys,
+    WorkerReport,
+)
+
+#: The worker's configuration is resent at this interval, in seconds, which also restarts a dead rsync daemon.
+RECONFIGURE_INTERVAL_S = 10.0
+
+
+class WorkerClient(AgentPart):
+    """Sends requests to the worker, and keeps its last report in ``state``."""
+
+    def __init__(self, core: AgentCore, worker: FilesProcess, state: SyncState) -> None:
+        super().__init__(core)
+        self.worker = worker
+        self._state = state
+        self.configuration: Configure | None = None  #: the last configuration that the worker has accepted
+        self._configured_at = self._digests_expired_at = float("-inf")
+        self._recorded: set[str] = set()  # the archives that have their event
+
+    def build_configuration(self, role: str, peer: Credentials | None) -> Configure:
+        routes = self._list_peer_routes()
+        credentials = peer or Credentials(key="", host_key="", secret="")
+        return Configure(
+            files=self._config.files,
+            state_dir=self._config.state_dir,
+            role=role,
+            way=self.choose_transport(),
+            own=[route.local for route in routes],
+            peer=PeerKeys(**credentials, addresses=tuple(route.remote for route in routes)),
+        )
+
+    def is_configured(self, wanted: Configure) -> bool:
+        return wanted == self.configuration and boot_time_s() - self._configured_at < RECONFIGURE_INTERVAL_S
+
+    def send_configuration(self, wanted: Configure) -> OwnKeys:
+        try:
+            return self.worker.send(wanted)
+        except FilesWorkerDown:
+            self.worker.stop()  # The worker hangs. Stop it, so that the next run of set_up() restarts it.
+            raise
+
+    def record_configuration(self, configuration: Configure | None) -> None:
+        self.configuration = configuration
+        self._configured_at = boot_time_s()
+
+    def expire_configuration(self) -> None:
+        self._configured_at = float("-inf")
+
+    def expire_digests(self) -> None:
+        """Accept only those digests that the worker takes from now on."""
+        self._digests_expired_at = boot_time_s()
+
+    def list_addresses(self) -> list[tuple[str, str]]:
+        """Return the local and the peer's address of each link, best first."""
+        return [(route.local, route.remote) for route in self._list_peer_routes()]
+
+    def choose_transport(self) -> Transport:
+        peer = self._store.peer()
+        return choose_transport(self._config.firmware_version, peer.firmware if peer else "")
+
+    def _list_peer_routes(self) -> list[PeerRoute]:
+        """Return the routes to the peer, best first."""
+        settings = self._cluster.require_settings()
+        node_id = self._cluster.node_id
+        peer = settings.peer_of(node_id)
+        routes = list_peer_routes(settings, node_id, peer.node_id) if peer else {}
+        kinds = [kind for kind in DIRECT_LINKS if kind in routes]
+        return [routes[kind] for kind in self._cluster.sort_links_by_health(kinds, self._heartbeat.snapshot()["paths"])]
+
+    def fetch_report(self, peer_digests: dict[str, str] | None = None, timeout_s: float | None = None) -> WorkerReport:
+        report = read(WorkerReport, self.worker.send(GetReport(there=peer_digests), timeout_s))
+        if any(at < self._digests_expired_at for at in report.checked_at.values()):
+            report.trees = {}  # as before the first scan: the digests may lack the term's last write
+        self._state.report = report
+        self._record_archive_events(report)
+        return report
+
+    def _record_archive_events(self, report: WorkerReport) -> None:
+        """Record one event for each set of archived files."""
+        for name, result in report.results.items():
+            if result.aside and result.aside not in self._recorded:
+                self._recorded.add(result.aside)
+                text = Sentence(
+                    "Files in directory %(name)s that differed from the other gateway's, or existed only "
+                    "on this gateway, were archived.",
+                    name=name,
+                )
+                self._store.record("files_aside", "info", text, [result.aside])
