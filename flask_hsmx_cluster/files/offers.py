@@ -161,7 +161,9 @@ class Offers(AgentPart):
         report = self._client.fetch_report(timeout_s=left_s)
         if not (own := report.digests):
             return False
-        waiting = [name for name in changes.list_handed_over() if own.get(name) and name in changes.list_changed(own)]
+        for name in set(changes.list_handed_over()).difference(changes.list_changed(own)):
+            changes.release(name)  # what differs at the next start is then no change of this term
+        waiting = list(filter(own.get, changes.list_handed_over()))
         if not waiting or (left_s := deadline - boot_time_s()) <= 0:
             return True
         offers = self._select_differing(waiting, own)
