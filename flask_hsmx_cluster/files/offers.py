@@ -16,7 +16,7 @@ from ..core.heartbeat.interface import Standing
 from ..core.linux.clock import boot_time_s, wait_until
 from ..core.node.part import AgentCore, AgentPart
 from ..core.node.peer import Recipient
-from ..errors import ClusterError
+from ..errors import ClusterError, PeerUnavailable
 from .config import DIGESTS_FILE
 from .jobs import FULL_PASS_JOB
 from .own_changes import OwnChanges
@@ -161,14 +161,16 @@ class Offers(AgentPart):
         report = self._client.fetch_report(timeout_s=left_s)
         if not (own := report.digests):
             return False
-        for name in set(changes.list_handed_over()).difference(changes.list_changed(own)):
-            changes.release(name)  # what differs at the next start is then no change of this term
-        waiting = list(filter(own.get, changes.list_handed_over()))
+        changes.record_stop(own)
+        waiting = changes.list_handed_over()
         if not waiting or (left_s := deadline - boot_time_s()) <= 0:
             return True
         offers = self._select_differing(waiting, own)
         request = ExchangeDigests(trees=own, details=extract_tree_details(report), offers=offers)
-        reply = self._rpc.send(request, left_s, peer)
+        try:
+            reply = self._rpc.send(request, left_s, peer)
+        except PeerUnavailable:  # a hook of the takeover may be reloading its web server
+            return False
         self._state.peer_digests = reply.trees
         for name in waiting:
             if _has_peer_changes(name, request, reply):

@@ -92,7 +92,17 @@ class OwnChanges:
                 is_first_term = not common and name in state.report.complete
                 if state.matches(name) or (is_in_sync and peer_digest and (has_peer_copy or is_first_term)):
                     common = peer_digest
-                trees[name] = _Digests(common, _ANY, known.common_ns, is_handed_over=is_in_sync)
+                trees[name] = _Digests(common, _ANY, known.common_ns, is_handed_over=is_in_sync and bool(common))
+            self._store(trees)
+
+    def record_stop(self, own: Mapping[str, str]) -> None:
+        """Record the digests with which this gateway stops. Files that are restored meanwhile are no own changes."""
+        with self._lock:
+            trees = dict(self._trees)
+            for name in self.list_handed_over():
+                known = trees[name]
+                written = own.get(name) or known.common
+                trees[name] = replace(known, written=written, is_handed_over=written != known.common)
             self._store(trees)
 
     def record_pull(self, names: Iterable[str], own: Mapping[str, str]) -> list[str]:
@@ -104,7 +114,7 @@ class OwnChanges:
         lost = []
         for name in self._trees.keys() & names:
             known = self._trees[name]
-            if known.is_handed_over and name in changed:
+            if known.is_handed_over and own.get(name) != known.common:
                 lost.append(name)
             if known.is_handed_over or (known.written == _ANY and name not in changed):
                 self.release(name)

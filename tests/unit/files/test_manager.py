@@ -12,7 +12,7 @@ from unittest import mock
 import pytest
 
 from flask_hsmx_cluster.core.heartbeat.interface import Standing
-from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.files.config import DIGESTS_FILE, Files, Tree
 from flask_hsmx_cluster.files.manager import FilesManager
 from flask_hsmx_cluster.files.own_changes import OwnChanges
@@ -116,7 +116,9 @@ def test_gateway_that_stops_offers_its_last_file_without_storing_the_offer(
     (tmp_path / "former" / "new").write_text("x")
     waiting = DigestsReply("active", {"portal": "1" * 64}, fetched=())
     last = replace(waiting, fetched=("portal",)) if is_fetched else RequestRefused("gone")
-    with mock.patch.object(world.a.agent.rpc, "send", side_effect=[waiting, waiting, last]) as send:
+    with mock.patch.object(
+        world.a.agent.rpc, "send", side_effect=[waiting, PeerUnavailable("reloading"), last]
+    ) as send:
         former.offers.deliver_at_stop(world.a.agent.rpc.peer(), 60)
     assert [call.args[0].offers for call in send.call_args_list] == [(), ("portal",), ("portal",)]
     restarted = OwnChanges(Path(world.a.config.state_dir, "files", DIGESTS_FILE))

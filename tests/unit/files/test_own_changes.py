@@ -113,3 +113,15 @@ def test_changes_at_the_end_of_a_term(
     assert bool(restarted.list_changed({"portal": at_end})) is is_changed
     assert bool(restarted.record_pull(["portal"], {"portal": at_end})) is is_changed
     assert restarted.list_changed({"portal": "with the peer's files"}) == {}
+
+
+@pytest.mark.parametrize("at_stop", ["common", "new"])
+def test_files_that_were_restored_after_a_stop_are_not_offered(tmp_path: Path, at_stop: str) -> None:
+    changes = OwnChanges(tmp_path / "digests.json")
+    changes.record(make_state("common", "common"), is_active=True, is_alone=False)
+    changes.record_end_of_term(make_state("common", "common"), is_in_sync=True)
+    changes.record_stop({"portal": at_stop})
+    restarted = OwnChanges(tmp_path / "digests.json")
+    restarted.offer({})
+    assert restarted.list_offered({"portal": "restored"}) == []
+    assert bool(restarted.list_offered({"portal": at_stop})) is (at_stop == "new")
