@@ -147,17 +147,24 @@ def running(gateway: Gateway) -> set[str]:
     return {service["name"] for service in (shown(gateway) or {"services": ()})["services"] if service["runs"]}
 
 
+@pytest.fixture
+def long_lease(pair: Pair) -> Iterator[None]:
+    """A failover waits at most half a lease for the services."""
+    with a_lease_of(pair.lab, 30):
+        yield
+
+
+@pytest.mark.usefixtures("long_lease")
 def test_services_run_in_order_on_failover_and_a_failing_one_blocks_nothing(pair: Pair) -> None:
     lab = pair.lab
-    with a_lease_of(lab, 30):
-        former = wait_for_roles(lab)
-        other = lab.other(former)
-        since = pair.mark()
-        last = {gateway.name: last_event(gateway) for gateway in lab.gateways}
-        former.call("failover")
-        wait_for_roles(lab, other)
-        pair.wait_for(other.name, "leases-start", since)
-        events = [event for gateway in lab.gateways for event in events_since(gateway, last[gateway.name])]
+    former = wait_for_roles(lab)
+    other = lab.other(former)
+    since = pair.mark()
+    last = {gateway.name: last_event(gateway) for gateway in lab.gateways}
+    former.call("failover")
+    wait_for_roles(lab, other)
+    pair.wait_for(other.name, "leases-start", since)
+    events = [event for gateway in lab.gateways for event in events_since(gateway, last[gateway.name])]
     assert not any(
         event["kind"] == "services_late" or "continued without it" in str(event["text"]) for event in events
     ), events
