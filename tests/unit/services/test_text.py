@@ -14,7 +14,7 @@ WAY = {"state": "reachable", "host": "updates.example", "port": 443, "took_ms": 
 
 def describe(**overrides: Any) -> services_text.ServicesSummary:
     services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **overrides}
-    summary = services_text.describe({"services": services, "cluster": {}, "peer": None, "alarms": []})
+    summary = services_text.describe({"services": services, "cluster": {}, "peer": None, "paths": [], "alarms": []})
     assert summary is not None
     return summary
 
@@ -66,7 +66,9 @@ def test_status_text_describes_the_passive_gateways_internet_access(
 def test_status_text_omits_disabled_features() -> None:
     off = {"conntrack": {"state": "off"}, "passive_internet": {"state": "off"}}
     services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **off}
-    assert services_text.describe({"services": services, "cluster": {}, "peer": None, "alarms": []}) is None
+    assert (
+        services_text.describe({"services": services, "cluster": {}, "peer": None, "paths": [], "alarms": []}) is None
+    )
 
 
 def test_stopped_service_takes_precedence_in_the_summary() -> None:
