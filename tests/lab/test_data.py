@@ -64,6 +64,7 @@ def test_handover_under_write_load_loses_no_row_and_reuses_no_sequence_number(la
 
 
 def test_one_slow_write_does_not_bar_a_failover(lab: Lab, active: Gateway) -> None:
+    last_id = active.call("events", limit=1)["events"][0]["id"]
     with active.postgres_in_place().connect() as connection:
         connection.execute(STALL_ONCE)
         try:
@@ -74,6 +75,8 @@ def test_one_slow_write_does_not_bar_a_failover(lab: Lab, active: Gateway) -> No
         finally:
             connection.execute("DROP FUNCTION hsmx_cluster.stall CASCADE; DROP SEQUENCE hsmx_cluster.handovers")
     assert has_stalled
+    events = active.call("events", limit=200)["events"]
+    assert "handover_failed" not in {event["kind"] for event in events if event["id"] > last_id}
     wait_for_roles(lab, active=lab.other(active))
     wait_until(lambda: set(writers.acknowledged) <= vouchers(active) & vouchers(lab.other(active)))
 
