@@ -47,8 +47,9 @@ from ..core.store.background_writer import StoreWriter
 from ..core.store.sqlite import StoreDamaged, StoreError
 from ..errors import ClusterError
 from ..files.process import FilesProcess
+from ..replication.config import database_is_prepared
 from ..replication.local_tables import LocalTables
-from ..replication.manager import ReplicationManager, database_is_prepared
+from ..replication.manager import ReplicationManager
 from ..replication.process import ReplicatorProcess
 from ..services.process import ServicesProcess
 from ..startup.config import LAST_GOOD, AppConfig

@@ -32,7 +32,7 @@ from ..errors import AgentUnavailable, ClusterError, Finding, cause_of
 from ..firewall.saved_rules import check_saved_rules
 from ..pppoe import pppd
 from ..replication import commands as database
-from ..replication.manager import list_link_addresses
+from ..replication.links import list_link_addresses
 from ..services.config import ServicesConfig
 from ..settings.api import GetSettings, RunPreflight
 from ..version import __version__

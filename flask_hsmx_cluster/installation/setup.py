@@ -32,7 +32,7 @@ from ..membership import api
 from ..membership.cli import build_first_settings
 from ..replication import api as replication_api
 from ..replication import commands as database
-from ..replication.manager import CREDENTIALS
+from ..replication.config import CREDENTIALS
 from ..settings import rules
 from ..settings.api import GetSettings, ListPeerPorts
 from ..settings.client import ClusterMemberSettings, Send, get_peer_id, get_settings_if_clustered

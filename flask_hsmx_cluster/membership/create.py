@@ -62,7 +62,7 @@ class CreateHandler(AgentPart):
             report = self._preflight.run(settings, None, {})
             if report.blocking:
                 raise ChecksFailed(report.findings)
-            with self._replication.set_up_database_for_new_cluster() if self._replication else nullcontext():
+            with self._replication.supervisor.set_up_database_for_new_cluster() if self._replication else nullcontext():
                 key = generate_cluster_key()
                 self._store.forget_cluster()
                 revision = revisions.draft_revision(

@@ -222,11 +222,11 @@ class InvitationManager(AgentPart, Manager):
     def get_layouts(self, request: pairing_api.GetLayouts) -> pairing_api.TableLayouts:
         self._require_current_joining_gateway(request.sender)
         names = request.names[: replication_preflight.MAX_LAYOUTS]
-        layouts = self._replication.layouts(names) if self._replication else {}
+        layouts = self._replication.surveyor.layouts(names) if self._replication else {}
         return {"layouts": [layout.to_dict() for layout in layouts.values()]}
 
     def _inspect_own_database(self, settings: Settings) -> GatewayDatabaseReport:
-        database = self._replication.survey(settings) if self._replication else None
+        database = self._replication.surveyor.survey(settings) if self._replication else None
         return GatewayDatabaseReport(
             self._config.node_name,
             replication_preflight.replace_system_id_with_node_id(database, self._cluster.node_id),

@@ -146,13 +146,13 @@ class JoinManager(AgentPart, Manager):
                 client.abort()
                 raise ChecksFailed(report.findings)
             if self._replication is not None:
-                self._replication.renew_secrets()
+                self._replication.supervisor.renew_secrets()
             self._commit_join(client, settings, client.route.remote, client.port)
             for finding in report.findings:  # The report has no blocking findings at this point, only warnings.
                 self._store.record("preflight", "warning", finding.text, [finding.remedy])
         warnings = [*report.findings, *self._path_mtu.findings()]
         if self._replication is not None:
-            warnings += self._replication.await_replication_start()
+            warnings += self._replication.follower.await_replication_start()
         return {
             "settings": strip_passwords(to_dict(settings)),
             "peer": inviter.name,
@@ -170,7 +170,7 @@ class JoinManager(AgentPart, Manager):
             own = inventory.count_shared_data(self._config, self._replication)
             peer = _fetch_peer_data_inventory(client)
             if peer.database_bytes is not None and self._replication is not None:
-                own = replace(own, database_bytes=_get_shared_tables_size(self._replication.survey(settings)))
+                own = replace(own, database_bytes=_get_shared_tables_size(self._replication.surveyor.survey(settings)))
             return {
                 "own": own.summarize(own_info.name),
                 "peer": peer.summarize(inviter.name),
@@ -280,7 +280,7 @@ class JoinManager(AgentPart, Manager):
         self, client: _PairingClient, own: GatewayInfo, inviter: GatewayInfo, settings: Settings
     ) -> Iterator[Finding]:
         """Exchange database descriptions with the peer, and yield the obstacles to replication."""
-        survey = self._replication.survey(settings) if self._replication else None
+        survey = self._replication.surveyor.survey(settings) if self._replication else None
         own_database = replication_preflight.replace_system_id_with_node_id(survey, own.node_id)
         peer_database = client.send(pairing_api.SurveyDatabase(database=own_database))["database"]
         own_data = GatewayDatabaseReport(own.name, own_database)
@@ -296,7 +296,7 @@ class JoinManager(AgentPart, Manager):
                 peer_layouts = replication_preflight.parse_layouts(reply["layouts"])
             except ValueError:
                 raise InvalidReply() from None
-            yield from compare_layouts(peer_layouts, self._replication.layouts(names), inviter.name, own.name)
+            yield from compare_layouts(peer_layouts, self._replication.surveyor.layouts(names), inviter.name, own.name)
         routes = list_peer_routes(settings, own.node_id, inviter.node_id)
         yield from replication_preflight.check_peer_database_port(routes, peer_database.port, inviter.name)
 

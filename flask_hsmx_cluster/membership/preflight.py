@@ -89,7 +89,7 @@ class LocalPreflight(AgentPart):
             own = [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
             report.add("heartbeat_port", checks.check_heartbeat_port(own, self._config.heartbeat_port))
             if self._replication is not None:
-                report.add("database", self._replication.preflight(settings))
+                report.add("database", self._replication.surveyor.preflight(settings))
         report.add(
             "virtual_ip",
             address_conflicts.check_virtual_ips([*enumerate(settings.virtual_ips)], self._find_address_conflicts),

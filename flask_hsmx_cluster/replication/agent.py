@@ -22,6 +22,8 @@ def register(agent: Agent) -> None:
         ReplicationManager(agent, worker, agent.heartbeat.listen_to_workers, newest.may_follow, agent.status.registry)
     )
     agent.add(LocalTables(agent, manager))
+    agent.add(manager.surveyor)
+    agent.add(manager.exchange)
     newest.compare_rows = agent.add(RowComparison(agent, worker)).compare
     newest.waiting_jobs.append(FOLLOW_JOB)
     agent.get(SettingsSync).link_checks.append(manager.check_links)

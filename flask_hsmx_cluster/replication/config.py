@@ -11,9 +11,12 @@ from typing import NotRequired, TypedDict
 from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io
 from ..core.values import read, write
-from ..errors import ConfigError, cause_of
+from ..errors import ConfigError, RequestRefused, cause_of
 from .scope.scope import Scope
 
+#: The agent's credentials for the database, in the state directory; ``flask cluster database prepare`` writes it.
+CREDENTIALS = "database.json"
+NOT_PREPARED = Sentence("This gateway's database has not been prepared.")
 #: Maximum size of the credentials file, in bytes.
 MAX_CREDENTIALS = 64 * 1024
 
@@ -156,3 +159,19 @@ class Credentials:
                 Sentence("%(path)s cannot be written: %(cause)s.", path=path, cause=cause_of(error)),
                 Sentence("Run `flask cluster database prepare` as root, or choose another file."),
             ) from None
+
+
+def database_is_prepared(state_dir: str) -> bool:
+    """Return whether the database is prepared, and therefore shared."""
+    return (Path(state_dir) / CREDENTIALS).exists()
+
+
+def load_credentials(state_dir: str) -> Credentials:
+    """Return the agent's credentials for its database.
+
+    :raises RequestRefused: the database is not prepared.
+    """
+    credentials = Credentials.load(Path(state_dir) / CREDENTIALS)
+    if credentials is None:
+        raise RequestRefused(NOT_PREPARED, Sentence("Run `flask cluster database prepare` as root."))
+    return credentials

@@ -50,7 +50,7 @@ class JoinCheck(AgentPart, Manager):
         self._is_due = True
         self._failure = None
         self._is_result_void = True
-        self._replication.when_shared(lambda: self._wake(JOIN_JOB))
+        self._replication.supervisor.when_shared(lambda: self._wake(JOIN_JOB))
 
     def on_role_change(self) -> None:
         self._is_result_void = True

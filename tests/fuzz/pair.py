@@ -25,7 +25,7 @@ from flask_hsmx_cluster.history.manager import HistoryManager
 from flask_hsmx_cluster.notify.manager import MAX_RECEIVED_IDS, MAX_REPORTED_ALARMS, NotifyManager
 from flask_hsmx_cluster.notify.message import Notice
 from flask_hsmx_cluster.pppoe.manager import PPPoEManager
-from flask_hsmx_cluster.replication.manager import CREDENTIALS
+from flask_hsmx_cluster.replication.config import CREDENTIALS
 from flask_hsmx_cluster.replication.prepare import preflight as replication_preflight
 from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
 from flask_hsmx_cluster.services.config import ServicesConfig
@@ -96,7 +96,9 @@ class FuzzPair:
         self._stack.callback(patch.undo)
         stub_link_checks(patch)
         patch.setattr(replication_preflight, "_silent", lambda route, port: "")
-        patch.setattr("flask_hsmx_cluster.replication.manager.REPLICATION_START_TIMEOUT_S", 0)  # nothing is copied here
+        patch.setattr(
+            "flask_hsmx_cluster.replication.control.follower.REPLICATION_START_TIMEOUT_S", 0
+        )  # nothing is copied here
         patch.setattr("flask_hsmx_cluster.core.linux.nftables.ruleset", _refuse_ruleset)
         self._root = self._stack.enter_context(make_memory_directory())
         self._formed = formed

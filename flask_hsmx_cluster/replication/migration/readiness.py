@@ -48,7 +48,7 @@ class TableReadiness(AgentPart, Manager):
 
     def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
         jobs: Periodic = {Sentence("replication: changed tables"): (INTERVAL_S, self.check_tables)}
-        self._replication.when_shared(lambda: schedule(jobs))
+        self._replication.supervisor.when_shared(lambda: schedule(jobs))
 
     @handles(DeclareModels)
     def declare_models(self, request: DeclareModels) -> None:

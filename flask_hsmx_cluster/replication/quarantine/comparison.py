@@ -52,7 +52,7 @@ class ComparisonManager(AgentPart, Manager):
 
     def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
         jobs: Periodic = {Sentence("data: events"): (EVENTS_INTERVAL_S, self.record_events)}
-        self._replication.when_shared(lambda: schedule(jobs))
+        self._replication.supervisor.when_shared(lambda: schedule(jobs))
 
     def alarms(self) -> Iterable[Alarm]:
         return list(self._differences.alarms())

@@ -64,7 +64,7 @@ class QuarantineManager(AgentPart, Manager):
             Sentence("data: other gateway"): (PEER_POLL_INTERVAL_S, self.poll_peer),
             Sentence("data: quarantine"): (EXPIRE_INTERVAL_S, self.expire),
         }
-        self._replication.when_shared(lambda: schedule(jobs))
+        self._replication.supervisor.when_shared(lambda: schedule(jobs))
 
     def poll_peer(self) -> str:
         """Fetch the number of changes that wait in the peer's quarantine, and what its comparisons have found."""

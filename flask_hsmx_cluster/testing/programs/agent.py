@@ -22,7 +22,7 @@ from ...errors import ClusterError, PeerUnavailable
 from ...notify.manager import NotifyManager
 from ...notify.message import Message, SendResult
 from ...notify.sender import SenderProcess
-from ...replication.manager import CREDENTIALS
+from ...replication.config import CREDENTIALS
 
 if TYPE_CHECKING:
     from ..machine.machine import Machine

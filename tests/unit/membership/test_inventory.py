@@ -64,7 +64,9 @@ def test_join_preview_changes_nothing_and_leaves_the_pairing_code_valid(
 ) -> None:
     for name, count in ("A", 2), ("B", 70):
         monkeypatch.setattr(
-            world.gateways[name].agent.get(ReplicationManager), "count_rows", lambda n=count: {"public.voucher": n}
+            world.gateways[name].agent.get(ReplicationManager).surveyor,
+            "count_rows",
+            lambda n=count: {"public.voucher": n},
         )
     code = world.a.service.create(make_single_node_settings())["code"]
     before = state_of(world)

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import ClusterError, Finding
-from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManager
+from flask_hsmx_cluster.replication.config import CREDENTIALS
+from flask_hsmx_cluster.replication.control.follower import FollowerControl
 from flask_hsmx_cluster.replication.prepare import preflight
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.table_schema import ColumnLayout, Layout
@@ -69,7 +70,7 @@ def world(monkeypatch: pytest.MonkeyPatch, databases: dict[str, Database]) -> It
     stub_link_checks(monkeypatch)
     monkeypatch.setattr(preflight, "_silent", lambda route, port: "")
     monkeypatch.setattr(
-        ReplicationManager, "await_replication_start", lambda _side: []
+        FollowerControl, "await_replication_start", lambda _side: []
     )  # no job runs that would copy anything
     with make_memory_directory() as root:
         world = World(root, databases)

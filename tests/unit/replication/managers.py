@@ -8,7 +8,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
-from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManager
+from flask_hsmx_cluster.replication.config import CREDENTIALS
+from flask_hsmx_cluster.replication.manager import ReplicationManager
 
 from .fakes import FakeWorker
 

@@ -18,9 +18,12 @@ from flask_hsmx_cluster.core.health.alarms import AlarmRegistry
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import PeerRequest
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.replication import alarms, manager
+from flask_hsmx_cluster.replication import alarms
 from flask_hsmx_cluster.replication.alarms import STALL_ALARM_DELAY_S
-from flask_hsmx_cluster.replication.manager import CREDENTIALS, PEER_INFO_INTERVAL_S, ReplicationManager
+from flask_hsmx_cluster.replication.config import CREDENTIALS
+from flask_hsmx_cluster.replication.control import follower, peer_database, peer_exchange, supervisor
+from flask_hsmx_cluster.replication.control.peer_exchange import PEER_INFO_INTERVAL_S
+from flask_hsmx_cluster.replication.manager import ReplicationManager
 from flask_hsmx_cluster.replication.peer_api import GetDatabaseInfo
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
@@ -90,7 +93,7 @@ class Gateway:
         self.sent: list[tuple[str, dict[str, Any]]] = []
         self.recorded: list[tuple[str, str]] = []
         self.replicator = FakeReplicator()
-        for module in (manager, alarms):
+        for module in (alarms, follower, peer_database, peer_exchange, supervisor):
             monkeypatch.setattr(module, "boot_time_s", lambda: self.now)
         peer = SimpleNamespace(node_id="b" * 32, name="gw-a")
         revision_state = SimpleNamespace(
@@ -136,7 +139,7 @@ class Gateway:
 
     def receive(self, wire_name: str, **arguments: Any) -> Any:
         """Answer a request of the other gateway."""
-        dispatcher = Dispatcher(PeerRequest, self.replication)
+        dispatcher = Dispatcher(PeerRequest, self.replication.exchange)
         return dispatcher.dispatch(dispatcher.read(wire_name, arguments))
 
     def poll(self, seconds: int = 1) -> None:
@@ -159,7 +162,7 @@ def gateway(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Gateway:
 def test_healthy_replication_raises_no_alarm(gateway: Gateway) -> None:
     gateway.poll(10)
     assert gateway.replication.check() == "OK"
-    assert gateway.replication.exchange_alarms_and_scope_with_peer() == "OK"
+    assert gateway.replication.exchange.exchange_alarms_and_scope_with_peer() == "OK"
     gateway.poll()
     assert gateway.alarms() == {}
     assert gateway.recorded == []
@@ -224,7 +227,7 @@ def test_failed_starts_of_replication_back_off_until_a_link_changes(gateway: Gat
         gateway.replicator.asked.clear()
         for _ in range(seconds):
             gateway.poll()
-            gateway.replication.follow()
+            gateway.replication.follower.follow()
         return gateway.replicator.verbs().count("follow")
 
     assert count_starts(60) == 7
@@ -282,7 +285,7 @@ def test_schema_findings_raise_alarms_only_on_the_passive_gateway(gateway: Gatew
 def test_replicator_is_reconfigured_once_when_its_report_asks_for_a_repair(gateway: Gateway) -> None:
     gateway.now += 1
     outgoing = {"altered": [], "observed_at": gateway.now}
-    gateway.replication._report = {"checks": {"renew": True}, "outgoing": outgoing}
+    gateway.replication._monitor.report = {"checks": {"renew": True}, "outgoing": outgoing}
     before = gateway.replicator.verbs().count("configure")
     for _ in range(2):
         gateway.replication.set_up()
@@ -313,7 +316,7 @@ def test_scope_mismatch_alarm_names_the_tables_and_the_gateway_to_upgrade(
     gateway.config.firmware_version = own
     gateway.firmware["peer"] = peer
     gateway.told["scope"] = {**SCOPE.digests(), "public.bill": "1" * 12}
-    gateway.replication.exchange_alarms_and_scope_with_peer()
+    gateway.replication.exchange.exchange_alarms_and_scope_with_peer()
     gateway.poll()
     alarm = gateway.alarms()["scopes_differ"]
     assert "only gw-a shares bill" in alarm["text"]
@@ -321,7 +324,7 @@ def test_scope_mismatch_alarm_names_the_tables_and_the_gateway_to_upgrade(
     assert gateway.receive("data_facts")["alarms"] == [], "the other gateway sees that by itself"
     gateway.told["scope"] = SCOPE.digests()
     gateway.poll(int(PEER_INFO_INTERVAL_S))
-    gateway.replication.exchange_alarms_and_scope_with_peer()
+    gateway.replication.exchange.exchange_alarms_and_scope_with_peer()
     gateway.poll()
     assert gateway.alarms() == {}
 
@@ -329,23 +332,23 @@ def test_scope_mismatch_alarm_names_the_tables_and_the_gateway_to_upgrade(
 def test_alarms_received_from_the_peer_are_shown_but_not_sent_back_to_it(gateway: Gateway) -> None:
     peer_alarm = {"key": "apply_stopped", "severity": "critical", "text": "It fell behind.", "remedy": "x"}
     gateway.told["alarms"] = [peer_alarm]
-    gateway.replication.exchange_alarms_and_scope_with_peer()
+    gateway.replication.exchange.exchange_alarms_and_scope_with_peer()
     gateway.poll()
     assert gateway.alarms()["peer_apply_stopped"]["text"] == "gw-a reports: It fell behind."
     assert gateway.receive("data_facts")["alarms"] == []
     gateway.told = {}
     gateway.now += PEER_INFO_INTERVAL_S
-    assert gateway.replication.exchange_alarms_and_scope_with_peer() == "It did not answer."
+    assert gateway.replication.exchange.exchange_alarms_and_scope_with_peer() == "It did not answer."
     gateway.poll()
     assert gateway.alarms() == {}, "that it is not heard is an alarm of its own"
 
 
 def test_new_alarm_is_sent_to_the_peer_immediately_and_only_once(gateway: Gateway) -> None:
-    gateway.replication.exchange_alarms_and_scope_with_peer()
+    gateway.replication.exchange.exchange_alarms_and_scope_with_peer()
     gateway.replicator.checks["findings"] = [MISSING]
     gateway.poll()
     for _ in range(3):
-        gateway.replication.exchange_alarms_and_scope_with_peer()
+        gateway.replication.exchange.exchange_alarms_and_scope_with_peer()
     (sent_alarms,) = [arguments["alarms"] for verb, arguments in gateway.sent if verb == "data_alarms"]
     assert [alarm["key"] for alarm in sent_alarms] == [MISSING["key"]]
     gateway.receive("data_alarms", alarms=sent_alarms)
@@ -412,7 +415,7 @@ def test_unresponsive_database_raises_an_alarm_after_a_delay(gateway: Gateway) -
 
 def test_replicator_configuration_is_updated_when_the_peers_database_server_is_replaced(gateway: Gateway) -> None:
     gateway.told |= {"system": "8", "certificate": "new"}
-    gateway.replication.exchange_alarms_and_scope_with_peer()
+    gateway.replication.exchange.exchange_alarms_and_scope_with_peer()
     gateway.replication.set_up()
     _verb, arguments = [request for request in gateway.replicator.asked if request[0] == "configure"][-1]
     assert (arguments["setup"]["peer"]["system"], arguments["setup"]["peer"]["certificate"]) == ("8", "new")

@@ -32,7 +32,7 @@ def test_database_restored_from_backup_counts_as_healthy_only_if_the_peer_has_lo
     monkeypatch.setitem(REPORT, "condition", condition.value)
     if peer_lost_rows:
         alarm = {"key": ROWS_LOST.key, "severity": "critical", "text": "Lost.", "remedy": ""}
-        manager.receive_alarms(SendAlarms.from_json({"alarms": [alarm]}))
+        manager.exchange.receive_alarms(SendAlarms.from_json({"alarms": [alarm]}))
     health = Health()
     health.report(Cause(CauseKind.DATABASE), True, -1)  # the server has just restarted
     monkeypatch.setattr(

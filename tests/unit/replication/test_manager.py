@@ -13,7 +13,10 @@ from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.replication import manager
-from flask_hsmx_cluster.replication.manager import CREDENTIALS, WARM_UP_TIMEOUT_S, ReplicationManager
+from flask_hsmx_cluster.replication.config import CREDENTIALS
+from flask_hsmx_cluster.replication.control import follower, handover, peer_database
+from flask_hsmx_cluster.replication.control.handover import WARM_UP_TIMEOUT_S
+from flask_hsmx_cluster.replication.manager import ReplicationManager
 from tests.unit.gateways import FakeHeartbeat, World, make_memory_directory, port, stub_link_checks
 
 from .managers import REPORT, Clock, FakeReplicator, build_manager
@@ -61,7 +64,7 @@ def test_periodic_setup_job_does_not_clean_up_the_database_during_cluster_creati
     monkeypatch.setattr(replication._cluster, "revision_state", lambda: None)
     replication.set_up()
     assert replicator.asked[-1] == "forget"
-    with replication.set_up_database_for_new_cluster():
+    with replication.supervisor.set_up_database_for_new_cluster():
         replication.set_up()
         assert replicator.asked[-1] == "configure"
     replication.set_up()  # no cluster was created
@@ -132,7 +135,8 @@ def test_unprepared_database_is_reported_with_its_remedy(tmp_path: Path, replica
 
 @pytest.fixture
 def clock(replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch) -> Clock:
-    monkeypatch.setattr(manager, "time", replicator.clock)
+    for module in (follower, handover):
+        monkeypatch.setattr(module, "time", replicator.clock)
     return replicator.clock
 
 
@@ -190,10 +194,10 @@ def test_changing_the_replication_link_requires_both_databases_to_be_reachable(
     monkeypatch.setattr(
         manager.preflight, "_silent", lambda route, port: "refused" if (route.remote, port) in silent else ""
     )
-    monkeypatch.setattr(replication, "get_database_info", lambda: {"port": 5433})
+    monkeypatch.setattr(replication.exchange, "get_database_info", lambda: {"port": 5433})
     assert list(replication.check_links(routes, "B")) == [], "not set up yet: there is nothing to compare with"
-    replication._applied_setup = {"peer": {}}
-    replication._peer_info = {"port": 5432}
+    replication.supervisor.applied = {"peer": {}}
+    replication._peer_database.info = {"port": 5432}
     assert list(replication.check_links(routes, "B")) == []
     silent.append(("10.97.0.2", 5432))
     assert ["The database of B" in entry.text for entry in replication.check_links(routes, "B")] == [True]
@@ -208,8 +212,8 @@ def test_join_reports_why_replication_has_not_started_before_the_request_times_o
 ) -> None:
     replication.on_join()
     replicator.frozen = True
-    assert [entry.key for entry in replication.await_replication_start()] == ["not_following"]
-    assert clock.now - 100 == manager.REPLICATION_START_TIMEOUT_S, "a database that does not answer is not waited for"
+    assert [entry.key for entry in replication.follower.await_replication_start()] == ["not_following"]
+    assert clock.now - 100 == follower.REPLICATION_START_TIMEOUT_S, "a database that does not answer is not waited for"
     replicator.frozen = False
 
     def sleep(seconds: float) -> None:
@@ -218,12 +222,12 @@ def test_join_reports_why_replication_has_not_started_before_the_request_times_o
 
     monkeypatch.setattr(clock, "sleep", sleep)
     replicator.following = {"under_way": False, "error": "no such certificate", "remedy": "Prepare it."}
-    (finding,) = replication.await_replication_start()
+    (finding,) = replication.follower.await_replication_start()
     assert "no such certificate" in finding.text
     assert finding.remedy == "Prepare it."
     assert not finding.blocking
     replicator.following = {"under_way": True, "step": "Copying the other gateway's data", "tables": 3}
-    assert replication.await_replication_start() == []
+    assert replication.follower.await_replication_start() == []
 
 
 def test_peer_info_request_is_retried_with_a_longer_timeout(replication: ReplicationManager) -> None:
@@ -233,7 +237,7 @@ def test_peer_info_request_is_retried_with_a_longer_timeout(replication: Replica
         waited.append(timeout_s)
         raise ClusterError("It did not answer in time.")
 
-    replication._rpc = SimpleNamespace(send=send)
-    assert replication._fetch_peer_info("b" * 32) is None
-    assert replication._fetch_peer_info("b" * 32) is None
-    assert waited == [manager.PEER_INFO_TIMEOUT_S, manager.PEER_INFO_RETRY_TIMEOUT_S]
+    replication._peer_database._rpc = SimpleNamespace(send=send)
+    assert replication._peer_database._fetch_peer_info("b" * 32) is None
+    assert replication._peer_database._fetch_peer_info("b" * 32) is None
+    assert waited == [peer_database.PEER_INFO_TIMEOUT_S, peer_database.PEER_INFO_RETRY_TIMEOUT_S]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.replication.manager import FORMER_ADDRESS_MAX_AGE_S, LINK_RECOVERY_DELAY_S, DataLinkSelector
+from flask_hsmx_cluster.replication.links import FORMER_ADDRESS_MAX_AGE_S, LINK_RECOVERY_DELAY_S, DataLinkSelector
 
 SYNC = "10.99.0.2"
 BACKUP = "10.98.0.2"

@@ -20,10 +20,10 @@ def test_failed_replicator_reconfiguration_is_retried_after_a_delay(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     replicator = FakeReplicator()
-    monkeypatch.setattr("flask_hsmx_cluster.replication.manager.boot_time_s", replicator.clock.monotonic)
+    monkeypatch.setattr("flask_hsmx_cluster.replication.control.supervisor.boot_time_s", replicator.clock.monotonic)
     manager = build_configured_manager(tmp_path, replicator)
     replicator.clock.sleep(1)
-    manager._report = {
+    manager._monitor.report = {
         "checks": {"renew": True},
         "outgoing": {"altered": [], "observed_at": replicator.clock.monotonic()},
     }
@@ -43,7 +43,7 @@ def test_formerly_shared_table_stays_replicated_until_the_peer_leaves_the_cluste
     replicator: Any = FakeReplicator()
     manager = build_configured_manager(tmp_path, replicator)
     local, shared = (TableScope("public", "licenses", kind) for kind in ("local", "shared"))
-    manager._pair_scope.declared = Scope((local,), formerly_shared=(shared,))
+    manager.pair_scope.declared = Scope((local,), formerly_shared=(shared,))
     peers = [SimpleNamespace(node_id="b" * 32)]
     settings = SimpleNamespace(peer_of=lambda node_id: peers[0] if peers else None)
     vars(manager._store)["revision_state"] = lambda: SimpleNamespace(applied=SimpleNamespace(settings=settings))
@@ -51,17 +51,17 @@ def test_formerly_shared_table_stays_replicated_until_the_peer_leaves_the_cluste
     replicator.ask = lambda verb, *timeout, **arguments: (
         {"tables": ["public.licenses"]} if verb == "still_shared" else {}
     )
-    assert manager.get_database_info()["scope"].keys() == {"public.licenses"}
+    assert manager.exchange.get_database_info()["scope"].keys() == {"public.licenses"}
     for expected in (shared, local):
         manager.set_up()
-        assert parse_config(manager._applied_setup or {}).scope.tables == (expected,)
+        assert parse_config(manager.supervisor.applied or {}).scope.tables == (expected,)
         assert any(alarm.key == "scopes_kept" for alarm in manager._alarms.alarms(None)) == (expected is shared)
         peers.clear()
 
 
 @pytest.mark.parametrize("older_agent", [False, True])
 def test_replicator_reports_commits_only_if_the_agent_has_requested_that(tmp_path: Path, older_agent: bool) -> None:
-    setup = dict(build_configured_manager(tmp_path, FakeReplicator())._applied_setup or {})
+    setup = dict(build_configured_manager(tmp_path, FakeReplicator()).supervisor.applied or {})
     if older_agent:
         del setup["commit_events"]
     written: list[dict[str, Any]] = []
