@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.health.text import Row
 from flask_hsmx_cluster.services import text as services_text
 
 TRACKING = {"state": "running", "active": False, "problem": "", "entries": {"own": 17, "peer": 4}, "last_commit": None}
@@ -17,6 +18,13 @@ def describe(**overrides: Any) -> services_text.ServicesSummary:
     summary = services_text.describe({"services": services, "cluster": {}, "peer": None, "paths": [], "alarms": []})
     assert summary is not None
     return summary
+
+
+def get_only_row(summary: services_text.ServicesSummary) -> Row:
+    """A row that warns becomes the summary's text, and is not repeated below it."""
+    promoted = [Row("warn", *summary.text.split(": ", 1))] if summary.kind == "warn" else []
+    (row,) = (*promoted, *summary.rows)
+    return row
 
 
 @pytest.mark.parametrize(
@@ -36,7 +44,7 @@ def test_status_text_describes_the_state_of_connection_tracking(
     changes: dict[str, Any], kind: str, expected: str
 ) -> None:
     summary = describe(conntrack={**TRACKING, **changes})
-    (row,) = summary.rows
+    row = get_only_row(summary)
     assert (row.kind, row.name) == (kind, "Guests' connections")
     assert expected in row.text
     assert bool(summary.remedy) is (kind == "warn")
@@ -57,7 +65,7 @@ def test_status_text_describes_the_passive_gateways_internet_access(
     changes: dict[str, Any], kind: str, expected: str
 ) -> None:
     summary = describe(passive_internet={**WAY, **changes})
-    (row,) = summary.rows
+    row = get_only_row(summary)
     assert row.kind == kind
     assert expected in row.text
     assert bool(summary.remedy) is (kind == "warn")
