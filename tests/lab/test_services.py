@@ -205,6 +205,22 @@ def test_services_run_in_order_on_failover_and_a_failing_one_blocks_nothing(pair
     assert "did not finish within 0.2 s" in texts
 
 
+def test_failing_health_check_on_the_active_gateway_causes_a_failover_that_names_the_check(pair: Pair) -> None:
+    active = wait_for_roles(pair.lab)
+    other = pair.lab.other(active)
+    broken = pair.record.parent / f"broken-{active.node_name}"
+    broken.touch()
+    try:
+        assert within(20, lambda: other.role() == "active"), shown(active)
+        assert "failed check card" in str(active.call("events", limit=20))
+        assert within(10, lambda: "check_card" in alarm_keys(active))
+        assert "failed check card" in str(other.call("status")["peer"]["health"])
+    finally:
+        broken.unlink()
+    assert within(20, lambda: active.call("status")["readiness"]["ready"])
+
+
+# This must not follow the long lease directly: the worker learns of a shorter lease only after a moment.
 @pytest.mark.parametrize("number", [pytest.param(signal.SIGKILL, marks=pytest.mark.thorough), signal.SIGSTOP])
 def test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them(
     pair: Pair, number: signal.Signals
@@ -228,21 +244,6 @@ def test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them(
     finally:
         if number is signal.SIGSTOP:
             former.signal_agent(signal.SIGCONT)
-
-
-def test_failing_health_check_on_the_active_gateway_causes_a_failover_that_names_the_check(pair: Pair) -> None:
-    active = wait_for_roles(pair.lab)
-    other = pair.lab.other(active)
-    broken = pair.record.parent / f"broken-{active.node_name}"
-    broken.touch()
-    try:
-        assert within(20, lambda: other.role() == "active"), shown(active)
-        assert "failed check card" in str(active.call("events", limit=20))
-        assert within(10, lambda: "check_card" in alarm_keys(active))
-        assert "failed check card" in str(other.call("status")["peer"]["health"])
-    finally:
-        broken.unlink()
-    assert within(20, lambda: active.call("status")["readiness"]["ready"])
 
 
 def test_a_killed_services_worker_ends_its_daemons_and_is_restarted(pair: Pair) -> None:
