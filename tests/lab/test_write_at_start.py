@@ -26,6 +26,11 @@ def execute(gateway: Gateway, statement: str) -> int:
         return connection.execute(statement).rowcount
 
 
+def is_recorded_as_synced(gateway: Gateway) -> bool:
+    with gateway.postgres_in_place().connect() as connection:
+        return bool(connection.execute("SELECT FROM hsmx_cluster.followed WHERE table_name = 'started'").rowcount)
+
+
 def read_alarms(gateway: Gateway) -> dict[str, str]:
     try:
         return {alarm["key"]: alarm["text"] for alarm in gateway.call("status")["alarms"]}
@@ -65,3 +70,13 @@ def test_join_names_the_table_and_only_its_fence_is_lifted_when_it_becomes_local
         assert within(10, lambda: execute(lab.b, "TABLE sale") == 1)
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
             execute(lab.b, "INSERT INTO sale DEFAULT VALUES")
+
+        # If the table is shared again, it is copied anew.
+        execute(lab.a, "INSERT INTO started VALUES (-1)")
+        execute(lab.b, "INSERT INTO started VALUES (-2)")
+        assert within(20, lambda: not is_recorded_as_synced(lab.b))
+        for gateway in lab.gateways:
+            release(gateway, "shared")
+            restart_agent(gateway)
+        assert within(20, lambda: execute(lab.b, "SELECT FROM started WHERE id = -1"))
+        assert within(20, lambda: not execute(lab.b, "SELECT FROM started WHERE id = -2"))

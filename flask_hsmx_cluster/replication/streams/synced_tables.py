@@ -12,6 +12,7 @@ from psycopg import sql
 from ..postgres.catalog import Name, SharedTable, read_shared_tables
 from ..postgres.connections import Connection
 from ..postgres.names import APPLY_ROLE, PUBLICATIONS, SCHEMA
+from ..scope.scope import Scope
 
 _CURRENT_OIDS = """
 SELECT n.nspname::text AS schema_name, c.relname::text AS table_name, c.oid AS here, p.there
@@ -73,6 +74,14 @@ def grant_select_to_apply_role(own: Connection, tables: Iterable[int]) -> None:
 def forget_unsynced_tables(own: Connection) -> None:
     """On promotion, drop the sync records of tables that are not subscribed or not completely copied."""
     own.execute(_FORGET_INCOMPLETE.encode())
+
+
+def forget_local_tables(own: Connection, peer: Connection, scope: Scope) -> None:
+    """Drop the records of tables that have become local, so that they are copied anew if they are shared again."""
+    for name in own.execute("SELECT schema_name, table_name FROM hsmx_cluster.followed").fetchall():
+        declared = scope.find(*name)
+        if declared is not None and declared.kind == "local" and name not in read_shared_tables(peer, PUBLICATIONS):
+            own.execute("DELETE FROM hsmx_cluster.followed WHERE (schema_name, table_name) = (%s, %s)", name)
 
 
 def mark_recreated_tables(own: Connection, published: Iterable[SharedTable]) -> list[str]:
