@@ -29,6 +29,8 @@ class LocalTables(AgentPart):
         self._replication = replication
         self._scope = replication.pair_scope
         self._contradicted: Names = frozenset()
+        #: The tables that had no fence at some time since the app last loaded.
+        self._unfenced: Names = frozenset()
 
     @handles(peer_api.GetLocalTables)
     def get_local_tables(self) -> peer_api.LocalTablesReply:
@@ -59,13 +61,14 @@ class LocalTables(AgentPart):
 
     def confirm(self, scope_json: str) -> bool:
         """Return whether the loaded app declares all that was assumed. The other tables get their fence back."""
-        assumed = self._scope.assumed_local
+        assumed, self._unfenced = self._unfenced, frozenset()
         confirmed = assumed & _list_local(Scope.from_json(scope_json) if scope_json else Scope())
         self._contradicted |= assumed - confirmed
-        self._assume(confirmed)
+        self._assume(confirmed & self._scope.assumed_local)
         return confirmed == assumed
 
     def _assume(self, tables: Names) -> None:
+        self._unfenced |= tables
         if tables != self._scope.assumed_local:
             names = ", ".join(map(".".join, sorted(tables))) or "none"
             log.info("Tables that count as local, as on the active gateway, until the app has loaded: %s", names)

@@ -50,3 +50,11 @@ def test_fence_returns_for_good_if_the_app_still_shares_the_table() -> None:
     assert not passive.tables.confirm(BEFORE.to_json())
     assert passive.scope.current == BEFORE
     assert passive.hear("started") == ["started", "voucher"]
+
+
+def test_load_does_not_count_if_a_fence_was_lifted_for_a_part_of_it() -> None:
+    passive = Passive()
+    passive.hear("started")
+    passive.hear()
+    assert not passive.tables.confirm(BEFORE.to_json())
+    assert passive.tables.confirm(BEFORE.to_json())
