@@ -152,6 +152,7 @@ class Offers(AgentPart):
             self._record_end_of_term(is_in_sync=True)
         with suppress(ClusterError):
             wait_until(lambda: self._offer_at_stop(peer, deadline), timeout_s, STOP_POLL_INTERVAL_S)
+        self._own_changes.record_unscanned_at_stop()
 
     def _offer_at_stop(self, peer: Recipient, deadline: float) -> bool:
         """Exchange the digests once. Return whether there is nothing more to wait for."""

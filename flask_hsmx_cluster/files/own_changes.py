@@ -22,6 +22,8 @@ log = logging.getLogger(__name__)
 _ANY = "*"
 #: Stands for every digest of the peer: it has never had a complete copy.
 NO_COPY = "none"
+#: Equals no digest: the gateway has stopped before it could scan the directory.
+_UNKNOWN = "unknown"
 
 
 @dataclass(frozen=True)
@@ -104,6 +106,12 @@ class OwnChanges:
                 written = own.get(name) or known.common
                 trees[name] = replace(known, written=written, is_handed_over=written != known.common)
             self._store(trees)
+
+    def record_unscanned_at_stop(self) -> None:
+        """Without its last digest, a directory's changes cannot be told from a restored disk. None may be offered."""
+        with self._lock:
+            unscanned = (name for name in self.list_handed_over() if self._trees[name].written == _ANY)
+            self._store(self._trees | {name: replace(self._trees[name], written=_UNKNOWN) for name in unscanned})
 
     def record_pull(self, names: Iterable[str], own: Mapping[str, str]) -> list[str]:
         """Note that these directories get the peer's files, which are no own changes.

@@ -126,6 +126,20 @@ def test_gateway_that_stops_offers_its_last_file_without_storing_the_offer(
     assert restarted.record_pull(["portal"], {}) == ([] if is_fetched else ["portal"])
 
 
+def test_stop_without_time_for_a_scan_keeps_the_guard_against_restored_disks(
+    world: World, workers: list[OfflineWorker], tmp_path: Path
+) -> None:
+    former = start_manager(world.a, workers[0], tmp_path / "former")
+    other = start_manager(world.b, workers[1], tmp_path / "other")
+    assert within(20, lambda: other.comparer.compare() and get_tree_state(former) == "synchronised")
+    former.set_up()
+    former.offers.deliver_at_stop(world.a.agent.rpc.peer(), 0)
+    restarted = OwnChanges(Path(world.a.config.state_dir, "files", DIGESTS_FILE))
+    restored = {"portal": "1" * 64}
+    assert not restarted.list_changed(restored)
+    assert restarted.record_pull(["portal"], restored) == ["portal"], "an alarm names the directory"
+
+
 def test_directory_shows_as_undeclared_if_the_peer_replicates_no_files(
     world: World, workers: list[OfflineWorker], tmp_path: Path
 ) -> None:
