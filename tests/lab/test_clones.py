@@ -51,7 +51,6 @@ def copy_of(lab: Lab, gateway: Gateway, same_machine: bool) -> Iterator[Gateway]
         run(["ip", "netns", "delete", copy.namespace.name])
 
 
-@pytest.mark.thorough
 def test_a_cloned_disk_stays_out_of_the_cluster(lab: Lab) -> None:
     with copy_of(lab, lab.b, same_machine=False) as copy:
         assert within(10, lambda: "foreign_machine" in alarm_keys(copy)), copy.log("agent")[-2000:]

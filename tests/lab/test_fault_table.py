@@ -16,6 +16,7 @@ import pytest
 
 from flask_hsmx_cluster.core.values import Json
 from sample_app.lab import Gateway, Lab
+from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
 from ..fuzz.targets.frame import arp
@@ -134,8 +135,7 @@ def await_row(gateway: Gateway, row: Row, statuses: dict[str, Json]) -> None:
     wait_until(is_shown, lambda: f"{row}: {row.find_differences(statuses[str(row)])}")
 
 
-@pytest.mark.parametrize("fault", dict.fromkeys(row.fault for row in ROWS))
-@pytest.mark.thorough
+@pytest.mark.parametrize("fault", first_and_thorough(*dict.fromkeys(row.fault for row in ROWS)))
 def test_each_fault_raises_the_documented_alarms(lab: Lab, statuses: dict[str, Json], fault: str) -> None:
     if in_order(lab) is lab.b:
         lab.b.call("failover")
