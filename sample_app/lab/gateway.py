@@ -338,7 +338,7 @@ class Gateway:
             timeout=timeout_s,
         )
         if done.returncode:
-            output = done.stderr.strip() or done.stdout.strip()
+            output = (done.stderr + done.stdout).strip()  # a slow app adds a warning, which must not hide the result
             raise CommandFailed(f"{self.node_name}: cluster {' '.join(arguments)}: {output}", done.returncode)
         try:
             return json.loads(done.stdout)
