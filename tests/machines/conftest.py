@@ -1,6 +1,7 @@
 """Two complete machines that "Getting started" has made a pair, and what the tests report at the end."""
 
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 
@@ -26,3 +27,9 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.section("machines")
         for line in lines:
             terminalreporter.write_line(line)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Run the tests of the shared pair last, so that it does not idle beside other tests' machines."""
+    items.sort(key=lambda item: item.path.parent == Path(__file__).parent and "pair" in item.fixturenames)
