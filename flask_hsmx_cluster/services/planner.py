@@ -11,6 +11,7 @@ from pathlib import Path
 from ..core.agent_config import AgentConfig
 from ..core.linux.virtual_mac import device_name
 from ..core.node.cluster import Cluster
+from ..core.rpc.worker_api import WATCHDOG_LEASE_FRACTION
 from ..core.settings.model import DIRECT_LINKS, Settings
 from ..version import PROTOCOL
 from .config import GuestCheck, read_services_config
@@ -27,8 +28,6 @@ from .worker_api import (
 
 #: Debian's directories for daemons, which are not in every user's PATH.
 _DAEMON_PATH = "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin"
-#: The worker stops active-only services once the agent has been silent for this fraction of the address lease time.
-_WATCHDOG_LEASE_FRACTION = 0.75
 #: From this protocol version on (release 0.3.0), a gateway reports its own addresses.
 _OWN_ADDRESSES_PROTOCOL = 6
 #: From this protocol version on (release 0.4.0), a gateway may keep the addresses after it has granted the role.
@@ -73,7 +72,7 @@ class ConntrackPeer:
 
 def compute_watchdog_timeout_s(settings: Settings) -> float:
     """Return how long the agent may be silent before the worker stops active-only services."""
-    return _WATCHDOG_LEASE_FRACTION * settings.advanced.lease_s
+    return WATCHDOG_LEASE_FRACTION * settings.advanced.lease_s
 
 
 def find_conntrackd(config: AgentConfig) -> str:

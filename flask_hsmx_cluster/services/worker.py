@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from ..core.linux.clock import boot_time_s
 from ..core.rpc.dispatch import handles
 from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
-from ..core.rpc.worker_api import SetStage, StageReachedEvent, StepFailedEvent
+from ..core.rpc.worker_api import WATCHDOG_LEASE_FRACTION, SetStage, StageReachedEvent, StepFailedEvent
 from ..errors import ClusterError
 from .interface import Participant, Stage, Transition
 from .orchestrator import Orchestrator
@@ -64,9 +64,11 @@ class ServicesWorker:
         while (message := self._fast_socket.read()) is not None:
             # The watchdog uses the time at which the agent sent the message, not the time at which it was read.
             self._heard_at = max(self._heard_at, message["at"])
+            # Skip the usual validation of the message, to save time during a failover.
+            request = SetStage(**message["arguments"])
+            if request.lease_s:
+                self._set_watchdog_timeout(WATCHDOG_LEASE_FRACTION * request.lease_s)
             if boot_time_s() - self._heard_at < self._watchdog_timeout_s:
-                # Skip the usual validation of the message, to save time during a failover.
-                request = SetStage(**message["arguments"])
                 self._transition.reason = request.reason
                 self._transition.term = request.term
                 self._transition.released = request.released
@@ -83,6 +85,11 @@ class ServicesWorker:
                 if request.granted and request.turn != granted_turn:
                     granted_turn = request.turn
                     self._orchestrator.report_grant()
+
+    def _set_watchdog_timeout(self, timeout_s: float) -> None:
+        if timeout_s != self._watchdog_timeout_s:
+            self._watchdog_timeout_s = timeout_s
+            self._timeout_changed.set()
 
     def _run_watchdog(self) -> None:
         """Stop active-only services when the agent has been silent for too long."""
@@ -115,8 +122,7 @@ class ServicesWorker:
 
     @handles(Configure)
     def configure(self, request: Configure) -> None:
-        self._watchdog_timeout_s = request.setup["bound_s"]
-        self._timeout_changed.set()
+        self._set_watchdog_timeout(request.setup["bound_s"])
         self._orchestrator.configure(request.setup["participants"])
 
     @handles(GetReport)

@@ -148,9 +148,9 @@ def running(gateway: Gateway) -> set[str]:
 
 
 @pytest.fixture
-def long_lease(pair: Pair) -> Iterator[None]:
-    """A failover waits at most half a lease for the services."""
-    with a_lease_of(pair.lab, 30):
+def long_lease(pair: Pair, request: pytest.FixtureRequest) -> Iterator[None]:
+    """Services get half a lease at a failover, and a quarter after a frozen agent. A busy machine needs seconds."""
+    with a_lease_of(pair.lab, getattr(request, "param", 30)):
         yield
 
 
@@ -220,7 +220,8 @@ def test_failing_health_check_on_the_active_gateway_causes_a_failover_that_names
     assert within(20, lambda: active.call("status")["readiness"]["ready"])
 
 
-# This must not follow the long lease directly: the worker learns of a shorter lease only after a moment.
+@pytest.mark.parametrize("long_lease", [12], indirect=True)
+@pytest.mark.usefixtures("long_lease")
 @pytest.mark.parametrize("number", [pytest.param(signal.SIGKILL, marks=pytest.mark.thorough), signal.SIGSTOP])
 def test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them(
     pair: Pair, number: signal.Signals
@@ -232,7 +233,7 @@ def test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them(
     former.signal_agent(number)
     try:
         for what in ("radius-up-alone", "dhcp-up-alone", "leases-start"):
-            pair.wait_for(other.name, what, since)
+            pair.wait_for(other.name, what, since, seconds=30)
         notes = pair.notes(since)
         for name in ("radius", "dhcp"):
             assert not [note for note in notes if note.what == f"{name}-up-twice"], notes
@@ -244,6 +245,10 @@ def test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them(
     finally:
         if number is signal.SIGSTOP:
             former.signal_agent(signal.SIGCONT)
+        else:
+            former.start_agent()
+            former.wait_until_ready()
+        wait_for_roles(lab)
 
 
 def test_a_killed_services_worker_ends_its_daemons_and_is_restarted(pair: Pair) -> None:

@@ -606,7 +606,7 @@ class NodeRuntime:
         if self.core.takeover.renews_write_lease():
             self.database.renew(self.core.term, self.core.plan.timing.lease_s)
         self.services.writes_wait &= not self.core.data.writable
-        self.services.feed_watchdog(before)
+        self.services.feed_watchdog(before, self.core.plan.timing.lease_s)
         self.renewal_slowest_s = max(self.renewal_slowest_s, after - before)
         self.dispatch(events.AddressLeaseRenewed(after))
         self._report_addresses_refused_by_kernel()

@@ -123,6 +123,10 @@ class CommitEvent(TypedDict):
 StageName = Literal["before_active", "after_active", "before_passive", "after_passive"]
 
 
+#: The services worker stops active-only services once the agent has been silent for this fraction of the address lease.
+WATCHDOG_LEASE_FRACTION = 0.75
+
+
 class SetStage(WorkerRequest[None], name="stage"):
     """Tell the worker which stage of a role change the services and hooks must reach.
 
@@ -139,6 +143,7 @@ class SetStage(WorkerRequest[None], name="stage"):
     needs_data: bool = True  #: a service or hook that runs before the claim may use the database or the files
     writes_wait: bool = False  #: the gateway is active, but its writes wait for the peer's data
     commits_wait_until: float = 0.0  #: until when commits may wait for the peer to follow, on the boot clock
+    lease_s: float | None = None  #: in a repeated request, the lease time that the addresses have now
 
 
 class StageReachedEvent(TypedDict):

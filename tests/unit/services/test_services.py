@@ -441,6 +441,18 @@ def test_both_gateways_await_their_step_of_a_drain_but_only_the_former_one_drain
     assert (client.drained_at != NEVER) == (stage == BEFORE_PASSIVE)
 
 
+def test_the_watchdog_follows_a_changed_lease_from_its_first_renewal(link: ServicesProcess, tmp_path: Path) -> None:
+    client = ServicesClient(link, lambda *_args: None)
+    participants = {"services": {"owner": str(tmp_path), "services": [{"name": "x", "run": SLEEP}]}}
+    link._exchange("configure", {"setup": {"bound_s": 600.0, "participants": participants}}, 20)
+    client.send_role_change_stage(ACTIVE, "why", Term(4, "a"))
+    assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
+    client.feed_watchdog(boot_time_s(), lease_s=0.01)
+    assert within(20, lambda: not find_marked_processes(f"{tmp_path}:x"))
+    client.feed_watchdog(boot_time_s(), lease_s=600)
+    assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
+
+
 def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, tmp_path: Path) -> None:
     client = ServicesClient(link, lambda *_args: None)
     services = [{"name": "x", "run": SLEEP}]
