@@ -1,6 +1,7 @@
-"""Seats: the file locks and addresses by which an app elects one of its processes, such as its scheduler.
+"""Election locks: the file locks and socket addresses by which an app picks one process, such as its scheduler.
 
-A seat is written ``lock:PATH``, ``unix:ADDRESS`` or ``tcp:HOST:PORT``. A shared lock, ``shared:PATH``, elects nobody.
+One is written ``lock:PATH``, ``unix:ADDRESS`` or ``tcp:HOST:PORT``. A shared lock, ``shared:PATH``, elects nobody.
+``core/node/election.py`` says why the extension watches them.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ def _find_lock(descriptor: int) -> re.Match[str] | None:
 
 
 def _read_socket(descriptor: int) -> str | None:
-    """Return the seat of a socket that only holds an address. Hooks may need connections and UDP sockets."""
+    """Return a bound, unconnected socket as an election lock. Connections and UDP don't count: hooks may need them."""
     was_blocking = os.get_blocking(descriptor)
     with socket.socket(fileno=os.dup(descriptor)) as held:
         os.set_blocking(descriptor, was_blocking)  # gevent or a default timeout has changed it
@@ -52,7 +53,7 @@ def _read_socket(descriptor: int) -> str | None:
 
 
 def release(descriptor: int, seat: str) -> None:
-    """Give a seat up. Its descriptor stays open, because the app still has it."""
+    """Release an election lock. Its descriptor stays open, because the app still has it."""
     import fcntl  # Windows lacks it, and loads this module
 
     if seat.startswith(("lock:", "shared:")):

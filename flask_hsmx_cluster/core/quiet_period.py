@@ -9,7 +9,7 @@ from .linux.clock import boot_time_s
 
 #: A quiet period ends by itself after this many seconds.
 MAX_QUIET_S = 0.1
-#: At a planned failover, ordinary jobs leave this many seconds to the first sales and the streams that they wait for.
+#: At a planned failover, ordinary jobs wait this many seconds, so that the first writes and their replication go first.
 FIRST_SALES_S = 0.35
 
 

@@ -146,8 +146,8 @@ def count_connections() -> int:
 def list_connections(is_wanted: Callable[[bytes | memoryview], bool] = bool) -> Iterator[Connection]:
     """Yield the table's entries.
 
-    The kernel gets no filter, not even a family: its processor forwards no packet until it has found a datagram's
-    worth of entries.
+    They are filtered here, even by address family, because a filtered kernel dump stalls forwarding: the processor that
+    runs it forwards no packet until it has found enough matches to fill a datagram.
 
     :param is_wanted: returns whether these raw bytes, of one entry or of many, are worth parsing.
     :raises NetworkError: the kernel did not answer.

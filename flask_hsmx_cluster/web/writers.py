@@ -1,4 +1,8 @@
-"""Tells :mod:`.dropped_writes` when the running code of the host is no request hook."""
+"""Marks the host's views and signal receivers, whose writes must fail instead of being dropped.
+
+On a read-only database, :mod:`.dropped_writes` drops the writes of the host's request hooks. It learns here which of
+the host's code is running.
+"""
 
 from __future__ import annotations
 

@@ -94,7 +94,7 @@ def _tidy_and_describe(lab: Lab) -> list[object]:
 
 
 def in_order(lab: Lab) -> Gateway:
-    """Return the active gateway of a pair in order, whose writes are confirmed by both; bring it about if need be."""
+    """Power on what is off, wait until commits are confirmed by both gateways, and return the active one."""
     for gateway in lab.gateways:
         if not gateway.postgres_in_place().running():
             lab.faults.power_on(gateway)

@@ -127,7 +127,7 @@ def told(gateway: Gateway) -> str:
 @pytest.mark.thorough
 @pytest.mark.parametrize("was", ["passive", "active"])
 def test_a_gateway_with_a_damaged_store_can_be_repaired_and_joins_again(lab: Lab, was: str) -> None:
-    """Whatever was written meanwhile is on it then, too, although its database still knows its former self."""
+    """It catches up, although its database has the old node id."""
     active = in_order(lab)
     damaged = active if was == "active" else lab.other(active)
     other = lab.other(damaged)

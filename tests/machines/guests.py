@@ -19,7 +19,7 @@ from tests.support.waiting import within
 
 ANSWER_WITHIN_S = 2
 LOGIN_WITHIN_S = 30  # passwords are slow to hash
-# a web app that is slow is not to get more and more to do
+# Back off while sales are unanswered, so that requests don't pile up in a slow web app.
 SELL_INTERVAL_S = 0.05
 UNANSWERED_SELL_INTERVAL_S = 0.2
 

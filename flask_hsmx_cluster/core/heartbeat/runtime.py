@@ -539,7 +539,7 @@ class NodeRuntime:
 
     def _release(self) -> None:
         self.released_in_step = self.core.newest.served is Position.SERVED and self.core.newest.has_delivered
-        if self.database.reverses_streams:  # otherwise the first sales wait for the jobs that rejoin
+        if self.database.reverses_streams:  # otherwise the first writes wait for the jobs that rejoin
             self.writer.quiet_period.defer_jobs()
         self.announcer.stop()
         self.advertiser.stop()

@@ -1,4 +1,7 @@
-"""The agent without its heartbeat loop. Each feature's ``agent.py`` registers its parts here."""
+"""Assembles the agent, the daemon on each gateway, from the core's managers and those of the features.
+
+The heartbeat loop is built elsewhere and passed in. Each feature's ``agent.py`` registers its parts here.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The requests that the core answers: status, events, and the operator's actions on the role."""
+"""The requests that the core answers: status, events, and the operator's actions on the role.
+
+Each class declares one request: its name on the wire, its arguments and its reply. A ``ControlRequest`` comes from the
+web app or the command line through the control socket. A ``PeerRequest`` comes from the other gateway's agent.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ MAX_REPORTED_ALARMS = 50
 MAX_REASON_LENGTH = 500
 MAX_SESSION_KEYS = 8
 MAX_COOKIE_NAME = 200
-#: This header tells the web app's own answer to an agent from one that its web server gives in its place.
+#: The web app sets this header in its answer to a probe. An error page from the web server in front of it lacks it.
 APP_HEADER = "HSMX-Cluster-App"
 
 _CookieName = Annotated[str, max_length(MAX_COOKIE_NAME)]
@@ -151,7 +155,8 @@ class RelayedMessage(TypedDict):
     """A message from or to the peer that the web app relays, encoded in base64."""
 
     message: str
-    #: The shared files that the agent cannot read, by directory. The web app gives it those that it owns.
+    #: The shared files that the agent cannot read, by directory. The web app grants it access to those that the app
+    #: owns.
     unreadable: NotRequired[dict[str, tuple[str, ...]]]
     #: Asks the web app for :class:`ReportSessionKeys`, with this salt.
     key_salt: NotRequired[str]
@@ -172,9 +177,10 @@ class ReportSessionKeys(ControlRequest[None], name="session_keys"):
 
 
 #: With this query, a HEAD request to the peer endpoint asks the web app for :class:`ReportSeats`. Anybody can send it,
-#: so both requests about seats count as relayed.
+#: so both requests below are rate-limited as coming from the network. A "seat" is the wire's word for an election lock.
 SEATS_QUERY = "seats"
-#: Flask sets this variable for every command, and so for each copy of the app that the extension loads.
+#: The line that keeps the extension's copies of the app out of the app's election. Flask sets this variable for every
+#: command, and so for each copy that the extension loads.
 ELECTION_GUARD = 'if not os.environ.get("FLASK_RUN_FROM_CLI"):'
 MAX_SEATS = 16
 _Seats = Annotated[list[Annotated[str, printable(512)]], max_length(MAX_SEATS)]
@@ -248,9 +254,11 @@ class GetActiveTerm(PeerRequest[ActiveTerm], name="active", timeout_s=2.0):
 
 
 class Intent(TypedDict):
-    """See :class:`.Standing`."""
+    """What the active gateway would do if its peer returned with newer data. The keys are fixed by released versions."""
 
+    #: It accepts writes, so it would not hand over for newer bulk rows.
     sells: bool
+    #: It would not hand over for newer files.
     keeps_role: bool
 
 

@@ -1,4 +1,8 @@
-"""Asks a web app whether it is alive. Only its own answer counts: a web server may send any status in its place."""
+"""An HTTP liveness probe for a gateway's web app, used by :mod:`.web_app` and :mod:`.election`.
+
+The status code proves nothing, because the web server also answers for a dead app. Only a response with the app's own
+header counts.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from typing import Protocol
 from .api import APP_HEADER
 
 TIMEOUT_S = 2.0
-#: This many unanswered probes stay open.
+#: At most this many unanswered probes keep their connections open, so that a slow app's late answer is seen.
 MAX_PENDING = 12
 
 #: The probes that await an answer, the oldest first.

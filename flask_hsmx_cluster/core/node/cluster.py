@@ -1,4 +1,8 @@
-"""This gateway's membership. Keeps the node store and the heartbeat loop consistent."""
+"""This gateway's identity and cluster membership, which all managers read and change through :class:`Cluster`.
+
+The settings are kept as numbered revisions in the node store, the agent's SQLite file. A change must reach the kernel,
+the heartbeat loop and the store together, or none of them.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,7 @@ log = logging.getLogger(__name__)
 
 #: How many seconds a change of settings or membership waits for a running change to end.
 CHANGE_TIMEOUT_S = 2.0
-#: A slow change waits longer, because the running one may be the same: the first click of two.
+#: The same wait for a slow change. It is longer, because after a double click the running change is the same request.
 REPEAT_TIMEOUT_S = 15.0
 
 #: Only the MACs of this kind of port identify the machine.

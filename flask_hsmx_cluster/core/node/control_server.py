@@ -1,7 +1,8 @@
-"""The server of the control socket: authenticates callers, validates requests and limits their rate.
+"""The server of the control socket, the Unix socket on which the web app and the command line reach the agent.
 
-The kernel identifies each caller (``SO_PEERCRED``). Arguments are checked against their declaration.
-Every size and number has a bound. No verb accepts raw SQL, paths or commands.
+A request is one line of JSON with a verb (the request's name) and arguments. The kernel identifies each caller
+(``SO_PEERCRED``), and its rate is limited. Arguments are checked against their declaration. Every size and number has a
+bound. No verb accepts raw SQL, paths or commands.
 """
 
 from __future__ import annotations

@@ -1,7 +1,11 @@
-"""Warns if the app has no scheduler, because one of the extension's copies of the app has won its election.
+"""Raises an alarm if no process runs the app's scheduled jobs, because the wrong one has won its election lock.
 
-A copy reports the seats that it has won. The web app tells whether anybody holds them now: its unit may have a
-``/tmp`` of its own, and the agent may not see its files.
+Many apps choose the one worker that runs their scheduler by a file lock or a port, which each tries to take at start.
+The extension's commands load the app too. If such a copy of the app takes the lock first, the web workers lose and
+never try again, even after the copy has released it.
+
+So each copy reports the locks that it has won, and the agent asks the web app whether anybody holds them now. The agent
+cannot look for itself: the app's systemd unit may have a private ``/tmp``, or files that the agent may not see.
 """
 
 from __future__ import annotations
@@ -22,21 +26,21 @@ from .web_app import INTERVAL_S
 
 JOB = "check the app's election"
 IDLE_INTERVAL_S = 86400.0
-#: While nothing is vacant, the interval is this share of the time since a copy has won.
+#: While every lock is held, the interval between checks is this fraction of the time since a copy won them.
 BACKOFF = 0.1
-#: The reports of a vacancy must span this many seconds, because the web server may be replacing a worker.
+#: A lock must be reported as unheld for this many seconds, because the web server may be replacing a worker.
 VACANT_AFTER_S = 9.0
 MAX_REPORT_AGE_S = 30.0
 
 
 class ElectionMonitor(AgentPart, Manager):
-    """Watches each seat until a web worker says that it holds it. Another holder may be a short command."""
+    """Watches each election lock until a web worker holds it. Any other holder may be a command that soon exits."""
 
     def __init__(self, core: AgentCore, probe: Probe) -> None:
         super().__init__(core)
         self._probe = probe
         self._seats: Sequence[str] = ()
-        #: Seats that a restarted web app has left vacant, such as a start-up job's lock. They elect nobody.
+        #: Locks that even a restarted web app does not hold, such as a start-up job's. They are not election locks.
         self._unwanted: set[str] = set()
         self._won_at = -math.inf
         self._vacant_since = math.inf
@@ -52,12 +56,13 @@ class ElectionMonitor(AgentPart, Manager):
         return max(INTERVAL_S, BACKOFF * quiet_s)
 
     def watch(self, seats: Sequence[str]) -> None:
-        """The newest winner's seats replace the former ones, because it has won all that were vacant."""
+        """Watch these locks instead of the former ones: the latest copy of the app has won all that were unheld."""
         if wanted := [seat for seat in seats if seat not in self._unwanted]:
             self._seats, self._won_at = wanted, boot_time_s()
             self._wake(JOB)
 
     def ask_web_app(self) -> str:
+        """Prompt the web app, on one address after another, until its report has arrived in :meth:`note_report`."""
         began = boot_time_s()
         links = [route.local for route in self._rpc.peer().routes] if self._seats and self._cluster.peer() else []
         for address in (*links, "127.0.0.1"):

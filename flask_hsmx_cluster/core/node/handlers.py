@@ -1,4 +1,4 @@
-"""Answers the requests that need no manager."""
+"""Answers the agent's simple requests, which belong to no manager: ports, events, and messages from the peer."""
 
 from __future__ import annotations
 
@@ -50,6 +50,10 @@ class NodeRequestHandlers(AgentPart):
 
     @handles(api.RelayPeerMessage)
     def relay_peer_message(self, request: api.RelayPeerMessage) -> api.RelayedMessage:
+        """Answer a request that the peer has sent to this gateway's web app.
+
+        The reply also carries what the agent wants from the web app: its session keys' hashes, and access to files.
+        """
         self._rpc.relayed_at = boot_time_s()
         reply = answer_relayed_message(request.message, lambda message: self._rpc.answer(message, request.address))
         if salt := self._session_keys.ask_web_app():

@@ -1,4 +1,7 @@
-"""Health checks of this machine, apart from what the network shows: disk space, and the host's database."""
+"""The agent's local health checks: free disk space, and whether the app's database answers.
+
+Like keepalived's track scripts, they only report. The decision core decides whether a failure moves the role.
+"""
 
 from __future__ import annotations
 
@@ -71,8 +74,8 @@ def check_disk_space(directories: Iterable[str]) -> tuple[bool, str]:
 def probe_database(url: str) -> tuple[bool, str]:
     """Return whether the host's PostgreSQL fails to answer, and a description of its state.
 
-    The probe is an SSLRequest, which needs no credentials, session or driver (7 MB in the agent). A database without a
-    server, such as SQLite, always passes.
+    The probe is an SSLRequest, which needs no credentials, no session and no driver. Loading a driver would cost the
+    agent 7 MB. A database without a server, such as SQLite, always passes.
     """
     try:
         backend, host, port, _ = parse_database_url(url)

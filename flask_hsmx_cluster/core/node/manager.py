@@ -1,4 +1,8 @@
-"""Base classes of the managers. A manager is the part of a feature that runs in the agent."""
+"""Base classes of the managers. A manager is the part of a feature that runs in the agent.
+
+The agent calls each hook of :class:`Manager` on all managers in turn, so the core needs to know no feature. A feature
+whose work may block keeps it in a child process, its worker, which a :class:`WorkerManager` supervises.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +22,8 @@ from .scheduler import Periodic
 
 log = logging.getLogger(__name__)
 W = TypeVar("W", bound=WorkerProcess)
-#: How many seconds a starting agent waits for a worker.
-#: The agent must take over its addresses before their lease expires.
+#: How many seconds a starting agent waits for a worker. The wait is short, because a restarted agent must renew the
+#: shared addresses before their lease expires and the kernel removes them.
 START_TIMEOUT_S = 1.0
 #: Seconds between runs of a job that has nothing to do in this configuration.
 #: The interval is long, because waking a job costs more than most jobs do.

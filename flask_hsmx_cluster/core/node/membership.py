@@ -1,4 +1,8 @@
-"""Applies the stored membership when the agent starts, and retries while that fails."""
+"""Applies the stored membership when the agent starts, and retries while that fails.
+
+A member stays out of its cluster, with an alarm, if its settings cannot be applied, if its disk comes from another
+machine, or if another gateway has replaced it. Joining and leaving are in the feature ``membership/``.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,12 @@
-"""Compares a returning gateway's data with the active gateway's, before it is replaced by a copy.
+"""Compares a returning gateway's data with the active gateway's, before a rejoin overwrites it.
 
-If only the returning gateway has accepted writes, it keeps them, and the decision core gives it the active role. But an
-active gateway that has all its rows may keep the role. The returning one then follows, and offers its files.
+This runs on the passive gateway. ``replication/`` and ``files/`` supply the comparisons, and the result goes to
+``core/decision/newest_data.py``. To *follow* is to replicate from the active gateway.
+
+- If the active gateway has accepted writes since the two parted, the returning one follows it.
+- If only the returning gateway has, it keeps its data, and the decision core decides who gets the active role.
+- If only its files are newer, the active gateway may keep the role. The returning one then follows, and offers those
+  files for the active gateway to fetch.
 """
 
 from __future__ import annotations
@@ -32,12 +37,12 @@ class Rows(Enum):
     SAME = auto()
     DELIVERED = auto()  #: the active gateway has them all, and the passive one follows it already
     NEWER = auto()
-    NEWER_IN_BULK = auto()  #: only in bulk tables, for which no write waits
+    NEWER_IN_BULK = auto()  #: newer only in bulk tables, which are replicated asynchronously
     OUTDATED = auto()  #: the active gateway has accepted writes, or the passive one has no complete copy of its own
 
 
 class NewestDataManager(AgentPart, Manager):
-    """Decides on the passive gateway whether it follows the active one. It decides once after each term of its own."""
+    """Decides whether this passive gateway may follow the active one: once after each period in which it was active."""
 
     DORMANT_JOBS = (COMPARE_JOB,)
 
@@ -45,20 +50,21 @@ class NewestDataManager(AgentPart, Manager):
         super().__init__(core)
         #: Compares the rows, or raises :class:`.ClusterError` if that is not possible yet.
         self.compare_rows: Callable[[], Rows] = lambda: Rows.SAME
-        #: Is told whether the rows are newer, and returns whether the files are; None if that is not known yet.
+        #: Takes whether this gateway's rows are newer. Returns whether its files are, or None if that is not known yet.
         self.compare_files: Callable[[bool], bool | None] = lambda _has_newer_rows: False
         #: Keeps the changed files for the active gateway to fetch, and returns whether there are any.
         self.offer_files: Callable[[], bool] = lambda: False
-        #: Returns at once whether the peer still copies files that were saved up to a time on the boot clock.
+        #: Returns, without blocking, whether the peer is still copying files saved before the given boot clock time.
         self.are_files_under_way: Callable[[float], bool] = lambda _since: False
-        #: Gives the peer so many seconds to fetch the last files of a gateway that stops.
+        #: Waits up to the given number of seconds for the peer to fetch the last files, when this agent stops.
         self.deliver_files: Callable[[Recipient, float], None] = lambda _peer, _timeout_s: None
-        #: the jobs that wait for :meth:`may_follow`
+        #: The names of the jobs to wake when :meth:`may_follow` becomes true.
         self.waiting_jobs: list[str] = []
-        self._follows_after: int | None = None  # this gateway's last term, once its writes need no protection
+        self._follows_after: int | None = None  # the last term of this gateway whose writes may be overwritten
         self._files_known_at = boot_time_s()
         self._is_due = True
-        self._was_active = False  # since the agent's start, so the disk has not been restored since
+        # Whether this process has been active. If so, the disk cannot have been restored from a backup since.
+        self._was_active = False
         self._last_delivery: tuple[Recipient, float] | None = None
 
     def periodic_jobs(self) -> Periodic:
@@ -97,7 +103,7 @@ class NewestDataManager(AgentPart, Manager):
         return {None: "waiting for the files", True: "this gateway's data is newer", False: "following"}[newer]
 
     def prepare_stop(self, timeout_s: float) -> None:
-        """Look up the way to the peer for :meth:`finish_stop`, while the heartbeat still runs."""
+        """Look up the routes to the peer for :meth:`finish_stop`, while the heartbeat loop still runs."""
         with suppress(ClusterError, TimeoutError):
             self._last_delivery = replace(self._rpc.peer(), has_direct_channel=False), timeout_s
 
@@ -114,17 +120,21 @@ class NewestDataManager(AgentPart, Manager):
     def _ask_intent(self) -> Intent:
         try:
             return self._rpc.send(GetIntent())
-        except UnknownRequest:  # a version up to 0.5.0 hands over until its first write
+        except UnknownRequest:  # up to version 0.5.0, an active gateway hands over unless it has already written
             return {"sells": False, "keeps_role": False}
 
     def _has_delivered(self, rows: Rows) -> bool:
-        """Return whether this gateway's confirmed rows are in service. Files share the fate of the rows."""
+        """Return whether the active gateway has all rows that this gateway has confirmed.
+
+        Only then are this gateway's files offered to it, because files belong to the rows that refer to them.
+        """
         standing = self._heartbeat.read_standing()
         if rows is Rows.OUTDATED:
             return standing.served_in_step and self._was_active
         return standing.is_strict and rows is not Rows.NEWER
 
     def _is_newer(self, rows: Rows) -> bool | None:
+        """Return whether this gateway has newer data and must not follow yet, or None while that is unknown."""
         has_files = self._has_delivered(rows) and self.offer_files()
         if rows in (Rows.OUTDATED, Rows.DELIVERED):
             return False
@@ -136,6 +146,7 @@ class NewestDataManager(AgentPart, Manager):
         if files is not None:
             self._files_known_at = boot_time_s()
         elif boot_time_s() - self._files_known_at < FILES_TIMEOUT_S:
-            is_awaited = rows is Rows.NEWER and self._ask_intent()["keeps_role"]  # writes do not wait for files
+            # An active gateway that keeps the role refuses writes until it has these rows, so don't wait for the files.
+            is_awaited = rows is Rows.NEWER and self._ask_intent()["keeps_role"]
             return True if is_awaited else None
         return rows is not Rows.SAME or bool(files)

@@ -1,13 +1,13 @@
-"""Sets this gateway's own addresses as the settings section *Network interface* states them.
+"""Sets this gateway's own addresses, which never move to the peer, from the settings section *Network interface*.
 
-By default the agent sets them, and sets them again after a boot. A firmware that manages addresses itself takes the
-statement instead: the file ``own-addresses.json`` in the state directory, which the agent writes in either case.
+By default the agent sets them, and sets them again after a boot. A firmware that manages addresses itself reads them
+from ``own-addresses.json`` in the state directory, which the agent writes in either case:
 
     {"in_cluster": true, "ports": {"wan0": ["203.0.113.3/29"]}, "replaced": {"wan0": ["203.0.113.9/29"]}}
 
-Only ports that it names are touched, and of their addresses only those that this section has set, or that were there
-when it named the port first (``replaced``); never one with a lifetime, or one that nobody could enter. A new address
-comes before an old one goes.
+Only the ports in that file are touched. An address is removed only if it is listed under ``replaced``: earlier settings
+have set it, or the port had it when the settings first named the port. Addresses with a lifetime stay, and so do those
+that the settings would refuse as input. A new address is added before an old one is removed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What most parts of the agent work with, and the base class that receives it."""
+"""The services that the agent gives to its managers and request handlers, and a base class that stores them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .peer import PeerRPC
 
 
 class AgentCore:
-    """The side of the agent that its parts see. They cannot look each other up through it."""
+    """The subset of :class:`.Agent` that its parts may use. It omits the lookup of other parts by type."""
 
     config: AgentConfig
     store: NodeStore
@@ -25,7 +25,7 @@ class AgentCore:
 
 
 class AgentPart:
-    """Base class of a manager or a request handler that works with much of the core."""
+    """Base class of a manager or request handler that needs the settings, the node store or the peer."""
 
     def __init__(self, core: AgentCore) -> None:
         self._config = core.config

@@ -1,4 +1,11 @@
-"""Requests between the two agents: sealed in an envelope, and sent over any link that works."""
+"""Remote procedure calls between the two gateways' agents, over any link that works.
+
+A request is *sealed*: encrypted and authenticated with the cluster key. It is posted to the peer's web app, which
+relays it to its agent. A request that is declared ``direct`` tries the heartbeats' sockets first.
+
+To prevent replays, a request names the receiver's *incarnation*, which changes when its agent restarts. A receiver
+answers an outdated one with a *challenge* that has the current one, and the sender tries again.
+"""
 
 from __future__ import annotations
 
@@ -126,7 +133,8 @@ class PeerRPC:
             return [by_kind[kind] for kind in self._cluster.sort_links_by_health(by_kind, snapshot["paths"])]
 
         candidates = routes(settings)
-        if revision_state.there is not None:  # the peer accepts requests from the link addresses in its own settings
+        # The peer may still run other settings (`there`), and accepts requests only from their link addresses.
+        if revision_state.there is not None:
             theirs = routes(revision_state.there.settings)
             switched = snapshot["peer"] and snapshot["peer"]["revision"] == revision_state.applied.number
             candidates = [*candidates, *theirs] if switched else [*theirs, *candidates]
@@ -193,7 +201,10 @@ class PeerRPC:
         )
 
     def _transmit(self, target: Recipient, sealed: bytes, timeout_s: float, kind: type[PeerRequest[Any]]) -> bytes:
-        """Return the answer to a sealed request. If it arrives both ways, the peer refuses the second as a replay."""
+        """Send a sealed request over the direct channel, or else over HTTP, and return the answer.
+
+        If both copies arrive, the peer refuses the second as a replay.
+        """
         if kind.is_direct and target.has_direct_channel and self.direct is not None:
             began_at = time.monotonic()
             try:

@@ -1,4 +1,7 @@
-"""Knows how long the other gateway's maintenance lasts. Its heartbeats say so only until it is switched off."""
+"""Remembers how long the other gateway's maintenance lasts, so that the status shows its silence as planned.
+
+Heartbeats carry a maintenance flag, but end when the gateway is switched off. So it announces the duration beforehand.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Exchanges the gateways' reports, joins their proofs into one list, and guards a failover on request with it."""
+"""Tells whether a failover would work now, for the status and before a planned failover.
+
+A *proof* is the timestamped result of one readiness check. Each agent collects its managers' proofs into a report,
+which the peer polls. This module merges both gateways' proofs with those of the heartbeat loop. The report also carries
+the alarms, and the *guest path*: on which ports guests have lately got answers from the internet.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +44,7 @@ UNREADY_REFRESH_AGE_S = 0.25
 MAX_REPORT_AGE_S = 40.0
 #: If the current roles forbid a requested failover, the request waits this many seconds for the next heartbeat.
 ROLES_TIMEOUT_S = 1.0
-#: The first status after a pause waits this many seconds for a new report.
+#: A status request that finds the peer's report outdated waits this many seconds for a new one.
 REPORT_TIMEOUT_S = 0.25
 #: Requests must fail for this many seconds to raise an alarm. A web app restarts faster.
 FAILURE_ALARM_DELAY_S = 10.0
@@ -83,12 +88,15 @@ class ReadinessManager(AgentPart, Manager):
         return {JOB: (lambda: REFRESH_AGE_S if self._failure else POLL_INTERVAL_S, self.fetch_peer_readiness_checks)}
 
     def on_role_change(self) -> None:
-        """After a fault, learn at once whom the peer has served. A planned failover keeps the processors."""
+        """After a fault, fetch the peer's report at once, to learn on which ports it has served guests.
+
+        A planned failover has no alarm. The fetch then waits, so that it takes no processor time from the first writes.
+        """
         if self._heartbeat.alarms():
             self._wake(JOB)
 
     def await_recent_report(self, peer: PeerStatus | None) -> None:
-        """Fetch the peer's report if nobody has watched lately or the roles have changed, and wait briefly for it."""
+        """Fetch the peer's report if it was not requested lately or the roles have changed. Wait briefly for it."""
         if not _is_peer_alive(peer):
             return
         is_outdated = self._answer and not self._failure and not _is_peer_report_current(self._answer, peer)
@@ -106,7 +114,7 @@ class ReadinessManager(AgentPart, Manager):
         return answer.report if _is_peer_report_current(answer, peer) else None
 
     def describe_guest_path(self, snapshot: Snapshot) -> GuestPathStatus | None:
-        """Return the active gateway's guest path if it is known, with the last answers of both gateways."""
+        """Return the active gateway's guest path if known, with the time since either gateway served each port."""
         if (path := snapshot["guest_path"]) is None:
             return None
         now = boot_time_s()
@@ -154,7 +162,7 @@ class ReadinessManager(AgentPart, Manager):
         )
 
     def _list_ports_that_active_lacks(self, snapshot: Snapshot) -> set[str]:
-        """Return the active gateway's guest ports without a carrier. The spare need not have one there either."""
+        """Return the active gateway's guest ports without a carrier. The passive one needs none there either."""
         path, peer = snapshot["guest_path"], snapshot["peer"]
         if peer and peer["role"] == "active":
             report = self.get_report(peer)
@@ -228,7 +236,8 @@ class ReadinessManager(AgentPart, Manager):
         except UnknownRequest:
             report = None
         except ClusterError as error:
-            # Without a cable, the failure says nothing about the web app. That need not listen on other links.
+            # With the sync and backup links down, the failure says nothing about the peer's web app, which need not
+            # listen on the other links.
             lacks_cable = {path["state"] for path in snapshot["paths"] if path["kind"] in DIRECT_LINKS} == {"down"}
             if lacks_cable or not self._failure:
                 self._failing_since = requested_at
@@ -254,7 +263,7 @@ class ReadinessManager(AgentPart, Manager):
         return f"{len(report.evidence)} proofs"
 
     def _learn_served_ports(self, theirs: GuestPathStatus, own: GuestPathStatus | None) -> None:
-        """Adopt the ports on which the peer has served guests. Released versions name only the recent ones."""
+        """Tell the decision core on which ports the peer has served guests. Older peers name only recent ones."""
         served = {*theirs.get("ever_served", ()), *theirs.get("last_served_s", ()), *(theirs["served_s"] or ())}
         if own and (new := served.intersection(own["ports"]).difference(own.get("ever_served", ()))):
             self._heartbeat.report_guests(PortsServed(frozenset(new)))

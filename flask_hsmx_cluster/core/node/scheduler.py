@@ -1,10 +1,10 @@
-"""The agent's jobs, under one APScheduler: the heartbeat without a trigger, periodic ones that re-arm themselves.
+"""Runs the agent's heartbeat loop and its managers' periodic jobs on the threads of one APScheduler.
 
-An interval trigger follows the wall clock. A step back would silence it, and a step forward would keep it busy. So a
-periodic job asks for its next run when it ends, and all are re-armed after a step of the clock.
+APScheduler's interval trigger follows the wall clock: a step back would pause a job, and a step forward would keep the
+scheduler busy. So each job schedules its own next run when it ends, and all are rescheduled after a step of the clock.
 
-APScheduler counts a run as ended a moment after the job has asked for the next one. Its ``max_instances`` would drop
-that next run, so this module keeps a job from running twice at once.
+That next run may be due before APScheduler counts the previous one as ended, and ``max_instances`` would then drop it.
+So that limit is lifted, and this module itself keeps a job from running twice at once.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ HEARTBEAT = "heartbeat"
 
 #: A job's function, which returns a description of its result.
 Work = Callable[[], str | None]
-#: The time between two runs of a job, s, or a function that returns it.
+#: The seconds between two runs of a job, or a function that returns them.
 Period = float | Callable[[], float]
 #: Interval and function of each job, by name.
 Periodic = dict[str, tuple[Period, Work]]
@@ -73,7 +73,7 @@ class JobState:
 class Jobs:
     """Runs the agent's jobs, and tracks each job's last run, next run and result.
 
-    :param quiet_period: only urgent jobs start during it.
+    :param quiet_period: the moment in which the addresses move. Only urgent jobs start during it.
     """
 
     def __init__(self, quiet_period: QuietPeriod) -> None:

@@ -1,6 +1,7 @@
 """Warns if the two web apps sign their sessions with different keys, so that a failover would log everybody out.
 
-Only the web app knows its key. The agent asks for a hash in its reply to a relayed message, and keeps it in memory.
+Only the web app knows its ``SECRET_KEY``. When it relays a message from the peer, the agent's reply asks it for salted
+hashes of its keys. The agents keep these in memory, and exchange them in their reports (:mod:`.readiness`).
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class SessionKeyMonitor(AgentPart, Manager):
 
     def alarms(self) -> Iterator[Alarm]:
         own, peer = self.own, self.peer
-        # Different names of the cookie are the manual's way to keep the gateways' logins apart on purpose.
+        # Different cookie names raise no alarm: the manual recommends them for keeping the logins apart on purpose.
         if own and peer and own.cookie == peer.cookie and self._cluster.peer() and not _accept_each_other(own, peer):
             yield Alarm(
                 "secret_key",
@@ -53,4 +54,5 @@ class SessionKeyMonitor(AgentPart, Manager):
 
 
 def _accept_each_other(own: api.SessionKeys, peer: api.SessionKeys) -> bool:
+    """Return whether each app accepts the key with which the other signs, which is the first of its list."""
     return set(own.hashes[:1]) <= set(peer.hashes) and set(peer.hashes[:1]) <= set(own.hashes)

@@ -1,6 +1,11 @@
-"""Tells a silence that began together with a fault from a quiet night.
+"""Raises an alarm if guests' traffic stopped at the time of a fault. It never moves the role.
 
-Guests behind a hung switch do not fail visibly: nothing of them arrives.
+Guests behind a hung switch cause no errors: their packets just don't arrive, as on a quiet night. So a guest port on
+which nobody is served (gets an answer from the internet) is suspicious only after one of three events:
+
+- The peer's heartbeats stopped arriving on that port while guests were using it.
+- This gateway took over because those guests got no answers from the peer.
+- A hard fault that cut off all guests, such as a lost carrier on the uplink, has just ended.
 """
 
 from __future__ import annotations
@@ -23,11 +28,12 @@ from .peer_maintenance import PeerMaintenance
 
 #: A silence began together with a fault if a guest was served at most this many seconds before it.
 TOGETHER_S = 60.0
-#: Busy guests show within this many seconds that a fault has not cut them off.
+#: A shorter silence, in seconds, raises no alarm: guests need this long to show that they are still online.
 MIN_SILENCE_S = 4.0
 #: A silence of this many seconds is critical.
 CRITICAL_SILENCE_S = 45.0
-#: A trial, a return or a repair leaves a doubt for this many seconds. Guests who still try raise another alarm by then.
+#: For this many seconds after a trial failover, a rollback or a repair, silence counts as a suspected fault. By then,
+#: guests who keep trying in vain have raised another alarm.
 DOUBT_S = 60.0
 _CHECK_LINE = Sentence("Try a guest's device. If it is offline, check the modem, and ask the provider.")
 
@@ -39,7 +45,7 @@ class SilenceMonitor(AgentPart, Manager):
         super().__init__(core)
         self._last_served = last_served
         self._peer_maintenance = peer_maintenance
-        #: When a fact was last seen to cut off all guests, and when it began. Both are in seconds on the boot clock.
+        #: When a hard fault was last seen to cut off all guests, and when it began, in seconds on the boot clock.
         self._cut_off_at = -math.inf
         self._cut_off_since = -math.inf
 
@@ -55,10 +61,11 @@ class SilenceMonitor(AgentPart, Manager):
         last_served_s = self._last_served.add_to(path, now)["last_served_s"]
         served_at = {port: now - ago_s for port, ago_s in last_served_s.items()}
         repaired = self._follow_outage(_measure_outage(snapshot, path), served_at, now)
-        if path["served_s"] is None:  # the passive gateway only takes note, because a repair may give it the role
+        # A passive gateway raises no alarm. It tracks the outage above, because the repair may make it active.
+        if path["served_s"] is None:
             return
         on_trial = snapshot["unanswered_by_peer"] if snapshot["node"]["since_s"] < DOUBT_S else []
-        # A restarted agent continues its term, but only the peer remembers whom it has served.
+        # A restarted agent continues its term, but has forgotten which ports it served. The peer's report has them.
         is_resumed = reasons.get_code(snapshot["node"]["why"]) == reasons.RESUMED.code
         served_in_term_s = last_served_s if is_resumed else path["served_s"]
         for port in path["ports"]:
@@ -76,7 +83,10 @@ class SilenceMonitor(AgentPart, Manager):
                 yield _build_repair_alarm(port)
 
     def _follow_outage(self, outage_s: float | None, served_at: Mapping[str, float], now: float) -> list[str]:
-        """Return the ports that await the first answer after an outage. A modem has a carrier before it has a line."""
+        """Track an outage. After its end, return the ports that were in use, until any guest is served again.
+
+        The end of the fault proves little, because a modem has a carrier before it is connected to the provider.
+        """
         is_answered = any(at > self._cut_off_since + OBSERVATION_LAG_S for at in served_at.values())
         is_over = is_answered or now - self._cut_off_at >= DOUBT_S
         if outage_s is not None:
@@ -87,14 +97,14 @@ class SilenceMonitor(AgentPart, Manager):
         return [] if is_over else [port for port, at in served_at.items() if at > self._cut_off_since - TOGETHER_S]
 
     def _is_due_to_spare(self, snapshot: Snapshot, port: str) -> bool:
-        """Return whether the passive gateway is unheard for a known reason, which costs guests nothing."""
+        """Return whether the peer is silent for a harmless reason: its maintenance, or its own unplugged cable."""
         peer = self._peer_maintenance.amend_peer_status(snapshot["peer"])
         is_away = peer is not None and peer["maintenance"] and peer["role"] == "unknown"
         return is_away or any(alarm["key"] == f"peer_carrier_{port}" for alarm in snapshot["alarms"])
 
 
 def _measure_outage(snapshot: Snapshot, path: GuestPathStatus) -> float | None:
-    """Return for how many seconds a fact has cut off all guests; None if none does."""
+    """Return for how many seconds a hard fault has cut off all guests; None if none does."""
     alarms = snapshot["alarms"]
     if snapshot["node"]["role"] != "active" and not any(alarm["key"].startswith("peer_carrier_") for alarm in alarms):
         return None
@@ -103,7 +113,7 @@ def _measure_outage(snapshot: Snapshot, path: GuestPathStatus) -> float | None:
 
 
 def _measure_parting(snapshot: Snapshot, port: str) -> float:
-    """Return for how many seconds the other gateway has been lost on a port; 0 if it is not, or only restarts."""
+    """Return for how many seconds no heartbeat has arrived on a port; 0 if its link is up, or an agent restarts."""
     links = [link for link in snapshot["paths"] if link["port"] == port]
     if {link["state"] for link in links} != {"down"}:
         return 0.0

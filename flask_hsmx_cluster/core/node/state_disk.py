@@ -1,4 +1,7 @@
-"""Proves that the state directory can be written. After a disk error, Linux runs on with a read-only disk."""
+"""Checks that the agent's state directory can be written, as a readiness check and for an alarm.
+
+After a disk error, Linux remounts the file system read-only and keeps running, so heartbeats don't show the fault.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +79,8 @@ class StateDiskManager(AgentPart, Manager):
 def _make_test_write(store: Path) -> None:
     """Touch and flush the store's directory.
 
-    Creating a file writes five times as much to the disk, so that is only tried if it looks impossible.
+    Creating a file writes five times as much to the disk. So a file is created only if the disk looks full or
+    unwritable, to get the real error.
 
     :raises OSError: the write failed, or the store's file is missing (a new mount may hide it).
     """

@@ -1,4 +1,8 @@
-"""Assembles the status from the heartbeat's snapshot, the managers' alarms and the features' sections."""
+"""Assembles the status from the heartbeat's snapshot, the managers' alarms and the features' sections.
+
+Pages, commands and REST all show this status. A periodic job also collects the alarms, so that they are recorded and
+logged while nobody looks.
+"""
 
 from __future__ import annotations
 
@@ -165,7 +169,7 @@ class StatusReporter(AgentPart, Manager):
         own = self.list_own_alarms(snapshot)
         if any(alarm["since_s"] < OUTLIVE_DELAY_S for alarm in own):  # the peer may know the cause
             self._readiness.await_recent_report(snapshot["peer"])
-        keys = {alarm["key"] for alarm in own}  # the peer forwards its own notices
+        keys = {alarm["key"] for alarm in own}  # only this gateway's alarms: the peer sends its own notifications
         alarms = self._list_pair_alarms(own, snapshot)
         return {
             "node": snapshot["node"],
@@ -230,7 +234,7 @@ class StatusReporter(AgentPart, Manager):
         return {"id": peer["id"], "name": peer["name"], "since_s": since_s, "why": why, "why_stays": why_stays}
 
     def _collect_manager_alarms(self) -> list[AlarmStatus]:
-        """Ask each manager what holds now. One that fails keeps its alarms, and cannot block a failover."""
+        """Return the managers' current alarms. If a manager raises, its previous ones stay, and no caller fails."""
         if self._collecting.acquire(timeout=COLLECT_TIMEOUT_S):
             try:
                 managers = sort_for_listing(self._managers)

@@ -1,4 +1,8 @@
-"""Watches this gateway's web app, and the spare's. Without it, guests can neither log in nor buy."""
+"""Health checks of both gateways' web apps, without which guests cannot log in.
+
+A dead app on the active gateway raises an alarm. It is reported to the decision core as a fault only if the passive
+gateway is ready to take over.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ from .status import StatusReporter
 WEB_APP_JOB = "check the web app"
 SPARE_JOB = "check the spare's web app"
 INTERVAL_S = 5.0
-#: A spare that has been out of reach is asked within this many seconds of its return.
+#: Seconds between checks while the links to the passive gateway are down, so that its return is noticed quickly.
 RETURN_INTERVAL_S = 1.0
 #: An app is dead after this many seconds without an answer or a relayed request. A restart is faster.
 DEAD_AFTER_S = 30.0
@@ -31,11 +35,13 @@ _RESULTS = {True: "it answers", False: "it does not answer", None: "unknown"}
 
 
 class WebAppMonitor(AgentPart, Manager):
-    """Asks each app on a link between the gateways, and tells the decision core.
+    """Probes each app at its address on a link between the gateways, and tells the decision core.
 
-    The probe can miss a working app: a web server may admit only the peer or strip :data:`.APP_HEADER`, and an app
-    with version 0.5.0 sends none. So an app that relays the peer's requests is alive too. And silence counts only if
-    the probe is known to work, or if the spare's app answers, which shows that the peer's requests can arrive.
+    The probe can miss a working app: a web server may admit only the peer or strip :data:`.APP_HEADER`, and an app with
+    version 0.5.0 does not send that header. So an app that relays the peer's requests counts as alive too.
+
+    An unanswered probe counts against this gateway's app only if the probe has worked at that address before, or if the
+    peer's app answers. The latter shows that HTTP passes the link, so a live app would have requests to relay.
     """
 
     def __init__(self, core: AgentCore, readiness: ReadinessManager, status: StatusReporter, probe: Probe) -> None:
@@ -94,13 +100,15 @@ class WebAppMonitor(AgentPart, Manager):
             return None
         if not any(path["kind"] in DIRECT_LINKS and path["state"] == "up" for path in snapshot["paths"]):
             self._awaits_spare = True
-            # A silent spare may boot without its app. On other links, a working app need not listen.
+            # A silent peer counts as having no app, because it may boot without one. If it is heard on other links, the
+            # result is unknown, because a working app need not listen there.
             return False if snapshot["peer"]["role"] == "unknown" else None
         spare = self._rpc.peer()
         answers = self._probe(spare.routes[0].remote, spare.http_port, self._config.peer_path)
         return answers or self._readiness.reach_peer_app()
 
     def _report_answers(self) -> None:
+        """Tell the decision core whether this gateway's app works, and whether only the peer's app is down."""
         has_answered = bool(self._answered_on) or self._rpc.relayed_at > -math.inf
         is_only_app = self._spare_answers is False and has_answered and not self._fails_guests()
         works = bool(self._answers) if self._answered_on else boot_time_s() - self._rpc.relayed_at < DEAD_AFTER_S
@@ -115,7 +123,8 @@ class WebAppMonitor(AgentPart, Manager):
         )
 
     def _fails_guests(self) -> bool:
-        # An app that the probe misses can show no life until the peer's next request.
+        """Return whether this gateway is active and its app is dead."""
+        # If the probe does not work here, the only sign of life is the peer's next request, so allow for its interval.
         alive_until = self._rpc.relayed_at + (0.0 if self._answered_on else POLL_INTERVAL_S)
         dead_s = boot_time_s() - max(self._silent_since, alive_until)
         return dead_s >= DEAD_AFTER_S and self._heartbeat.role == "active"
