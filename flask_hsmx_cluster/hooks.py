@@ -114,7 +114,7 @@ class HookRunner:
         self._connection.send(json.dumps({"id": 0, "error": "", "pid": os.getpid()}).encode())
         has_reported = False
         while True:
-            has_reported = has_reported or jobs.report_won_seats(self._app)  # a starting agent may not listen yet
+            has_reported = has_reported or jobs.report_won_locks(self._app)  # a starting agent may not listen yet
             is_idle = has_reported and not self._running
             ready, _, _ = select.select([self._connection], [], [], None if is_idle else REAP_EVERY_S)
             self._reap_child_processes()

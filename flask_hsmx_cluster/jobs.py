@@ -12,9 +12,9 @@ from contextlib import suppress
 
 from flask import Flask
 
-from . import seats
+from . import election_locks
 from .core.linux.clock import boot_time_s
-from .core.node.api import MAX_SEATS, ReportSeats, WatchSeats
+from .core.node.api import MAX_ELECTION_LOCKS, ReportSeats, WatchSeats
 from .core.rpc.client import ControlClient
 from .core.web.state import EXTENSION_KEY
 from .errors import AgentUnavailable, ClusterError
@@ -56,10 +56,10 @@ def resign_if_skipping() -> None:
 
 def resign() -> None:
     """Release the file locks and addresses with which an app may have elected this process as its one scheduler."""
-    for descriptor, seat in seats.list_own().items():
-        _released.add(seat)
+    for descriptor, lock in election_locks.list_own().items():
+        _released.add(lock)
         with suppress(OSError):
-            seats.release(descriptor, seat)
+            election_locks.release(descriptor, lock)
 
 
 def note_awaited_lock(event: str, arguments: tuple[object, ...]) -> None:
@@ -69,27 +69,27 @@ def note_awaited_lock(event: str, arguments: tuple[object, ...]) -> None:
             _awaited.add("lock:" + os.readlink(f"/proc/self/fd/{arguments[0]}"))
 
 
-def list_won_seats() -> tuple[str, ...]:
-    """Return the seats that this command has or had. A web server that asked meanwhile has lost the election."""
-    held = {*_released, *seats.list_own().values()} if _is_command else set()
-    return tuple(sorted(seat for seat in held - _awaited if not seat.startswith("shared:"))[:MAX_SEATS])
+def list_won_locks() -> tuple[str, ...]:
+    """Return the election locks that this command has or had. A web server that asked meanwhile has lost them."""
+    held = {*_released, *election_locks.list_own().values()} if _is_command else set()
+    return tuple(sorted(lock for lock in held - _awaited if not lock.startswith("shared:"))[:MAX_ELECTION_LOCKS])
 
 
-def report_won_seats(app: Flask) -> bool:
+def report_won_locks(app: Flask) -> bool:
     """Let the agent watch what this command has won. Return False if the agent could not be told yet."""
     try:
-        if EXTENSION_KEY in app.extensions and (won := list_won_seats()):
+        if EXTENSION_KEY in app.extensions and (won := list_won_locks()):
             app.extensions[EXTENSION_KEY].client.send(WatchSeats(won=list(won)))
     except ClusterError as error:
         return not isinstance(error, AgentUnavailable)
     return True
 
 
-def report_vacancy(client: ControlClient) -> None:
-    """In a web worker, tell the agent what has become of the seats that it watches."""
+def report_watched_locks(client: ControlClient) -> None:
+    """In a web worker, tell the agent what has become of the election locks that it watches."""
     with suppress(ClusterError):  # the agent asks again
         if watched := client.send(WatchSeats(won=[]))["seats"]:
-            held = set(map(seats.generalise, seats.list_own().values()))
-            own = [seat for seat in watched if seats.generalise(seat) in held]
-            has_vacancy = any(seats.is_vacant(seat) for seat in watched if seat not in own)
-            client.send(ReportSeats(own=own, has_vacancy=has_vacancy, loaded_at=_loaded_at))
+            held = set(map(election_locks.generalise, election_locks.list_own().values()))
+            own = [lock for lock in watched if election_locks.generalise(lock) in held]
+            is_any_unheld = any(election_locks.is_unheld(lock) for lock in watched if lock not in own)
+            client.send(ReportSeats(own=own, has_vacancy=is_any_unheld, loaded_at=_loaded_at))

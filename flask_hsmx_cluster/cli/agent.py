@@ -190,7 +190,7 @@ def _load_config(info: ScriptInfo, environment: dict[str, str]) -> AppConfig:
     with info.load_app().app_context():
         config = extension.agent_config(build_hook_runner_command())
     variables = {name: value for name, value in os.environ.items() if environment.get(name) != value}
-    return AppConfig(config, variables, jobs.list_won_seats())
+    return AppConfig(config, variables, jobs.list_won_locks())
 
 
 def _load_app_and_build_report(info: ScriptInfo, environment: dict[str, str]) -> Report:

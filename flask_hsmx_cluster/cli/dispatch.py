@@ -28,7 +28,7 @@ def choose_command(context: click.Context, args: list[str]) -> click.Command:
     if app is None:
         return cluster
     jobs.resign_if_skipping()
-    jobs.report_won_seats(app)
+    jobs.report_won_locks(app)
     if not current_app:  # Push an app context, as Flask does for an app's own commands.
         context.with_resource(app.app_context())
     return build_cluster_command(app)

@@ -10,7 +10,7 @@ from .linux.clock import boot_time_s
 #: A quiet period ends by itself after this many seconds.
 MAX_QUIET_S = 0.1
 #: At a planned failover, ordinary jobs wait this many seconds, so that the first writes and their replication go first.
-FIRST_SALES_S = 0.35
+FIRST_WRITES_S = 0.35
 
 
 class QuietPeriod:
@@ -25,7 +25,7 @@ class QuietPeriod:
         self._deadline = boot_time_s() + MAX_QUIET_S
 
     def defer_jobs(self) -> None:
-        self._jobs_start_at = boot_time_s() + FIRST_SALES_S
+        self._jobs_start_at = boot_time_s() + FIRST_WRITES_S
 
     def end(self) -> None:
         self._ended.set()

@@ -90,7 +90,7 @@ class Offers(AgentPart):
     def close_term(self, standing: Standing, is_alone: bool) -> None:
         # Where writes never wait, nothing is fetched, and a last file would only force the role back.
         if is_alone or standing.is_strict:
-            self._record_end_of_term(standing.served_in_step)
+            self._record_end_of_term(standing.served_in_sync)
         self.is_term_open = False
 
     def _record_end_of_term(self, is_in_sync: bool) -> None:

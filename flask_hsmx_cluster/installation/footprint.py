@@ -47,7 +47,7 @@ class Footprint:
         instance = sorted(glob.glob(f"{glob.escape(str(app.instance_path))}/*"))
         settings = tuple(name for name in (*instance, *named) if name.endswith(_SETTINGS_SUFFIXES))
         url = str(app.config.get("SQLALCHEMY_DATABASE_URI") or "")
-        return cls(os.getcwd(), dict(os.environ), str(app.root_path), settings, code, url, jobs.list_won_seats())
+        return cls(os.getcwd(), dict(os.environ), str(app.root_path), settings, code, url, jobs.list_won_locks())
 
     def list_own_files(self) -> list[Path]:
         """Return the app's source and settings, without those of libraries."""

@@ -310,7 +310,7 @@ def _fork(context: click.Context, web: WebApp, args: Sequence[str]) -> AppProces
             web.enter_for_good()
             app = end_simulation(_import_app(context.ensure_object(ScriptInfo), web))
             jobs.resign_if_skipping()
-            jobs.report_won_seats(app)
+            jobs.report_won_locks(app)
             context.with_resource(app.app_context())
         except (AppNotLoaded, click.ClickException, OSError) as error:
             return {"failure": write(describe_failure(error)), "is_missing": isinstance(error, NoAppException)}

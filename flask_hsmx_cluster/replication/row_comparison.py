@@ -65,7 +65,10 @@ class RowComparison(AgentPart):
         """Return whether the peer keeps comparing, although this gateway accepts writes and does not hand over."""
         now = boot_time_s()
         standing = self._heartbeat.read_standing()
-        if not (standing.sells and standing.takes_newer_data) or now - self._asked_at > HANDOVER_WAIT_TIMEOUT_S:
+        if (
+            not (standing.accepts_writes and standing.takes_newer_data)
+            or now - self._asked_at > HANDOVER_WAIT_TIMEOUT_S
+        ):
             self._peer_waits_since = now
         self._asked_at = now
         return now - self._peer_waits_since >= HANDOVER_WAIT_TIMEOUT_S

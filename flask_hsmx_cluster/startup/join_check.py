@@ -21,7 +21,7 @@ class JoinCheck(AgentPart, Manager):
     """Repeats the load until it succeeds. The app's configuration is discarded, so nothing restarts.
 
     :param startup: loads the app already, if the agent had to start without it.
-    :param watch_seats: gets the locks and addresses that the app has won as it loaded.
+    :param watch_locks: gets the locks and addresses that the app has won as it loaded.
     """
 
     def __init__(
@@ -30,13 +30,13 @@ class JoinCheck(AgentPart, Manager):
         launch: Launch,
         replication: ReplicationManager,
         startup: StartupManager | None,
-        watch_seats: Callable[[Sequence[str]], None],
+        watch_locks: Callable[[Sequence[str]], None],
     ) -> None:
         super().__init__(core)
         self._launch = launch
         self._replication = replication
         self._startup = startup
-        self._watch_seats = watch_seats
+        self._watch_locks = watch_locks
         self._is_due = False
         self._failure: Failure | None = None
         self._loader: Loader | None = None
@@ -94,7 +94,7 @@ class JoinCheck(AgentPart, Manager):
                 loader.kill()
             return LOADING
         self._loader = None
-        self._watch_seats(report.config.seats if report.config else ())
+        self._watch_locks(report.config.seats if report.config else ())
         if self._is_result_void or not self._can_test():
             return AWAITS_COPY
         self._failure = report.failure

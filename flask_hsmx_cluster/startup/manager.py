@@ -34,7 +34,7 @@ class StartupManager(Manager):
     :param running: the configuration that this agent is running with.
     :param restart: restarts the agent without a failover; raises :class:`ClusterError` if that is not possible now.
     :param get_summary: returns this gateway and its peer, as the status has them.
-    :param watch_seats: gets the locks and addresses that the app has won as it loaded.
+    :param watch_locks: gets the locks and addresses that the app has won as it loaded.
     :param clock: the current time, in seconds on the boot clock.
     """
 
@@ -44,7 +44,7 @@ class StartupManager(Manager):
         running: AppConfig,
         restart: Callable[[], object],
         get_summary: Callable[[], Summary],
-        watch_seats: Callable[[Sequence[str]], None],
+        watch_locks: Callable[[Sequence[str]], None],
         local_tables: LocalTables,
         clock: Callable[[], float] = boot_time_s,
     ) -> None:
@@ -52,7 +52,7 @@ class StartupManager(Manager):
         self._running = running
         self._restart = restart
         self._get_summary = get_summary
-        self._watch_seats = watch_seats
+        self._watch_locks = watch_locks
         self._local_tables = local_tables
         self._clock = clock
         self._failure = launch.failure
@@ -157,7 +157,7 @@ class StartupManager(Manager):
             self._load_timeout_s = min(2 * self._load_timeout_s, MAX_LOAD_TIMEOUT_S)
 
     def _store_loader_result(self, report: Report) -> None:
-        self._watch_seats(report.config.seats if report.config else ())
+        self._watch_locks(report.config.seats if report.config else ())
         if report.config and not self._local_tables.confirm(report.config.agent.scope):
             return  # it may have loaded only because a fence was lifted
         self._loaded = report.config

@@ -25,7 +25,7 @@ from flask import (
 )
 from flask.blueprints import BlueprintSetupState
 
-from ..core.node.api import APP_HEADER, SEATS_QUERY, RelayedMessage, RelayPeerMessage
+from ..core.node.api import APP_HEADER, ELECTION_QUERY, RelayedMessage, RelayPeerMessage
 from ..core.rpc.client import MAX_MESSAGE
 from ..core.rpc.request import ControlRequest
 from ..core.web import host_compatibility
@@ -35,7 +35,7 @@ from ..core.web.state import get_app, state
 from ..errors import ClusterError
 from ..files.config import Files
 from ..files.private_files import share_private_files
-from ..jobs import report_vacancy
+from ..jobs import report_watched_locks
 from ..membership.api import RelayPairingMessage
 from .session_keys import report_session_keys
 
@@ -113,8 +113,8 @@ def peer() -> Response:
 def _relay_request_body_to_agent(make_request: Callable[[str], ControlRequest[RelayedMessage]]) -> Response:
     request.environ[_RELAYED] = True
     if request.method == "HEAD":  # an agent asks whether the app is alive
-        if SEATS_QUERY in request.args:
-            report_vacancy(state().client)
+        if ELECTION_QUERY in request.args:
+            report_watched_locks(state().client)
         return _make_empty_response(200)
     if request.mimetype != _CONTENT_TYPE:
         return _make_empty_response(415)
@@ -132,7 +132,7 @@ def _relay_request_body_to_agent(make_request: Callable[[str], ControlRequest[Re
         response = Response(base64.b64decode(reply["message"], validate=True), mimetype=_CONTENT_TYPE)
         if salt := reply.get("key_salt"):  # the other gateway need not wait for the hashing
             response.call_on_close(partial(report_session_keys, get_app(), salt))
-            response.call_on_close(partial(report_vacancy, state().client))  # a firewall may admit only the peer
+            response.call_on_close(partial(report_watched_locks, state().client))  # a firewall may admit only the peer
         return response
     except ClusterError as error:
         return _make_empty_response(get_http_status(error))

@@ -79,7 +79,7 @@ class SharedHotel:
 
 
 def _tidy_and_describe(lab: Lab) -> list[object]:
-    in_order(lab)
+    wait_for_ready_pair(lab)
     for gateway in lab.gateways:  # a power-off under load leaves sales there that nobody acknowledged
         if rows := gateway.call("quarantine", limit=50)["rows"]:
             gateway.call("discard", ids=[row["id"] for row in rows])
@@ -93,7 +93,7 @@ def _tidy_and_describe(lab: Lab) -> list[object]:
     ]
 
 
-def in_order(lab: Lab) -> Gateway:
+def wait_for_ready_pair(lab: Lab) -> Gateway:
     """Power on what is off, wait until commits are confirmed by both gateways, and return the active one."""
     for gateway in lab.gateways:
         if not gateway.postgres_in_place().running():

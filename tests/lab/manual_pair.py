@@ -15,7 +15,7 @@ from sample_app.lab.concentrator import pppd_on_this_kernel
 from sample_app.machines import APP, Machines
 from tests.support.waiting import wait_until
 
-from .hotel import connect, in_order, sell, vouchers
+from .hotel import connect, sell, vouchers, wait_for_ready_pair
 from .pages import Page, Visitor
 
 CLUSTER = "/network/cluster/"
@@ -68,7 +68,7 @@ class Pair:
 
     def both(self) -> tuple[Gateway, Gateway]:
         """Return the active and the passive gateway of a pair in order."""
-        active = in_order(self.lab)
+        active = wait_for_ready_pair(self.lab)
         return active, self.lab.other(active)
 
     def fail_over(self) -> tuple[Gateway, Gateway]:
@@ -176,7 +176,7 @@ def _form(pair: Pair) -> None:
     pair.open(lab.b, "/vouchers")  # its web app has noticed nothing
     forming.joined = pair.join(lab.b, code)
     assert wait_for_roles(lab) is lab.a
-    in_order(lab)
+    wait_for_ready_pair(lab)
 
 
 def _create_with(pair: Pair, look: Callable[[Page], None]) -> None:

@@ -11,7 +11,7 @@ from flask_hsmx_cluster.errors import AgentUnavailable
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 
 from ..support.waiting import within
-from .hotel import in_order, needs_postgres
+from .hotel import needs_postgres, wait_for_ready_pair
 
 APP = "tests.lab.unreliable_firmware:create_app"
 WRITE = """
@@ -77,7 +77,7 @@ def lab() -> Iterator[Lab]:
 @needs_postgres
 @pytest.mark.thorough
 def test_a_slow_app_is_loaded_without_a_failover(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     term = active.call("status")["node"]["term"]
     at_start(active, f"import time; time.sleep(25); {new_version('5.2.04')}")
     active.call("restart", within_s=60)
@@ -95,7 +95,7 @@ def test_a_slow_app_is_loaded_without_a_failover(lab: Lab) -> None:
 @needs_postgres
 @pytest.mark.thorough
 def test_app_that_writes_at_startup_survives_a_power_cut_and_loads_once_the_write_is_guarded(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     for gateway in (lab.other(active), active):
         at_start(gateway, WRITE.format(condition="True"))
         lab.faults.power_off(gateway)
@@ -114,4 +114,4 @@ def test_app_that_writes_at_startup_survives_a_power_cut_and_loads_once_the_writ
         at_start(gateway, WRITE.format(condition="may_write(connection)"))
         gateway.start_web()
     assert within(40, lambda: not app_alarms(passive))
-    assert in_order(lab).holds(lab.virtual_ip)
+    assert wait_for_ready_pair(lab).holds(lab.virtual_ip)

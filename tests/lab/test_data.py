@@ -12,7 +12,17 @@ from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, connect, in_order, needs_postgres, sell, synchronous, vouchers, wait_until_in_step, writable
+from .hotel import (
+    Writers,
+    connect,
+    needs_postgres,
+    sell,
+    synchronous,
+    vouchers,
+    wait_for_ready_pair,
+    wait_until_in_step,
+    writable,
+)
 
 pytestmark = needs_postgres
 
@@ -32,7 +42,7 @@ def lab(shared_hotel: Lab) -> Lab:
 
 @pytest.fixture
 def active(lab: Lab) -> Gateway:
-    return in_order(lab)
+    return wait_for_ready_pair(lab)
 
 
 def test_rows_written_on_the_active_gateway_are_replicated(lab: Lab, active: Gateway) -> None:

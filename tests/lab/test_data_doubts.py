@@ -8,7 +8,7 @@ from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, connect, in_order, needs_postgres, same, sell, synchronous
+from .hotel import Writers, connect, needs_postgres, same, sell, synchronous, wait_for_ready_pair
 
 pytestmark = needs_postgres
 
@@ -39,7 +39,7 @@ def spoil_a_voucher(lab: Lab, active: Gateway) -> None:
 
 
 def test_data_difference_raises_an_alarm_on_both_gateways_until_repaired_under_write_load(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     passive = lab.other(active)
     spoil_a_voucher(lab, active)
     assert all(has_alarm(gateway, "data_differs") for gateway in lab.gateways)
@@ -53,7 +53,7 @@ def test_data_difference_raises_an_alarm_on_both_gateways_until_repaired_under_w
 
 @pytest.mark.thorough
 def test_detected_data_difference_is_remembered_after_a_restart_and_rechecked_automatically(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     passive = lab.other(active)
     spoil_a_voucher(lab, active)
     restart_agent(lab, passive)
@@ -66,7 +66,7 @@ def test_detected_data_difference_is_remembered_after_a_restart_and_rechecked_au
 
 @pytest.mark.thorough
 def test_a_gateway_that_boots_alone_reports_stale_data_until_it_hears_the_peer(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     passive = lab.other(active)
     lab.faults.power_off(passive)
     wait_until(lambda: not synchronous(active) and has_alarm(active, "degraded"))

@@ -16,7 +16,6 @@ from .hotel import (
     alarms,
     connect,
     hotel,
-    in_order,
     needs_postgres,
     rejoined,
     same,
@@ -24,6 +23,7 @@ from .hotel import (
     start_postgres_if_stopped,
     synchronous,
     vouchers,
+    wait_for_ready_pair,
     wait_until_in_step,
     writable,
 )
@@ -39,12 +39,12 @@ def lab() -> Iterator[Lab]:
 
 @pytest.fixture
 def active(lab: Lab) -> Gateway:
-    return in_order(lab)
+    return wait_for_ready_pair(lab)
 
 
 def nothing_lost(writers: Writers, lab: Lab) -> Gateway:
     """Wait until the pair is in order, and return the active; all that was acknowledged is on both."""
-    new_active = in_order(lab)
+    new_active = wait_for_ready_pair(lab)
     assert len(writers.acknowledged) == len(set(writers.acknowledged)) > 30
     wait_until(lambda: set(writers.acknowledged) <= vouchers(lab.a) & vouchers(lab.b))
     same(new_active, lab.other(new_active))
@@ -89,7 +89,7 @@ def test_the_pair_recovers_when_postgresql_is_killed_on_the_passive_gateway(lab:
 def test_the_pair_recovers_from_a_full_disk_on_the_active_gateway(lab: Lab, active: Gateway) -> None:
     active.cli("failover")  # a person has looked: the next move for health need not wait
     survivor = active
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     with Writers(lab) as writers:
         more(writers)
         lab.faults.fill_disk(active)
@@ -244,9 +244,9 @@ def test_a_database_restored_to_an_earlier_state_is_resynchronised(lab: Lab, act
     lab.faults.power_off(restored)
     saved = restored.directory / "saved"
     subprocess.run(["cp", "-a", f"{data}/.", saved], check=True)
-    assert in_order(lab) is other
+    assert wait_for_ready_pair(lab) is other
     restored.cli("failover") if restored.role() == "active" else other.cli("failover")
-    assert in_order(lab) is restored
+    assert wait_for_ready_pair(lab) is restored
     with Writers(lab) as writers:
         more(writers)
         wait_until_in_step(lab, restored)

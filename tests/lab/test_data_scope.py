@@ -14,7 +14,7 @@ from sample_app.lab import Gateway, Lab, Seller
 from tests.support.waiting import wait_until
 
 from .fields import fields
-from .hotel import hotel, in_order, needs_postgres, same
+from .hotel import hotel, needs_postgres, same, wait_for_ready_pair
 
 pytestmark = needs_postgres
 
@@ -33,7 +33,7 @@ def lab() -> Iterator[Lab]:
 
 @pytest.fixture
 def active(lab: Lab) -> Gateway:
-    return in_order(lab)
+    return wait_for_ready_pair(lab)
 
 
 @pytest.mark.thorough
@@ -85,7 +85,7 @@ def test_rows_are_copied_or_dropped_when_the_replication_scope_changes(lab: Lab,
 def test_a_login_survives_a_fail_over(shared_hotel: Lab) -> None:
     """One login at the virtual IP, and sales with its cookie before and after: the other gateway knows it, too."""
     lab = shared_hotel
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     survivor = lab.other(active)
     with Seller(lab.client, lab.virtual_ip, "login-") as seller:
         wait_until(lambda: len(seller.sales()) > 5)

@@ -8,7 +8,7 @@ from flask_hsmx_cluster.replication.server_proofs import assess_server_readiness
 from sample_app.lab import Gateway, Lab, wait_for_roles
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, alarms, in_order, needs_postgres, vouchers, wait_until_in_step
+from .hotel import Writers, alarms, needs_postgres, vouchers, wait_for_ready_pair, wait_until_in_step
 
 pytestmark = needs_postgres
 
@@ -37,7 +37,7 @@ def reset_settings(gateway: Gateway) -> None:
 
 
 def test_no_voucher_sale_is_lost_after_both_postgresql_servers_were_reset(lab: Lab) -> None:
-    first = in_order(lab)
+    first = wait_for_ready_pair(lab)
     second = lab.other(first)
     with Writers(lab) as writers:
         wait_until(lambda: proven(first, second))

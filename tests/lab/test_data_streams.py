@@ -18,7 +18,7 @@ from sample_app.lab.gateway import CommandFailed
 from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, alarms, connect, in_order, needs_postgres, same, sell, vouchers
+from .hotel import Writers, alarms, connect, needs_postgres, same, sell, vouchers, wait_for_ready_pair
 
 pytestmark = needs_postgres
 _SESSIONS = itertools.count()
@@ -34,7 +34,7 @@ def lab(shared_hotel: Lab) -> Lab:
 
 @pytest.fixture
 def active(lab: Lab) -> Gateway:
-    gateway = in_order(lab)
+    gateway = wait_for_ready_pair(lab)
     wait_until(lambda: streams_work(lab, gateway))
     return gateway
 
@@ -87,7 +87,7 @@ def test_an_altered_subscription_is_restored_and_no_row_is_missing(
         sell(connection)
     changed_at = report(active)["observed_at"] + 2  # the next report may have been under way
     wait_until(lambda: streams_work(lab, active, changed_at), lambda: f"{report(active)} {report(passive)}")
-    assert in_order(lab) is active
+    assert wait_for_ready_pair(lab) is active
     same(active, passive)
     wait_until(lambda: not alarms(active) | alarms(passive), lambda: f"{alarms(active)} {alarms(passive)}")
 

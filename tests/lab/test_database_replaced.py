@@ -10,7 +10,7 @@ from sample_app.lab import Gateway, Lab
 from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, alarms, connect, hotel, in_order, needs_postgres, same, sell, vouchers, writable
+from .hotel import Writers, alarms, connect, hotel, needs_postgres, same, sell, vouchers, wait_for_ready_pair, writable
 from .major_upgrade import needs_newer_postgres, upgrade_postgres
 
 pytestmark = needs_postgres
@@ -20,7 +20,7 @@ RECOVERY_TIMEOUT_S = 120
 @pytest.fixture
 def lab() -> Iterator[Lab]:
     with hotel() as lab:
-        with connect(in_order(lab)) as connection:
+        with connect(wait_for_ready_pair(lab)) as connection:
             sell(connection)
         yield lab
 
@@ -32,7 +32,7 @@ def wait_until_whole(lab: Lab) -> Gateway:
         return all(gateway.call("status")["readiness"]["ready"] and not alarms(gateway) for gateway in lab.gateways)
 
     wait_until(is_whole, lambda: str([alarms(gateway) for gateway in lab.gateways]), RECOVERY_TIMEOUT_S)
-    return in_order(lab)
+    return wait_for_ready_pair(lab)
 
 
 def recreate_database(gateway: Gateway, *, new_server: bool = False) -> None:
@@ -64,7 +64,7 @@ def test_an_active_gateway_with_an_empty_database_gets_the_rows_of_the_other(
     shared_hotel: Lab, new_server: bool
 ) -> None:
     lab = shared_hotel
-    first = in_order(lab)
+    first = wait_for_ready_pair(lab)
     with connect(first) as connection:
         sell(connection)
     sold = vouchers(first)
@@ -78,7 +78,7 @@ def test_an_active_gateway_with_an_empty_database_gets_the_rows_of_the_other(
 
 @pytest.mark.thorough
 def test_pair_with_two_empty_databases_is_not_ready_and_reports_the_reason(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     for gateway in (lab.other(active), active):
         lab.faults.stop_agent(gateway)
         recreate_database(gateway)
@@ -96,14 +96,14 @@ def test_pair_with_two_empty_databases_is_not_ready_and_reports_the_reason(lab: 
 @pytest.mark.thorough
 @needs_newer_postgres
 def test_no_voucher_sale_is_lost_while_postgresql_is_upgraded_one_gateway_at_a_time(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     with Writers(lab, count=1) as writers:
         for gateway, method in ((lab.other(active), "upgrade"), (active, "dump")):
             gateway.cli("maintenance", "on")
             upgrade_postgres(gateway, method)
             gateway.cli("maintenance", "off")
             wait_until_whole(lab)
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     assert set(writers.acknowledged) <= vouchers(active)
     same(active, lab.other(active))
 
@@ -111,7 +111,7 @@ def test_no_voucher_sale_is_lost_while_postgresql_is_upgraded_one_gateway_at_a_t
 @pytest.mark.thorough
 @needs_newer_postgres
 def test_an_active_gateway_that_is_upgraded_without_maintenance_loses_no_sale(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     with Writers(lab, count=1) as writers:
         upgrade_postgres(active, "dump")
         wait_until_whole(lab)
@@ -121,7 +121,7 @@ def test_an_active_gateway_that_is_upgraded_without_maintenance_loses_no_sale(la
 @pytest.mark.thorough
 @needs_newer_postgres
 def test_upgrading_both_postgresql_servers_at_once_keeps_the_newest_rows(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     passive = lab.other(active)
     lab.faults.stop_agent(passive)
     upgrade_postgres(passive, "dump")
@@ -141,7 +141,7 @@ def test_upgrading_both_postgresql_servers_at_once_keeps_the_newest_rows(lab: La
 @pytest.mark.thorough
 @needs_newer_postgres
 def test_a_sale_that_an_upgraded_gateway_never_got_is_quarantined_with_an_alarm(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     passive = lab.other(active)
     active.cli("settings", "--set", "stale_wait_s=0")
     lab.faults.stop_agent(passive)
@@ -158,4 +158,4 @@ def test_a_sale_that_an_upgraded_gateway_never_got_is_quarantined_with_an_alarm(
     with connect(active) as connection:
         query = "SELECT (key ->> 'id')::int FROM hsmx_cluster.quarantine WHERE table_name = 'voucher'"
         assert (later,) in connection.execute(query).fetchall()
-    same(in_order(lab), active)
+    same(wait_for_ready_pair(lab), active)

@@ -21,7 +21,7 @@ from tests.support.waiting import wait_until
 
 from ..fuzz.targets.frame import arp
 from ..support.fault_table import RECORDINGS, Row, read_rows
-from .hotel import alarms, hotel, in_order, needs_postgres, start_postgres_if_stopped
+from .hotel import alarms, hotel, needs_postgres, start_postgres_if_stopped, wait_for_ready_pair
 
 pytestmark = needs_postgres
 ROWS = read_rows()
@@ -137,9 +137,9 @@ def await_row(gateway: Gateway, row: Row, statuses: dict[str, Json]) -> None:
 
 @pytest.mark.parametrize("fault", first_and_thorough(*dict.fromkeys(row.fault for row in ROWS)))
 def test_each_fault_raises_the_documented_alarms(lab: Lab, statuses: dict[str, Json], fault: str) -> None:
-    if in_order(lab) is lab.b:
+    if wait_for_ready_pair(lab) is lab.b:
         lab.b.call("failover")
-        in_order(lab)
+        wait_for_ready_pair(lab)
     wait_until(lambda: not alarms(lab.a) | alarms(lab.b), lambda: f"{alarms(lab.a)} {alarms(lab.b)}")
     with ExitStack() as undo:
         FAULTS[fault](lab, undo)

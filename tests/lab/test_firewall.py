@@ -16,7 +16,7 @@ from sample_app.lab import Gateway, Lab, LabError, Namespace, form, wait_for_rol
 from sample_app.machines import APP, Machines
 from tests.support.waiting import wait_until
 
-from .hotel import connect, in_order, needs_postgres, same, sell, vouchers
+from .hotel import connect, needs_postgres, same, sell, vouchers, wait_for_ready_pair
 
 #: Refuses at once what no rule lets in, so that nothing has to be waited for.
 CLOSED = """
@@ -152,7 +152,7 @@ def closed(gateway: Gateway) -> list[str]:
 @pytest.mark.thorough
 @needs_postgres
 def test_pair_works_with_only_the_required_firewall_ports_open(pair: Lab) -> None:
-    active = in_order(pair)
+    active = wait_for_ready_pair(pair)
     passive = pair.other(active)
     with connect(active) as connection:
         number = sell(connection)
@@ -161,13 +161,13 @@ def test_pair_works_with_only_the_required_firewall_ports_open(pair: Lab) -> Non
         wait_until(lambda: closed(gateway) == [], lambda: str(closed(gateway)))  # noqa: B023
         assert TABLE in table(gateway, TABLE)
     active.call("failover")
-    assert in_order(pair) is passive
+    assert wait_for_ready_pair(pair) is passive
     pair.faults.power_off(passive)
     wait_until(lambda: active.role() == "active")
     with connect(active) as connection:
         wait_until(lambda: sells(connection))
     pair.faults.power_on(passive)
-    same(in_order(pair), passive)
+    same(wait_for_ready_pair(pair), passive)
 
 
 def sells(connection: psycopg.Connection[tuple[Any, ...]]) -> bool:

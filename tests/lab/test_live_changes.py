@@ -13,7 +13,7 @@ from flask_hsmx_cluster.errors import ChecksFailed
 from sample_app.lab import AddressWatch, Gateway, Lab, Pinger, wait_for_roles
 from tests.support.waiting import wait_until
 
-from .hotel import connect, hotel, in_order, needs_postgres, sell, vouchers
+from .hotel import connect, hotel, needs_postgres, sell, vouchers, wait_for_ready_pair
 
 pytestmark = needs_postgres
 
@@ -111,7 +111,7 @@ def in_step(lab: Lab) -> None:
         )
 
     wait_until(done, lambda: str([gateway.call("status")["paths"] for gateway in lab.gateways]))
-    in_order(lab)
+    wait_for_ready_pair(lab)
 
 
 def data_host(gateway: Gateway) -> str:
@@ -126,7 +126,7 @@ def data_host(gateway: Gateway) -> str:
 
 @pytest.mark.thorough
 def test_virtual_ips_can_be_changed_moved_and_swapped_from_either_gateway(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     other = lab.other(active)
     with nothing_moves(lab, active, lab.virtual_ip, OTHER, kept=(lab.virtual_ip6,)):
         assert edit(active, virtual((f"{OTHER}/24", "lan0"), VIP6))["delivered"]
@@ -148,7 +148,7 @@ def test_virtual_ips_can_be_changed_moved_and_swapped_from_either_gateway(lab: L
 
 
 def test_replication_continues_after_link_addresses_change(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     other = lab.other(active)
     for where, change in (
         (active, link("sync", "10.97.0.{}/24", "sync0")),
@@ -167,7 +167,7 @@ def test_replication_continues_after_link_addresses_change(lab: Lab) -> None:
 @pytest.mark.thorough
 def test_all_links_and_the_virtual_ips_port_can_change_at_once(lab: Lab) -> None:
     """Nothing overlaps but what is kept of the former ends."""
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     with nothing_moves(lab, active, lab.virtual_ip, THIRD):
         assert edit(active, both(*ELSEWHERE, virtual(LAN1)))["delivered"]
     with nothing_moves(lab, active, lab.virtual_ip, THIRD):
@@ -177,7 +177,7 @@ def test_all_links_and_the_virtual_ips_port_can_change_at_once(lab: Lab) -> None
 @pytest.mark.thorough
 def test_gateway_that_was_powered_off_applies_the_changed_settings_when_it_returns(lab: Lab) -> None:
     """The active is killed meanwhile, too: what it knows of the former ends is on its disk."""
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     other = lab.other(active)
     lab.faults.stop_agent(other)
     assert not edit(active, both(*ELSEWHERE, virtual(LAN1)))["delivered"]
@@ -197,7 +197,7 @@ def test_gateway_that_was_powered_off_applies_the_changed_settings_when_it_retur
 
 
 def test_invalid_settings_are_refused_and_change_nothing(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     other = lab.other(active)
     with nothing_moves(lab, active, kept=(lab.virtual_ip,)):
         spare = f"10.97.0.{2 if other is lab.b else 1}/24"
@@ -214,7 +214,7 @@ def test_invalid_settings_are_refused_and_change_nothing(lab: Lab) -> None:
 
 @pytest.mark.thorough
 def test_settings_can_be_updated_to_match_renamed_network_ports(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     with nothing_moves(lab, active, kept=(lab.virtual_ip,)):
         for gateway in lab.gateways:
             gateway.namespace.ip("link set lan0 name wan0", "link set sync0 name cable0")

@@ -17,7 +17,7 @@ import pytest
 from sample_app.lab import CommandFailed, Gateway, Lab, form, forming
 from tests.support.waiting import wait_until
 
-from .hotel import connect, in_order, needs_postgres, put, same, sell, synchronous, vouchers, writable
+from .hotel import connect, needs_postgres, put, same, sell, synchronous, vouchers, wait_for_ready_pair, writable
 
 pytestmark = needs_postgres
 
@@ -41,7 +41,7 @@ def lab() -> Iterator[Lab]:
 
 
 def wait_until_ready(lab: Lab) -> Gateway:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     for gateway in lab.gateways:
         wait_until(lambda gateway=gateway: gateway.call("status")["readiness"]["ready"])
     return active

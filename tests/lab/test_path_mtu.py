@@ -18,7 +18,7 @@ from sample_app.machines import APP
 from tests.bench.connections import pair_with_wan, service_status, wait_for_conntrack_sync
 from tests.support.waiting import wait_until
 
-from .hotel import alarms, connect, in_order, needs_postgres, put, sell, tree, vouchers
+from .hotel import alarms, connect, needs_postgres, put, sell, tree, vouchers, wait_for_ready_pair
 
 BOTH_WAYS = ("sync-a", "sync-b")
 
@@ -133,7 +133,7 @@ def test_database_and_file_replication_avoid_a_link_that_drops_large_packets() -
         with connect(lab.a) as connection, connection.transaction():
             sold = {sell(connection) for _ in range(300)}
         wait_until(lambda: sold <= vouchers(lab.b) and (tree(lab.b) / name).exists(), timeout_s=120)
-        in_order(lab)
+        wait_for_ready_pair(lab)
 
     with Lab(sync="switch", backup="switch", app=APP, postgres=True) as lab:
         for gateway in lab.gateways:

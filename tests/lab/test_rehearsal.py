@@ -15,7 +15,7 @@ from sample_app.lab.measure import Pinger
 from tests.bench.guests import hotel_with_portal
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, connect, in_order, needs_postgres, sell
+from .hotel import Writers, connect, needs_postgres, sell, wait_for_ready_pair
 from .queries import ready
 
 pytestmark = needs_postgres
@@ -74,7 +74,7 @@ def dropping(gateway: Gateway, what: str) -> Iterator[None]:
 
 
 def test_a_rehearsal_measures_both_failovers_and_compares_the_data(lab: Lab) -> None:
-    with connect(in_order(lab)) as connection:
+    with connect(wait_for_ready_pair(lab)) as connection:
         sell(connection)
     sheet = rehearse_while_pinging(lab)
     for move in sheet["moves"]:
@@ -89,14 +89,14 @@ def test_a_rehearsal_measures_both_failovers_and_compares_the_data(lab: Lab) -> 
 
 @pytest.mark.thorough
 def test_a_rehearsal_passes_while_vouchers_are_sold(lab: Lab) -> None:
-    in_order(lab)
+    wait_for_ready_pair(lab)
     with Writers(lab, count=1):
         assert rehearse_while_pinging(lab)["data"]["equal"]
 
 
 @pytest.mark.thorough
 def test_rehearsal_measures_with_arp_and_neighbour_discovery_if_a_firewall_drops_pings(lab: Lab) -> None:
-    in_order(lab)
+    wait_for_ready_pair(lab)
     rules = "icmp type echo-request ip saddr { 10.0.0.1, 10.0.0.2 } drop; icmpv6 type echo-request"
     with dropping(lab.a, rules), dropping(lab.b, rules):
         sheet = rehearse_while_pinging(lab)
@@ -105,7 +105,7 @@ def test_rehearsal_measures_with_arp_and_neighbour_discovery_if_a_firewall_drops
 
 @pytest.mark.thorough
 def test_rehearsal_fails_back_if_the_new_active_gateway_does_not_answer(lab: Lab) -> None:
-    in_order(lab)
+    wait_for_ready_pair(lab)
     active = ready(lab)
     with dropping(lab.other(active), f"ip daddr {lab.virtual_ip}"):
         begin(active, fail_back=False)
@@ -118,7 +118,7 @@ def test_rehearsal_fails_back_if_the_new_active_gateway_does_not_answer(lab: Lab
 @pytest.mark.thorough
 @pytest.mark.parametrize("victim", ["conductor", "other"])
 def test_power_cut_during_a_rehearsal_marks_it_failed_and_guests_are_still_served(lab: Lab, victim: str) -> None:
-    in_order(lab)
+    wait_for_ready_pair(lab)
     active = ready(lab)
     dead = active if victim == "conductor" else lab.other(active)
     begin(active)
@@ -129,14 +129,14 @@ def test_power_cut_during_a_rehearsal_marks_it_failed_and_guests_are_still_serve
     assert sheet["result"] == "failed"
     with Pinger(lab.client, lab.virtual_ip) as guest:
         guest.wait_for_reply(time.monotonic())
-    in_order(lab)
+    wait_for_ready_pair(lab)
     wait_until(lambda: ended(dead) == ended(lab.other(dead)), timeout_s=PATIENCE_S)
     assert ended(dead)["result"] == "failed"
 
 
 @pytest.mark.thorough
 def test_the_weekly_window_starts_a_rehearsal(lab: Lab) -> None:
-    in_order(lab)
+    wait_for_ready_pair(lab)
     active = ready(lab)
     lab.other(active).cli("rehearsal", "allow", *time.strftime("%A %H:%M", time.gmtime()).split(), "--zone", "UTC")
     wait_until(lambda: any(sheet["weekly"] for sheet in active.call("rehearsal")["sheets"]), timeout_s=PATIENCE_S)

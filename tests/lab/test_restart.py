@@ -18,7 +18,7 @@ from sample_app.lab.forming import ends
 from sample_app.lab.namespace import TIMEOUT_S
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, connect, in_order, needs_postgres, sell, vouchers
+from .hotel import Writers, connect, needs_postgres, sell, vouchers, wait_for_ready_pair
 from .queries import term
 from .stand_ins import service_manager
 
@@ -36,7 +36,7 @@ def kinds(gateway: Gateway) -> list[str]:
 
 @pytest.mark.parametrize("way", ["command", pytest.param("signal", marks=pytest.mark.thorough)])
 def test_restarting_the_active_agent_causes_no_outage(lab: Lab, way: str) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     passive = lab.other(active)
     old_term = term(active)
     with (
@@ -71,19 +71,19 @@ def test_restarting_the_active_agent_causes_no_outage(lab: Lab, way: str) -> Non
 
 
 def test_agent_exits_on_a_signal_that_is_delivered_to_a_non_main_thread(lab: Lab) -> None:
-    passive = lab.other(in_order(lab))
+    passive = lab.other(wait_for_ready_pair(lab))
     agent = passive.agent
     assert agent is not None
     thread = next(int(task.name) for task in Path(f"/proc/{agent.pid}/task").iterdir() if int(task.name) != agent.pid)
     with service_manager(passive):
         assert ctypes.CDLL(None).tgkill(agent.pid, thread, signal.SIGTERM) == 0
         agent.wait(TIMEOUT_S)
-    in_order(lab)
+    wait_for_ready_pair(lab)
 
 
 @pytest.mark.thorough
 def test_the_peer_takes_over_after_the_announced_restart_time(lab: Lab) -> None:
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     passive = lab.other(active)
     assert active.agent is not None
     with AddressWatch(lab.a.namespace, lab.b.namespace) as watch:
@@ -96,13 +96,13 @@ def test_the_peer_takes_over_after_the_announced_restart_time(lab: Lab) -> None:
         assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
     active.start_agent()
     active.wait_until_ready()
-    assert in_order(lab) is passive, "the late one follows"
+    assert wait_for_ready_pair(lab) is passive, "the late one follows"
 
 
 @pytest.mark.thorough
 def test_incomplete_requests_from_guests_do_not_prevent_a_gateway_from_rejoining(lab: Lab) -> None:
     """More of them than the web app has threads, before the passive gateway needs its answers."""
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     passive = lab.other(active)
     with ExitStack() as guests:
         lab.faults.power_off(passive)
@@ -112,7 +112,7 @@ def test_incomplete_requests_from_guests_do_not_prevent_a_gateway_from_rejoining
             guest.connect((lab.virtual_ip, 80))
             guest.sendall(b"POST /login HTTP/1.1\r\nHost: gat")
         lab.faults.power_on(passive)
-        assert in_order(lab) is active
+        assert wait_for_ready_pair(lab) is active
 
 
 def told(gateway: Gateway) -> str:
@@ -128,7 +128,7 @@ def told(gateway: Gateway) -> str:
 @pytest.mark.parametrize("was", ["passive", "active"])
 def test_a_gateway_with_a_damaged_store_can_be_repaired_and_joins_again(lab: Lab, was: str) -> None:
     """It catches up, although its database has the old node id."""
-    active = in_order(lab)
+    active = wait_for_ready_pair(lab)
     damaged = active if was == "active" else lab.other(active)
     other = lab.other(damaged)
     lab.faults.kill_agent(damaged)
@@ -151,6 +151,6 @@ def test_a_gateway_with_a_damaged_store_can_be_repaired_and_joins_again(lab: Lab
     other.cli("replace")
     address = other.address("sync0").split("/")[0]
     damaged.cli("join", address, other.cli("pairing-code")["code"], *ends(lab, damaged))
-    assert in_order(lab) is other
+    assert wait_for_ready_pair(lab) is other
     assert sold <= vouchers(damaged)
     assert other.cli("verify")["equal"]

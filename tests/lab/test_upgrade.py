@@ -24,7 +24,7 @@ from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
 from tests.support.waiting import wait_until
 
 from ..compatibility.installation import Installation, extract_release, read_releases
-from .hotel import connect, in_order, needs_postgres, same, sell, vouchers, writable
+from .hotel import connect, needs_postgres, same, sell, vouchers, wait_for_ready_pair, writable
 from .queries import term
 from .stand_ins import KEY, Monitor, service_manager
 
@@ -91,7 +91,7 @@ def test_a_pair_is_upgraded_one_gateway_at_a_time(lab: Lab, released: Path, moni
         ping_ms = pinger.outage_ms(at, until - at)
         overlap_ms = watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip)
         sales = [sale for sale in seller.sales() if sale.answered > at]
-    assert in_order(lab) is lab.b
+    assert wait_for_ready_pair(lab) is lab.b
     same(lab.b, lab.a)
     assert stored(lab) == before
     assert not recorded or recorded <= records(lab)
@@ -147,11 +147,11 @@ def begin(lab: Lab) -> None:
         "pppoe": [dict(vars(Connection("isp", "lan0", "user", "secret", enabled=False)))],
     }
     lab.a.call("propose", settings={**current["settings"], **more}, base_revision=current["revision"])
-    in_order(lab)
+    wait_for_ready_pair(lab)
     portal = lab.b.files / "portal"
     wait_until(lambda: [path.name for path in portal.glob("only on ?")] == ["only on a"])
     both_write(lab)
-    if in_order(lab) is lab.b:
+    if wait_for_ready_pair(lab) is lab.b:
         hand_over(lab, lab.a)
 
 
@@ -203,7 +203,7 @@ def record(lab: Lab) -> set[tuple[object, ...]]:
 
     wait_until(begins, lambda: str(lab.a.call("rehearsal")))
     wait_until(lambda: all(has_rehearsed(gateway) for gateway in lab.gateways))
-    if in_order(lab) is lab.b:
+    if wait_for_ready_pair(lab) is lab.b:
         hand_over(lab, lab.a)
     wait_until(lambda: len({row[:2] for row in records(lab)}) == 6, lambda: str(records(lab)))
     return records(lab)
@@ -284,15 +284,15 @@ def restart_agent(gateway: Gateway) -> None:
 
 def hand_over(lab: Lab, to: Gateway) -> None:
     """Fail over to a gateway on request."""
-    in_order(lab)
+    wait_for_ready_pair(lab)
     lab.other(to).cli("failover")
-    assert in_order(lab) is to
+    assert wait_for_ready_pair(lab) is to
 
 
 def pull_cable(lab: Lab, active: Gateway) -> None:
     """Pull the active gateway's LAN cable until the other one answers the guests and takes a sale."""
     other = lab.other(active)
-    assert in_order(lab) is active
+    assert wait_for_ready_pair(lab) is active
     lab.faults.pull(active, "lan")
     wait_until(lambda: other.role() == "active", lambda: active.log("agent")[-3000:])
     with Pinger(lab.client, lab.virtual_ip, 0.01) as pinger, connect(other) as connection:
@@ -303,11 +303,11 @@ def pull_cable(lab: Lab, active: Gateway) -> None:
     # The kernel brings IPv6 back a moment after the carrier. Until then, a failover is rightly refused.
     wait_until(lambda: "linkdown" not in active.namespace.run("ip", "-6", "route", "show", "dev", "lan0"))
     wait_until(lambda: not active.namespace.run("ip", "-6", "address", "show", "dev", "lan0", "tentative").strip())
-    assert in_order(lab) is other
+    assert wait_for_ready_pair(lab) is other
 
 
 def change_settings_on_both(lab: Lab) -> None:
-    in_order(lab)
+    wait_for_ready_pair(lab)
     for gateway in lab.gateways:
         change_settings(gateway, lab.other(gateway))
 

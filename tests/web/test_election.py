@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from flask_hsmx_cluster import jobs, seats
+from flask_hsmx_cluster import election_locks, jobs
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.installation import checks
 from flask_hsmx_cluster.installation.footprint import Footprint
@@ -20,8 +20,8 @@ from .conftest import PREFIX
 @pytest.fixture
 def win(tmp_path, monkeypatch):
     """Return a function that wins an election in this process, which passes for a command."""
-    list_own, pytests = seats.list_own, seats.list_own()
-    monkeypatch.setattr(seats, "list_own", lambda: dict(list_own().items() - pytests.items()))
+    list_own, pytests = election_locks.list_own, election_locks.list_own()
+    monkeypatch.setattr(election_locks, "list_own", lambda: dict(list_own().items() - pytests.items()))
     monkeypatch.setattr(jobs, "_is_command", True)
     monkeypatch.setattr(jobs, "_released", set())
     monkeypatch.setattr(jobs, "_loaded_at", 0.0)
@@ -41,21 +41,21 @@ def win(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("kind", ["flock", "lockf", "port", "path", "abstract"])
-def test_a_seat_is_vacant_once_its_holder_has_resigned(win, kind):
+def test_a_lock_is_unheld_once_its_holder_has_resigned(win, kind):
     win(kind)
-    (seat,) = jobs.list_won_seats()
-    assert not seats.is_vacant(seat)
+    (lock,) = jobs.list_won_locks()
+    assert not election_locks.is_unheld(lock)
     jobs.resign()
-    assert seats.is_vacant(seat)
-    assert jobs.list_won_seats() == (seat,)
+    assert election_locks.is_unheld(lock)
+    assert jobs.list_won_locks() == (lock,)
 
 
 def test_a_shared_lock_is_released_but_is_no_election(win, tmp_path):
     with (tmp_path / "cache").open("w") as file:
         fcntl.flock(file, fcntl.LOCK_SH)
         jobs.resign()
-        assert seats.is_vacant(f"lock:{file.name}")
-        assert not jobs.list_won_seats()
+        assert election_locks.is_unheld(f"lock:{file.name}")
+        assert not jobs.list_won_locks()
 
 
 @pytest.mark.own_process  # an audit hook cannot be removed
@@ -65,13 +65,13 @@ def test_a_lock_that_the_app_waits_for_is_released_but_is_no_election(win, tmp_p
     win(kind, "start-up", flags=0)
     win(kind, "jobs")
     jobs.resign()
-    assert seats.is_vacant(f"lock:{tmp_path}/start-up")
-    assert jobs.list_won_seats() == (f"lock:{tmp_path}/jobs",)
+    assert election_locks.is_unheld(f"lock:{tmp_path}/start-up")
+    assert jobs.list_won_locks() == (f"lock:{tmp_path}/jobs",)
 
 
 @pytest.mark.parametrize("names", [("tmpk_3xw9qz", "tmp0hhu2mna"), ("job-3fa85f64-57ab", "job-c9bf9e57-1685")])
-def test_random_names_are_the_same_seat(names):
-    assert len({seats.generalise(f"lock:/run/{name}") for name in names}) == 1
+def test_random_names_are_the_same_lock(names):
+    assert len({election_locks.generalise(f"lock:/run/{name}") for name in names}) == 1
 
 
 def test_the_installation_check_gives_the_line_only_if_its_copy_has_won(app, win):
@@ -97,7 +97,7 @@ def test_the_alarm_stands_while_the_app_answers_and_nobody_is_elected(make_app, 
     with SimulatedPair(app, formed=False) as pair:
         win("flock")
         jobs.resign()
-        assert jobs.report_won_seats(app)
+        assert jobs.report_won_locks(app)
         assert not list_alarms(reports=1), "the web server may have been restarting"
         assert "FLASK_RUN_FROM_CLI" in list_alarms(reports=1)[0]
         win("flock")

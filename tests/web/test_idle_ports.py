@@ -70,7 +70,7 @@ def test_both_gateways_say_why_the_role_stays_until_the_spares_app_is_back(
 ) -> None:
     why = "No failover: the web app of gateway-b does not answer."
     with monkeypatch.context() as dead_app:
-        dead_app.setattr(load("core.node.web_app").WebAppMonitor, "_ask_spare", lambda _: False)
+        dead_app.setattr(load("core.node.web_app").WebAppMonitor, "_ask_peer_app", lambda _: False)
         pair.a.cut("office")
         pair.wait(12)
         for gateway in pair.gateways:

@@ -178,12 +178,12 @@ class ReportSessionKeys(ControlRequest[None], name="session_keys"):
 
 #: With this query, a HEAD request to the peer endpoint asks the web app for :class:`ReportSeats`. Anybody can send it,
 #: so both requests below are rate-limited as coming from the network. A "seat" is the wire's word for an election lock.
-SEATS_QUERY = "seats"
+ELECTION_QUERY = "seats"
 #: The line that keeps the extension's copies of the app out of the app's election. Flask sets this variable for every
 #: command, and so for each copy that the extension loads.
 ELECTION_GUARD = 'if not os.environ.get("FLASK_RUN_FROM_CLI"):'
-MAX_SEATS = 16
-_Seats = Annotated[list[Annotated[str, printable(512)]], max_length(MAX_SEATS)]
+MAX_ELECTION_LOCKS = 16
+_ElectionLocks = Annotated[list[Annotated[str, printable(512)]], max_length(MAX_ELECTION_LOCKS)]
 
 
 class WatchedSeats(TypedDict):
@@ -193,13 +193,13 @@ class WatchedSeats(TypedDict):
 class WatchSeats(ControlRequest[WatchedSeats], name="watch_seats", relayed=True):
     """Tell the agent which locks and addresses a copy of the app has won, if any. Return those that it watches."""
 
-    won: _Seats
+    won: _ElectionLocks
 
 
 class ReportSeats(ControlRequest[None], name="report_seats", relayed=True):
     """Tell the agent which watched locks and addresses a web worker holds, and whether nobody holds another one."""
 
-    own: _Seats
+    own: _ElectionLocks
     has_vacancy: bool
     #: When the worker loaded the app, by the boot clock.
     loaded_at: float = 0.0
@@ -254,7 +254,7 @@ class GetActiveTerm(PeerRequest[ActiveTerm], name="active", timeout_s=2.0):
 
 
 class Intent(TypedDict):
-    """What the active gateway would do if its peer returned with newer data. The keys are fixed by released versions."""
+    """What the active gateway would do if its peer returned with newer data. Released versions read these keys."""
 
     #: It accepts writes, so it would not hand over for newer bulk rows.
     sells: bool

@@ -29,7 +29,7 @@ IDLE_INTERVAL_S = 86400.0
 #: While every lock is held, the interval between checks is this fraction of the time since a copy won them.
 BACKOFF = 0.1
 #: A lock must be reported as unheld for this many seconds, because the web server may be replacing a worker.
-VACANT_AFTER_S = 9.0
+UNHELD_AFTER_S = 9.0
 MAX_REPORT_AGE_S = 30.0
 
 
@@ -39,53 +39,53 @@ class ElectionMonitor(AgentPart, Manager):
     def __init__(self, core: AgentCore, probe: Probe) -> None:
         super().__init__(core)
         self._probe = probe
-        self._seats: Sequence[str] = ()
+        self._locks: Sequence[str] = ()
         #: Locks that even a restarted web app does not hold, such as a start-up job's. They are not election locks.
-        self._unwanted: set[str] = set()
+        self._ignored: set[str] = set()
         self._won_at = -math.inf
-        self._vacant_since = math.inf
+        self._unheld_since = math.inf
         self._reported_at = -math.inf
 
     def periodic_jobs(self) -> Periodic:
         return {JOB: (self._choose_interval_s, self.ask_web_app)}
 
     def _choose_interval_s(self) -> float:
-        if not self._seats:
+        if not self._locks:
             return IDLE_INTERVAL_S
-        quiet_s = boot_time_s() - self._won_at if self._vacant_since == math.inf else 0.0
+        quiet_s = boot_time_s() - self._won_at if self._unheld_since == math.inf else 0.0
         return max(INTERVAL_S, BACKOFF * quiet_s)
 
-    def watch(self, seats: Sequence[str]) -> None:
+    def watch(self, locks: Sequence[str]) -> None:
         """Watch these locks instead of the former ones: the latest copy of the app has won all that were unheld."""
-        if wanted := [seat for seat in seats if seat not in self._unwanted]:
-            self._seats, self._won_at = wanted, boot_time_s()
+        if wanted := [lock for lock in locks if lock not in self._ignored]:
+            self._locks, self._won_at = wanted, boot_time_s()
             self._wake(JOB)
 
     def ask_web_app(self) -> str:
         """Prompt the web app, on one address after another, until its report has arrived in :meth:`note_report`."""
         began = boot_time_s()
-        links = [route.local for route in self._rpc.peer().routes] if self._seats and self._cluster.peer() else []
+        links = [route.local for route in self._rpc.peer().routes] if self._locks and self._cluster.peer() else []
         for address in (*links, "127.0.0.1"):
-            if self._seats and self._reported_at < began:
-                self._probe(address, self._config.http_port, f"{self._config.peer_path}?{api.SEATS_QUERY}")
-        return "asked" if self._seats else "nothing to watch"
+            if self._locks and self._reported_at < began:
+                self._probe(address, self._config.http_port, f"{self._config.peer_path}?{api.ELECTION_QUERY}")
+        return "asked" if self._locks else "nothing to watch"
 
     @handles(api.WatchSeats)
-    def watch_seats(self, request: api.WatchSeats) -> api.WatchedSeats:
+    def watch_locks(self, request: api.WatchSeats) -> api.WatchedSeats:
         self.watch(request.won)
-        return {"seats": list(self._seats)}
+        return {"seats": list(self._locks)}
 
     @handles(api.ReportSeats)
     def note_report(self, request: api.ReportSeats) -> None:
-        self._seats = [seat for seat in self._seats if seat not in request.own]
+        self._locks = [lock for lock in self._locks if lock not in request.own]
         self._reported_at = boot_time_s()
-        self._vacant_since = min(self._vacant_since, self._reported_at) if request.has_vacancy else math.inf
-        if request.loaded_at > max(self._won_at, self._vacant_since + VACANT_AFTER_S):
-            self._unwanted.update(self._seats)
-            self._seats, self._vacant_since = (), math.inf
+        self._unheld_since = min(self._unheld_since, self._reported_at) if request.has_vacancy else math.inf
+        if request.loaded_at > max(self._won_at, self._unheld_since + UNHELD_AFTER_S):
+            self._ignored.update(self._locks)
+            self._locks, self._unheld_since = (), math.inf
 
     def alarms(self) -> Iterator[Alarm]:
-        if self._reported_at >= max(self._vacant_since + VACANT_AFTER_S, boot_time_s() - MAX_REPORT_AGE_S):
+        if self._reported_at >= max(self._unheld_since + UNHELD_AFTER_S, boot_time_s() - MAX_REPORT_AGE_S):
             yield Alarm(
                 "scheduler",
                 "warning",
@@ -93,7 +93,7 @@ class ElectionMonitor(AgentPart, Manager):
                     "No scheduled job of the app runs on %(name)s. The cluster's copy of the app won the election of "
                     "its scheduler, and nobody holds it now (%(seats)s).",
                     name=self._config.node_name,
-                    seats=", ".join(self._seats),
+                    seats=", ".join(self._locks),
                 ),
                 Sentence(
                     "Restart the web app. To prevent this, put the app's election under `%(line)s`.",

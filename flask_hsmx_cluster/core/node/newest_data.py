@@ -115,7 +115,7 @@ class NewestDataManager(AgentPart, Manager):
     @handles(GetIntent)
     def get_intent(self) -> Intent:
         standing = self._heartbeat.read_standing()
-        return {"sells": standing.sells, "keeps_role": standing.keeps_role}
+        return {"sells": standing.accepts_writes, "keeps_role": standing.keeps_role}
 
     def _ask_intent(self) -> Intent:
         try:
@@ -130,7 +130,7 @@ class NewestDataManager(AgentPart, Manager):
         """
         standing = self._heartbeat.read_standing()
         if rows is Rows.OUTDATED:
-            return standing.served_in_step and self._was_active
+            return standing.served_in_sync and self._was_active
         return standing.is_strict and rows is not Rows.NEWER
 
     def _is_newer(self, rows: Rows) -> bool | None:

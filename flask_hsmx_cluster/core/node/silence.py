@@ -34,7 +34,7 @@ MIN_SILENCE_S = 4.0
 CRITICAL_SILENCE_S = 45.0
 #: For this many seconds after a trial failover, a rollback or a repair, silence counts as a suspected fault. By then,
 #: guests who keep trying in vain have raised another alarm.
-DOUBT_S = 60.0
+SUSPICION_S = 60.0
 _CHECK_LINE = Sentence("Try a guest's device. If it is offline, check the modem, and ask the provider.")
 
 
@@ -64,19 +64,19 @@ class SilenceMonitor(AgentPart, Manager):
         # A passive gateway raises no alarm. It tracks the outage above, because the repair may make it active.
         if path["served_s"] is None:
             return
-        on_trial = snapshot["unanswered_by_peer"] if snapshot["node"]["since_s"] < DOUBT_S else []
+        on_trial = snapshot["unanswered_by_peer"] if snapshot["node"]["since_s"] < SUSPICION_S else []
         # A restarted agent continues its term, but has forgotten which ports it served. The peer's report has them.
         is_resumed = reasons.get_code(snapshot["node"]["why"]) == reasons.RESUMED.code
         served_in_term_s = last_served_s if is_resumed else path["served_s"]
         for port in path["ports"]:
             served_s = served_in_term_s.get(port, math.inf)
-            parted_s = _measure_parting(snapshot, port)
-            was_in_use = last_served_s.get(port, math.inf) < parted_s + TOGETHER_S
-            is_silent = parted_s >= MIN_SILENCE_S and served_s >= parted_s - OBSERVATION_LAG_S
+            link_down_s = _measure_link_loss(snapshot, port)
+            was_in_use = last_served_s.get(port, math.inf) < link_down_s + TOGETHER_S
+            is_silent = link_down_s >= MIN_SILENCE_S and served_s >= link_down_s - OBSERVATION_LAG_S
             is_proven = port in served_in_term_s
-            if was_in_use and is_silent and not (is_proven and self._is_due_to_spare(snapshot, port)):
-                is_lasting = CRITICAL_SILENCE_S <= parted_s < last_served_s[port] + JUST_NOW_S
-                yield _build_parting_alarm(port, "critical" if is_lasting else "warning")
+            if was_in_use and is_silent and not (is_proven and self._is_link_loss_harmless(snapshot, port)):
+                is_lasting = CRITICAL_SILENCE_S <= link_down_s < last_served_s[port] + JUST_NOW_S
+                yield _build_link_loss_alarm(port, "critical" if is_lasting else "warning")
             elif port in on_trial and not is_proven:
                 yield _build_trial_alarm(port)
             elif port in repaired:
@@ -88,7 +88,7 @@ class SilenceMonitor(AgentPart, Manager):
         The end of the fault proves little, because a modem has a carrier before it is connected to the provider.
         """
         is_answered = any(at > self._cut_off_since + OBSERVATION_LAG_S for at in served_at.values())
-        is_over = is_answered or now - self._cut_off_at >= DOUBT_S
+        is_over = is_answered or now - self._cut_off_at >= SUSPICION_S
         if outage_s is not None:
             if is_over:
                 self._cut_off_since = now - outage_s
@@ -96,7 +96,7 @@ class SilenceMonitor(AgentPart, Manager):
             return []
         return [] if is_over else [port for port, at in served_at.items() if at > self._cut_off_since - TOGETHER_S]
 
-    def _is_due_to_spare(self, snapshot: Snapshot, port: str) -> bool:
+    def _is_link_loss_harmless(self, snapshot: Snapshot, port: str) -> bool:
         """Return whether the peer is silent for a harmless reason: its maintenance, or its own unplugged cable."""
         peer = self._peer_maintenance.amend_peer_status(snapshot["peer"])
         is_away = peer is not None and peer["maintenance"] and peer["role"] == "unknown"
@@ -112,17 +112,17 @@ def _measure_outage(snapshot: Snapshot, path: GuestPathStatus) -> float | None:
     return trouble[1]["since_s"] if trouble and trouble[0] == "offline" else None
 
 
-def _measure_parting(snapshot: Snapshot, port: str) -> float:
+def _measure_link_loss(snapshot: Snapshot, port: str) -> float:
     """Return for how many seconds no heartbeat has arrived on a port; 0 if its link is up, or an agent restarts."""
     links = [link for link in snapshot["paths"] if link["port"] == port]
     if {link["state"] for link in links} != {"down"}:
         return 0.0
-    parted_s = min((link["heard_ms"] or math.inf) / 1000 for link in links)
+    link_down_s = min((link["heard_ms"] or math.inf) / 1000 for link in links)
     restart_s = next((alarm["since_s"] for alarm in snapshot["alarms"] if alarm["key"] == "restart"), -math.inf)
-    return parted_s if parted_s > restart_s + MIN_SILENCE_S else 0.0
+    return link_down_s if link_down_s > restart_s + MIN_SILENCE_S else 0.0
 
 
-def _build_parting_alarm(port: str, severity: str) -> Alarm:
+def _build_link_loss_alarm(port: str, severity: str) -> Alarm:
     text = Sentence(
         "The gateways have lost each other on %(port)s, and the guests there have fallen silent.", port=port
     )

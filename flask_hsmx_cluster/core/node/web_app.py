@@ -25,7 +25,7 @@ from .scheduler import Periodic
 from .status import StatusReporter
 
 WEB_APP_JOB = "check the web app"
-SPARE_JOB = "check the spare's web app"
+PEER_APP_JOB = "check the spare's web app"
 INTERVAL_S = 5.0
 #: Seconds between checks while the links to the passive gateway are down, so that its return is noticed quickly.
 RETURN_INTERVAL_S = 1.0
@@ -53,30 +53,30 @@ class WebAppMonitor(AgentPart, Manager):
         self._answered_on = ""  # the address at which the probe is known to work
         self._pending: defaultdict[str, Pending] = defaultdict(list)
         self._silent_since = math.inf
-        self._spare_answers: bool | None = None
-        self._awaits_spare = False
-        self._lacks_fit_spare = False
+        self._peer_answers: bool | None = None
+        self._awaits_peer = False
+        self._lacks_ready_peer = False
 
     def periodic_jobs(self) -> Periodic:
         return {
             WEB_APP_JOB: (INTERVAL_S, self.check),
-            SPARE_JOB: (lambda: RETURN_INTERVAL_S if self._awaits_spare else INTERVAL_S, self.check_spare),
+            PEER_APP_JOB: (lambda: RETURN_INTERVAL_S if self._awaits_peer else INTERVAL_S, self.check_peer_app),
         }
 
     def on_role_change(self) -> None:
-        self._wake(SPARE_JOB)
+        self._wake(PEER_APP_JOB)
 
     def check(self) -> str:
         addresses = [route.local for route in self._rpc.peer().routes] if self._cluster.peer() else []
         # The order of the links changes with their health, and the app may not listen on each.
         address = self._answered_on if self._answered_on in addresses else next(iter(addresses), "")
         self._answers = self._ask_own_app(address) if address and not self._is_migrating() else None
-        is_silent = self._answers is False and (address == self._answered_on or self._spare_answers)
+        is_silent = self._answers is False and (address == self._answered_on or self._peer_answers)
         self._silent_since = min(self._silent_since, boot_time_s()) if is_silent else math.inf
         self._report_answers()
         is_dead = self._fails_guests()
-        self._lacks_fit_spare = is_dead and not self._is_spare_fit()
-        self._heartbeat.report_health(WEB_APP_DOWN, is_dead and not self._lacks_fit_spare)
+        self._lacks_ready_peer = is_dead and not self._is_peer_ready()
+        self._heartbeat.report_health(WEB_APP_DOWN, is_dead and not self._lacks_ready_peer)
         return _RESULTS[self._answers]
 
     def _ask_own_app(self, address: str) -> bool:
@@ -88,36 +88,36 @@ class WebAppMonitor(AgentPart, Manager):
             self._answered_on = ""  # the probe no longer reaches the app
         return answers
 
-    def check_spare(self) -> str:
-        self._awaits_spare = False
-        self._spare_answers = self._ask_spare() if self._heartbeat.role == "active" else None
+    def check_peer_app(self) -> str:
+        self._awaits_peer = False
+        self._peer_answers = self._ask_peer_app() if self._heartbeat.role == "active" else None
         self._report_answers()
-        return _RESULTS[self._spare_answers]
+        return _RESULTS[self._peer_answers]
 
-    def _ask_spare(self) -> bool | None:
+    def _ask_peer_app(self) -> bool | None:
         snapshot = self._heartbeat.snapshot()
         if snapshot["peer"] is None:
             return None
         if not any(path["kind"] in DIRECT_LINKS and path["state"] == "up" for path in snapshot["paths"]):
-            self._awaits_spare = True
+            self._awaits_peer = True
             # A silent peer counts as having no app, because it may boot without one. If it is heard on other links, the
             # result is unknown, because a working app need not listen there.
             return False if snapshot["peer"]["role"] == "unknown" else None
-        spare = self._rpc.peer()
-        answers = self._probe(spare.routes[0].remote, spare.http_port, self._config.peer_path)
+        peer = self._rpc.peer()
+        answers = self._probe(peer.routes[0].remote, peer.http_port, self._config.peer_path)
         return answers or self._readiness.reach_peer_app()
 
     def _report_answers(self) -> None:
         """Tell the decision core whether this gateway's app works, and whether only the peer's app is down."""
         has_answered = bool(self._answered_on) or self._rpc.relayed_at > -math.inf
-        is_only_app = self._spare_answers is False and has_answered and not self._fails_guests()
+        is_only_app = self._peer_answers is False and has_answered and not self._fails_guests()
         works = bool(self._answers) if self._answered_on else boot_time_s() - self._rpc.relayed_at < DEAD_AFTER_S
         self._heartbeat.report_app(works and not self._is_migrating(), is_peer_down=is_only_app)
 
     def _is_migrating(self) -> bool:
         return any(manager.is_migrating() for manager in self._managers)
 
-    def _is_spare_fit(self) -> bool:
+    def _is_peer_ready(self) -> bool:
         return self._readiness.reach_peer_app() and all(
             proof["state"] in ("proven", "untested") for proof in list_proofs_for_guests(self._status.get_core_status())
         )
@@ -130,7 +130,7 @@ class WebAppMonitor(AgentPart, Manager):
         return dead_s >= DEAD_AFTER_S and self._heartbeat.role == "active"
 
     def amend_snapshot(self, snapshot: Snapshot) -> None:
-        if self._lacks_fit_spare and (peer := snapshot["peer"]) and peer["role"] == "passive":
+        if self._lacks_ready_peer and (peer := snapshot["peer"]) and peer["role"] == "passive":
             why = Sentence("No failover: %(peer)s is not ready to take over.", peer=peer["name"])
             snapshot["node"] = {**snapshot["node"], "why_stays": why}
 

@@ -82,7 +82,7 @@ def test_identical_directories_show_as_synchronised_and_a_later_change_is_copied
     ("standing", "is_offered"),
     [
         (Standing(is_strict=True, served_alone=True), True),
-        (Standing(is_strict=True, served_in_step=True), True),
+        (Standing(is_strict=True, served_in_sync=True), True),
         pytest.param(Standing(), False, id="writes never wait"),
     ],
 )

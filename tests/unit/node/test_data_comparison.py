@@ -12,8 +12,8 @@ from flask_hsmx_cluster.core.node.peer import Recipient
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
 
 ALONE = Standing(is_strict=True, served_alone=True)
-IN_STEP = Standing(is_strict=True, served_in_step=True)
-SELLS = {"sells": True, "keeps_role": True}
+IN_SYNC = Standing(is_strict=True, served_in_sync=True)
+ACCEPTS_WRITES = {"sells": True, "keeps_role": True}
 WAITS = {"sells": False, "keeps_role": True}
 HANDS_OVER = {"sells": False, "keeps_role": False}
 
@@ -21,15 +21,15 @@ HANDS_OVER = {"sells": False, "keeps_role": False}
 @pytest.mark.parametrize(
     ("standing", "rows", "intent", "follows", "offers"),
     [
-        (ALONE, Rows.SAME, SELLS, True, True),
+        (ALONE, Rows.SAME, ACCEPTS_WRITES, True, True),
         pytest.param(ALONE, Rows.SAME, WAITS, True, True, id="writes do not wait for files"),
         (ALONE, Rows.SAME, HANDS_OVER, False, True),
         pytest.param(ALONE, Rows.SAME, UnknownRequest("intent"), False, True, id="an older peer hands over"),
-        (ALONE, Rows.NEWER_IN_BULK, SELLS, True, True),
+        (ALONE, Rows.NEWER_IN_BULK, ACCEPTS_WRITES, True, True),
         (ALONE, Rows.NEWER_IN_BULK, WAITS, False, True),
         (ALONE, Rows.NEWER, WAITS, False, False),
-        pytest.param(ALONE, Rows.OUTDATED, SELLS, True, False, id="its rows go to quarantine"),
-        pytest.param(IN_STEP, Rows.OUTDATED, SELLS, True, True, id="only its files lagged"),
+        pytest.param(ALONE, Rows.OUTDATED, ACCEPTS_WRITES, True, False, id="its rows go to quarantine"),
+        pytest.param(IN_SYNC, Rows.OUTDATED, ACCEPTS_WRITES, True, True, id="only its files lagged"),
         pytest.param(Standing(is_strict=True), Rows.DELIVERED, HANDS_OVER, True, True, id="it follows already"),
         pytest.param(Standing(), Rows.SAME, HANDS_OVER, False, False, id="writes never wait"),
     ],
@@ -53,9 +53,9 @@ def test_files_share_the_fate_of_the_rows(
 @pytest.mark.parametrize(
     ("standing", "role", "delivers"),
     [
-        (IN_STEP, "active", True),
+        (IN_SYNC, "active", True),
         (ALONE, "active", False),
-        pytest.param(IN_STEP, "passive", False, id="its disk may have been restored"),
+        pytest.param(IN_SYNC, "passive", False, id="its disk may have been restored"),
         pytest.param(Standing(), "active", False, id="writes never wait"),
     ],
 )

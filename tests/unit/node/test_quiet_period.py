@@ -60,7 +60,7 @@ def test_planned_failover_defers_jobs_but_no_event(monkeypatch):
     period.wait()
     assert sleeps == []
     period.wait_for_job()
-    assert sleeps == [quiet_period.FIRST_SALES_S]
+    assert sleeps == [quiet_period.FIRST_WRITES_S]
 
 
 def test_quiet_period_ends_by_itself():

@@ -38,7 +38,7 @@ def watch(answers: list[bool], situation: str, monkeypatch, relays: int = 0) -> 
         monkeypatch.setattr(web_app, "boot_time_s", Mock(return_value=number * web_app.INTERVAL_S))
         if (situation == "only relays" or number < relays) and number % 3 == 0:
             agent.rpc.relayed_at = web_app.boot_time_s()
-        monitor.check_spare()
+        monitor.check_peer_app()
         monitor.check()
     return monitor, agent.heartbeat
 

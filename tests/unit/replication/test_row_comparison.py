@@ -16,7 +16,7 @@ WAITS = {"awaits": True}
 def build(facts, rpc=None):
     database = {"lsn": "0/1", "bulk_lsn": "0/1", "may_be_newest": True, "has_served": True, "is_whole": True}
     database |= {"has_own_writes": False, "has_gone_back": False, **facts}
-    standing = SimpleNamespace(sells=not facts.get("awaits"), takes_newer_data=True)
+    standing = SimpleNamespace(accepts_writes=not facts.get("awaits"), takes_newer_data=True)
     heartbeat = SimpleNamespace(read_standing=lambda: standing, awaits_peer_data=lambda: facts.get("awaits", False))
     core = SimpleNamespace(cluster=None, config=None, store=None, heartbeat=heartbeat, rpc=rpc, wake=None, managers=[])
     return RowComparison(core, SimpleNamespace(shared=True, send=lambda _request: database))

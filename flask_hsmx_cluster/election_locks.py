@@ -20,18 +20,18 @@ _FIRST_EPHEMERAL_PORT = 32768
 
 
 def list_own() -> dict[int, str]:
-    """Return this process's seats by their file descriptors."""
-    seats = {}
+    """Return this process's locks by their file descriptors."""
+    locks = {}
     for link in list(Path("/proc/self/fd").glob("*")):
         descriptor = int(link.name)
         with suppress(OSError):
             if os.get_inheritable(descriptor):  # it is the caller's, as under flock(1)
                 continue
-            if link.is_socket() and (seat := _read_socket(descriptor)):
-                seats[descriptor] = seat
-            elif lock := _find_lock(descriptor):
-                seats[descriptor] = f"{'lock' if 'WRITE' in lock[0] else 'shared'}:{link.readlink()}"
-    return seats
+            if link.is_socket() and (lock := _read_socket(descriptor)):
+                locks[descriptor] = lock
+            elif entry := _find_lock(descriptor):
+                locks[descriptor] = f"{'lock' if 'WRITE' in entry[0] else 'shared'}:{link.readlink()}"
+    return locks
 
 
 def _find_lock(descriptor: int) -> re.Match[str] | None:
@@ -52,11 +52,11 @@ def _read_socket(descriptor: int) -> str | None:
         return f"tcp:{address[0]}:{address[1]}" if held.type == socket.SOCK_STREAM and address[1] else None
 
 
-def release(descriptor: int, seat: str) -> None:
+def release(descriptor: int, lock: str) -> None:
     """Release an election lock. Its descriptor stays open, because the app still has it."""
     import fcntl  # Windows lacks it, and loads this module
 
-    if seat.startswith(("lock:", "shared:")):
+    if lock.startswith(("lock:", "shared:")):
         fcntl.flock(descriptor, fcntl.LOCK_UN)
         if _find_lock(descriptor):
             fcntl.lockf(descriptor, fcntl.LOCK_UN)
@@ -65,9 +65,9 @@ def release(descriptor: int, seat: str) -> None:
             os.dup2(idle.fileno(), descriptor, inheritable=False)
 
 
-def is_vacant(seat: str) -> bool:
-    """Return True if no process holds a seat. Return False if one does, or if this process cannot tell."""
-    kind, _, name = seat.partition(":")
+def is_unheld(lock: str) -> bool:
+    """Return True if no process holds a lock. Return False if one does, or if this process cannot tell."""
+    kind, _, name = lock.partition(":")
     with suppress(OSError, ValueError, OverflowError):
         if kind == "lock":
             # Only the inode counts, because btrfs and overlayfs show stat() another device.
@@ -85,9 +85,9 @@ def is_vacant(seat: str) -> bool:
     return False
 
 
-def generalise(seat: str) -> str:
-    """Leave out what differs if each process takes a seat of its own: directory, process id, random name or port."""
-    if seat.startswith("tcp:"):
-        host, _, port = seat.rpartition(":")
-        return host if port.isdecimal() and int(port) >= _FIRST_EPHEMERAL_PORT else seat
-    return re.sub(r"/.*/|tmp\w{8}|[\da-f-]{8,}|\d+", "", seat)
+def generalise(lock: str) -> str:
+    """Leave out what differs if each process takes a lock of its own: directory, process id, random name or port."""
+    if lock.startswith("tcp:"):
+        host, _, port = lock.rpartition(":")
+        return host if port.isdecimal() and int(port) >= _FIRST_EPHEMERAL_PORT else lock
+    return re.sub(r"/.*/|tmp\w{8}|[\da-f-]{8,}|\d+", "", lock)
