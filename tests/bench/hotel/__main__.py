@@ -16,6 +16,7 @@ from pathlib import Path
 from .busy import count_false_failovers
 from .contenders import KEEPALIVED, THIS_TREE, split_contender
 from .crowd import MAX_GUESTS
+from .desk import MAX_RATE
 from .report import BUSY, HEADING, Row, format_shares
 from .rounds import Series, run_rounds
 from .run import CASES
@@ -26,6 +27,7 @@ _ALL_CASES = (*CASES, BUSY)
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench/run hotel", description=__doc__)
     parser.add_argument("--guests", default="1,2000,20000", help="default: %(default)s")
+    parser.add_argument("--rate", type=int, default=10, help="sales a second (default: %(default)s)")
     parser.add_argument("--cases", default=",".join(_ALL_CASES), help="default: %(default)s")
     parser.add_argument(
         "--contenders",
@@ -49,6 +51,8 @@ def parse_options() -> argparse.Namespace:
         parser.error("--minutes must be more than 0")
     if not all(each.isdecimal() and 1 <= int(each) <= MAX_GUESTS for each in options.guests.split(",")):
         parser.error(f"--guests takes numbers from 1 to {MAX_GUESTS}, separated by commas")
+    if not 1 <= options.rate <= MAX_RATE:
+        parser.error(f"--rate takes a number from 1 to {MAX_RATE}")
     if options.runs < 1:
         parser.error("--runs must be at least 1")
     options.guests = [int(each) for each in options.guests.split(",")]
@@ -62,7 +66,7 @@ def main() -> int:
         for guests in options.guests:
             all_series = []
             for contender in options.contenders:
-                if rows := [Row(guests, contender, case) for case in options.cases if case != BUSY]:
+                if rows := [Row(guests, contender, case, options.rate) for case in options.cases if case != BUSY]:
                     table += rows
                     all_series.append(Series(rows, options.runs, options.steps))
             for together in [all_series] if options.in_turn else [[series] for series in all_series]:
@@ -80,7 +84,7 @@ def main() -> int:
         options.json.write_text(json.dumps([dataclasses.asdict(row) for row in table], indent=1) + "\n")
     print("\nSteps: ms since the fault, and since the step before.")
     print(*(row.format_profile() for row in table if row.runs and row.case != BUSY), sep="\n\n")
-    print(f"\n{HEADING}", *(row.format() for row in table), sep="\n")
+    print(f"\nSales a second: {options.rate}.\n{HEADING}", *(row.format() for row in table), sep="\n")
     if shares := list(format_shares(table)):
         print("\nThe median gap in the ping, as a share of keepalived's.", *shares, sep="\n")
     return int(not all(row.is_sound() for row in table if split_contender(row.contender)[0] == THIS_TREE))

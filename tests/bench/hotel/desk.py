@@ -17,7 +17,8 @@ from sample_app.lab.measure import Watcher
 from sample_app.lab.namespace import Namespace
 
 SOLD = "sold"
-_INTERVAL_S = 0.02
+#: A sale begins only when the desk next looks at its connections, so it falls well short of higher rates.
+MAX_RATE = 100
 #: The desk waits this many seconds for an answer. Like a browser, it lets TCP repeat a lost SYN.
 PATIENCE_S = 4.0
 
@@ -37,7 +38,7 @@ class Request(NamedTuple):
 
 
 class Desk(Watcher):
-    """Its arguments are the client's namespace, the portal's address, the sales' prefix, and each database's DSN."""
+    """Its arguments are the client's namespace, the portal's address, the sales' prefix and rate, and the DSNs."""
 
     PROGRAM = __name__
 
@@ -53,8 +54,8 @@ class _CheckedSales(sales.Sales):
 
     connect_timeout_s = answer_timeout_s = PATIENCE_S
 
-    def __init__(self, client: str, address: str, prefix: str, *dsns: str) -> None:
-        super().__init__(Namespace(client), address, prefix, _INTERVAL_S)
+    def __init__(self, client: str, address: str, prefix: str, rate: str, *dsns: str) -> None:
+        super().__init__(Namespace(client), address, prefix, 1 / int(rate))
         self._databases = [psycopg.connect(dsn, user="hsmx", autocommit=True) for dsn in dsns]
         self._reporter = ThreadPoolExecutor(1)
 

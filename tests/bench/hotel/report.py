@@ -11,14 +11,16 @@ from .contenders import DEFAULT_HEARTBEAT_MS, KEEPALIVED, split_contender
 from .run import CALLS, CASES, FALSE_FAILOVER, Run
 
 BUSY = "busy"
-_TIMES = ("ping", "later", "stream", "login", "commits", "answers", "boot")
+_MEDIANS = ("ping", "later", "stream", "login", "commits", "answers", "boot", "cpu")
 _SALES = ("failed", "alone")
 _PACKETS = tuple(f"{name}_{direction}" for name in CALLS for direction in ("out", "in"))
 _LOSSES = ("sales_lost", "logins_lost", "limits_lost", "connections_lost")
 HEADING = (
-    "Times are ms: the median, and the worst. Counts are sums; those of lost packets from the guest/to the guest.\n"
+    "Times are ms, and cpu is the percentage of all processors that was busy: the median, and the worst.\n"
+    "Counts are sums: the lost packets of call and fast (from the guest/to the guest), failed requests, and sales "
+    "that one gateway confirmed alone.\n"
     f"{'guests':>6} {'contender':<14}{'case':<9}{'runs':>4}{'refused':>8}"
-    + "".join(f"{name:>15}" for name in _TIMES)
+    + "".join(f"{name:>15}" for name in _MEDIANS)
     + "".join(f"{name:>12}" for name in (*CALLS, *_SALES))
     + "  lost: sales, logins, limits, connections"
 )
@@ -26,11 +28,15 @@ HEADING = (
 
 @dataclass
 class Row:
-    """The runs of one case, and why others gave no figures."""
+    """The runs of one case, and why others gave no figures.
+
+    :param rate: sales a second, if the contender has a portal.
+    """
 
     guests: int
     contender: str
     case: str
+    rate: int = 0
     runs: list[Run] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
     refusals: list[str] = field(default_factory=list)
@@ -61,10 +67,10 @@ class Row:
             )
             return start + "".join(counts) + failed
         packets = [f"{self._format_sum(f'{name}_out')}/{self._format_sum(f'{name}_in')}" for name in CALLS]
-        times = [f"{median(each):.0f} ({max(each):.0f})" if each else "-" for each in map(self._collect, _TIMES)]
+        medians = [f"{median(each):.0f} ({max(each):.0f})" if each else "-" for each in map(self._collect, _MEDIANS)]
         return (
             start
-            + "".join(f"{text:>15}" for text in times)
+            + "".join(f"{text:>15}" for text in medians)
             + "".join(f"{text:>12}" for text in (*packets, *map(self._format_sum, _SALES)))
             + f"  {', '.join(map(self._format_sum, _LOSSES))}{failed}"
         )

@@ -70,7 +70,7 @@ class Series:
         self._active = prepare(self._hotel, self._run)
 
     def fail_over(self) -> None:
-        measure(self._hotel, self._active, self._row.case, self._runs_left_in_hotel, self._run)
+        measure(self._hotel, self._active, self._row.case, self._runs_left_in_hotel, self._row.rate, self._run)
         self._row.runs.append(self._run)
         self._tell(format_run(self._run))
         if self._prints_steps:

@@ -26,6 +26,7 @@ from . import logins
 from .commits import read_commit_times
 from .contenders import Firmware, Hotel
 from .desk import SOLD, Desk
+from .processors import ProcessorUse
 from .steps import Step, read_steps
 
 CASES = ("request", "cable", "poweroff")
@@ -56,7 +57,7 @@ FALSE_FAILOVER = "a false failover before the fault"
 class Run:
     """What one failover gave.
 
-    :param figures: times in ms, and counts.
+    :param figures: times in ms, counts, and the processors' use in percent.
     :param steps: ms since the fault, who, and what.
     """
 
@@ -68,7 +69,9 @@ class Run:
 class _Reception:
     """Sells vouchers all the time. One guest logs in just before the fault, and another one just after it."""
 
-    def __init__(self, hotel: Firmware, active: Gateway, case: str, number: int, stack: contextlib.ExitStack) -> None:
+    def __init__(
+        self, hotel: Firmware, active: Gateway, case: str, number: int, rate: int, stack: contextlib.ExitStack
+    ) -> None:
         self._hotel = hotel
         lab = hotel.lab
         assert hotel.machines.internet is not None
@@ -86,7 +89,7 @@ class _Reception:
         self._dsns = (
             [] if case == "poweroff" else [each.postgres_in_place().dsn for each in (active, lab.other(active))]
         )
-        self.desk = stack.enter_context(Desk(lab.client.name, lab.virtual_ip, self._prefix, *self._dsns))
+        self.desk = stack.enter_context(Desk(lab.client.name, lab.virtual_ip, self._prefix, str(rate), *self._dsns))
         self.wait_for_sale(0)
 
     def log_in(self, which: int) -> float:
@@ -122,10 +125,11 @@ class _Reception:
         return {"logins_lost": max(missing, sent_back), "limits_lost": unlimited}
 
 
-def measure(hotel: Hotel, active: Gateway, case: str, number: int, run: Run) -> None:
+def measure(hotel: Hotel, active: Gateway, case: str, number: int, rate: int, run: Run) -> None:
     """Cause one failover in a prepared hotel. Its fault stays.
 
     :param number: below :data:`RUNS_PER_HOTEL`, and another one for each run in this hotel.
+    :param rate: sales a second.
     """
     lab = hotel.lab
     passive = lab.other(active)
@@ -141,13 +145,14 @@ def measure(hotel: Hotel, active: Gateway, case: str, number: int, run: Run) -> 
         stream = stack.enter_context(Conversation(lab))
         if not all(call.survived(0, timeout_s=15) for call in calls.values()):
             raise LabError("a call does not get through")
-        reception = _Reception(hotel, active, case, number, stack) if isinstance(hotel, Firmware) else None
+        reception = _Reception(hotel, active, case, number, rate, stack) if isinstance(hotel, Firmware) else None
         if reception:
             reception.log_in(0)
         else:
             time.sleep(0.3)  # conntrackd sends the stream's entry meanwhile
         if _find_claim(addresses, passive, 0):
             raise LabError(FALSE_FAILOVER)
+        processors = ProcessorUse()
         at = _cause(hotel, case, active, stack)
         began = time.monotonic()
         logged_in = reception.log_in(1) if reception else None
@@ -160,6 +165,7 @@ def measure(hotel: Hotel, active: Gateway, case: str, number: int, run: Run) -> 
         aftermath_s = _AFTERMATH_S + _AFTERMATH_PER_CONNECTION_S * hotel.crowd.connections
         time.sleep(max(0, claimed + aftermath_s - time.monotonic()))
         end = time.monotonic()
+        run.figures["cpu"] = processors.read_percent()
         ping.wait_for_reply(end)
         survived = stream.survived(end, timeout_s=15)
 
