@@ -316,4 +316,4 @@ def test_only_a_delivered_handover_is_remembered_when_the_peers_commits_wait(gra
     happen(core, "hears", "ACTIVE", "SERVED", "synchronous")
     for result in ("no_result", "nothing"):
         happen(core, "finds", result)
-        assert HeartbeatLoop.read_standing(SimpleNamespace(_runtime=runtime)).served_in_step is is_in_step
+        assert HeartbeatLoop.read_standing(SimpleNamespace(_runtime=runtime)).served_in_sync is is_in_step
