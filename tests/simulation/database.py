@@ -326,7 +326,7 @@ class Replication:
             other = machine.peer.database
             if other.follows and machine.peer.core is not None and machine.peer.core.newest.lacks_copy:
                 machine.peer.send_event(events.CopyCompleted())
-            if machine.peer.core is not None and machine.peer.core.newest.may_fetch():
+            if machine.peer.core is not None and machine.peer.core.handback.may_fetch():
                 self._rejoin(machine, other)
             if not database.takes_writes() or not self._is_database_up(database):
                 continue
@@ -352,7 +352,7 @@ class Replication:
             and core.peer is not None
             and core.is_peer_fresh()
             and (
-                core.newest.may_fetch()
+                core.handback.may_fetch()
                 if core.is_active()
                 else core.peer.role is Role.ACTIVE and other.may_follow(core)
             )

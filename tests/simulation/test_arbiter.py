@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.core.decision import events, tables
-from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import ArbiterReply, ArbiterUse, MessageType, Role, Timing
 from tests.support.repeats import make_seed_params
 
@@ -368,7 +367,7 @@ class NullArbiter:
     use = ArbiterUse.NONE
     word = None
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, *_: Any) -> None:
         pass
 
     def deadline(self) -> float:

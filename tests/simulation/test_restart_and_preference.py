@@ -130,7 +130,7 @@ def test_restart_is_refused_if_the_peer_does_not_confirm() -> None:
     world.machines["b"].frozen = False
     world.run(3)
     assert active(world) == ["a"]
-    assert not world.core("b").restart.is_peer_restarting()
+    assert not world.core("b").peer_restart.is_under_way()
     assert world.both == 0
     world.power_off("a")
     world.run(0.3)

@@ -11,18 +11,10 @@ from typing import NamedTuple
 from .comparison import Loss
 from .doubts import Doubt
 from .evidence import QUIET_S
+from .term_origin import Move
 
 #: The line may come back for the peer only. So an outage gets another trial after this many seconds.
 RETRIAL_S = 3600.0
-
-
-class Move(Enum):
-    """Why the role moves."""
-
-    FACT = auto()
-    RETURN = auto()
-    TRIAL = auto()
-    CHECK = auto()
 
 
 class Stay(Enum):

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from ..i18n.sentence import Sentence
+from .arbiter import Arbiter
 from .events import FollowerStateReported, SetSynchronous
 from .model import DATABASE_DOWN, NEVER, HandoverReason, Heartbeat, MessageType, Position, Term
-
-if TYPE_CHECKING:
-    from .core import Core
+from .peer_restart import PeerRestart
+from .state import GatewayState
 
 #: Commits wait this many seconds for a peer that lags or is silent.
 DEGRADE_AFTER_S = 0.4
@@ -29,9 +27,11 @@ _PLANNED = (HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.P
 class DatabaseState:
     """The core's view of the shared database, and the choice of its commit mode."""
 
-    def __init__(self, core: Core) -> None:
-        self.core = core
-        self.reset(core.start.degraded_since)
+    def __init__(self, state: GatewayState, arbiter: Arbiter, peer_restart: PeerRestart) -> None:
+        self.state = state
+        self.arbiter = arbiter
+        self.peer_restart = peer_restart
+        self.reset(state.start.degraded_since)
 
     def reset(self, degraded_since: float | None = None) -> None:
         """Forget the state of the term that has ended."""
@@ -50,40 +50,40 @@ class DatabaseState:
 
     def deadline(self) -> float:
         """Return the boot-clock time at which commits stop waiting for the peer."""
-        waits = self._may_wait and self._requested_mode is not False and self.core.arbiter.is_role_secure()
-        if waits and self.core.peer_at is not None:
-            silent_at = NEVER if self._is_peer_restarting() else self.core.peer_at + self._silence_timeout_s()
+        waits = self._may_wait and self._requested_mode is not False and self.arbiter.is_role_secure()
+        if waits and self.state.peer_at is not None:
+            silent_at = NEVER if self._is_peer_restarting() else self.state.peer_at + self._silence_timeout_s()
             return min(silent_at, self._consent_until, self._follow_by)
         return NEVER
 
     def _silence_timeout_s(self) -> float:
-        return max(DEGRADE_AFTER_S, 2 * self.core.plan.timing.interval_s + SILENCE_MARGIN_S)
+        return max(DEGRADE_AFTER_S, 2 * self.state.plan.timing.interval_s + SILENCE_MARGIN_S)
 
     def _is_peer_restarting(self) -> bool:
         """Return whether the peer's agent is restarting while its database still confirms commits."""
-        return self.core.restart.is_peer_restarting() and self.caught_up
+        return self.peer_restart.is_under_way() and self.caught_up
 
     def step(self) -> None:
-        core = self.core
-        silent = self._may_wait and core.peer_at is not None and core.now - core.peer_at >= self._silence_timeout_s()
+        state = self.state
+        silent = self._may_wait and state.peer_at is not None and state.now - state.peer_at >= self._silence_timeout_s()
         if silent and not self._is_peer_restarting():
-            self._enter_degraded_mode(core.describe_silence())
-        elif core.now >= self._follow_by:
+            self._enter_degraded_mode(state.describe_silence())
+        elif state.now >= self._follow_by:
             self._follow_by = NEVER
             if self._may_wait:
                 self._enter_degraded_mode(Sentence("its database is not replicating"))
         self.switch_to_async_if_due()
 
-    def on_claim(self, grant: Heartbeat | None) -> None:
+    def on_claim(self, grant: Heartbeat | None, has_newest_data: bool) -> None:
         """Expect the peer to follow at once after a planned handover."""
-        core = self.core
+        state = self.state
         is_planned = grant is not None and grant.motive in _PLANNED and DATABASE_DOWN not in grant.causes
-        if is_planned and core.newest.is_strict() and not core.newest.behind and not core.newest.writes_wait():
-            self._follow_by = core.now + FOLLOW_TIMEOUT_S
+        if is_planned and state.plan.is_lossless and has_newest_data:
+            self._follow_by = state.now + FOLLOW_TIMEOUT_S
 
     def first_commits_wait_until(self) -> float:
         """Return until when a commit may wait for the former active gateway, on the boot clock; 0 if none does."""
-        return self.core.since + MAX_FIRST_WAIT_S if self._follow_by < NEVER else 0.0
+        return self.state.since + MAX_FIRST_WAIT_S if self._follow_by < NEVER else 0.0
 
     def begin_awaiting_follower(self) -> bool:
         """Return whether the first commits of this term must wait from now on. The caller tells the database."""
@@ -91,31 +91,28 @@ class DatabaseState:
         self._may_wait |= begins
         return begins
 
-    def on_follower_report(self, event: FollowerStateReported) -> None:
+    def on_follower_report(self, event: FollowerStateReported, is_stopping_writes: bool) -> None:
         """Choose the commit mode from the peer's replication state."""
-        core = self.core
-        if not core.is_active() or not core.plan.peer:
-            return
+        state = self.state
         self.caught_up = event.caught_up
-        core.newest.on_follower_report(event.caught_up)
-        lost = self._requested_mode is not None and core.now - self._requested_at > REPLY_TIMEOUT_S
+        lost = self._requested_mode is not None and state.now - self._requested_at > REPLY_TIMEOUT_S
         if self._refused or lost:  # wait before retrying, because a full disk would refuse again
             self._requested_mode = None
             self._refused = False
-        if not core.plan.synchronous:
+        if not state.plan.synchronous:
             if self._may_wait or not self._released:  # an earlier agent may have left synchronous commits on
                 self._request_commit_mode(False)
             return
         if event.caught_up:
             self._lost_since = None
             self._consent_until = NEVER
-            if not self.commits_wait_for_peer() and core.is_peer_fresh():
+            if not self.commits_wait_for_peer() and state.is_peer_fresh():
                 self._request_commit_mode(True)
         elif self._follow_by == NEVER:
             if self._lost_since is None:
-                self._lost_since = core.now
+                self._lost_since = state.now
             # A handover accepts no writes, and has its own timeout for the last ones.
-            if self._may_wait and core.now - self._lost_since >= DEGRADE_AFTER_S and not core.takeover.yielding:
+            if self._may_wait and state.now - self._lost_since >= DEGRADE_AFTER_S and not is_stopping_writes:
                 self._enter_degraded_mode(
                     Sentence("its database is too slow")
                     if event.streaming
@@ -128,13 +125,13 @@ class DatabaseState:
 
     def on_promoted(self, term: Term) -> None:
         """Record a promotion. One that comes after the end of its term gives no right to write."""
-        self.writable = self.core.term == term and self.core.is_active()
+        self.writable = self.state.term == term and self.state.is_active()
 
     def on_yield(self) -> None:
         self.writable = False
 
     def on_writes_stopped(self) -> None:
-        if DATABASE_DOWN not in self.core.health.present():  # a database that is down keeps its commit mode
+        if DATABASE_DOWN not in self.state.health.present():  # a database that is down keeps its commit mode
             self.synchronous = self.has_always_waited = False
 
     def on_following(self) -> None:
@@ -144,7 +141,7 @@ class DatabaseState:
         """Tell the peer that this term has confirmed no write without it."""
         if self._follow_by < NEVER:
             self.has_always_waited = True
-            self.core.send(MessageType.BEAT)
+            self.state.send(MessageType.BEAT)
 
     def is_peer_in_step(self) -> bool:
         """Return whether the peer has every write that this gateway has confirmed."""
@@ -164,7 +161,7 @@ class DatabaseState:
 
     def on_test_commit(self, waited: bool) -> None:
         """Count commits as synchronous only while test commits wait for the peer."""
-        core = self.core
+        state = self.state
         if not self._may_wait or self._requested_mode is False:
             return
         if not waited:
@@ -181,49 +178,49 @@ class DatabaseState:
         self.degraded_since = None
         details: tuple[str, ...] = ()
         if since is not None:
-            seconds = f"{core.now - since:.0f}"
+            seconds = f"{state.now - since:.0f}"
             details = (Sentence("writes were confirmed by this gateway only for %(seconds)s s", seconds=seconds),)
-        core.log_event("synchronous", "info", Sentence("Every write is confirmed by both gateways"), details)
-        core.send(MessageType.BEAT)  # until the peer knows, it would let writes wait after a takeover
+        state.log_event("synchronous", "info", Sentence("Every write is confirmed by both gateways"), details)
+        state.send(MessageType.BEAT)  # until the peer knows, it would let writes wait after a takeover
 
     def _enter_degraded_mode(self, why: str) -> None:
         if self._requested_mode is False:
             return
         self._tell_peer_about_degraded_mode(why)
         if self._consent_until == NEVER:
-            self._consent_until = self.core.now + ACKNOWLEDGE_TIMEOUT_S
+            self._consent_until = self.state.now + ACKNOWLEDGE_TIMEOUT_S
         self.switch_to_async_if_due()
 
     def _tell_peer_about_degraded_mode(self, why: str) -> None:
-        core = self.core
+        state = self.state
         self.has_always_waited = False
         self._follow_by = NEVER
         if self.degraded_since is None:
-            self.degraded_since = core.now
-            core.log_event(
+            self.degraded_since = state.now
+            state.log_event(
                 "degraded",
                 "critical",
-                Sentence("Writes are no longer confirmed by %(peer)s: %(why)s", peer=core.plan.peer_name, why=why),
-                (Sentence("term %(term)s", term=core.term), Sentence("new writes are stored on this gateway only")),
+                Sentence("Writes are no longer confirmed by %(peer)s: %(why)s", peer=state.plan.peer_name, why=why),
+                (Sentence("term %(term)s", term=state.term), Sentence("new writes are stored on this gateway only")),
             )
-            core.send(MessageType.BEAT)
+            state.send(MessageType.BEAT)
 
     def switch_to_async_if_due(self) -> None:
         """Switch to asynchronous commits once the peer has been told or is unreachable (hard case ``degraded``)."""
-        core = self.core
-        if self._consent_until == NEVER or not self.core.arbiter.is_role_secure():
+        state = self.state
+        if self._consent_until == NEVER or not self.arbiter.is_role_secure():
             return
-        knows = core.peer is not None and core.peer.position == Position.BEHIND
-        if knows or not core.is_peer_fresh() or core.now >= self._consent_until:
+        knows = state.peer is not None and state.peer.position == Position.BEHIND
+        if knows or not state.is_peer_fresh() or state.now >= self._consent_until:
             self._consent_until = NEVER
             self._request_commit_mode(False)
 
     def _request_commit_mode(self, on: bool) -> None:
         if self._requested_mode is not on:
             self._requested_mode = on
-            self._requested_at = self.core.now
+            self._requested_at = self.state.now
             self._may_wait |= on
-            self.core.emit(SetSynchronous(on))
+            self.state.emit(SetSynchronous(on))
 
     def forget_peer(self) -> None:
         """Stop waiting for a peer that has left the cluster."""

@@ -9,24 +9,23 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from ..i18n.sentence import Sentence
-from . import events, reasons, tables
+from . import events, reasons
 from .active import Active
 from .arbiter import Arbiter
-from .choice import Move
 from .commit_mode import DatabaseState
+from .comparison import Comparison
 from .doubts import Doubts
-from .events import Announce, Effect, Event, Note, ProbeAddresses, Send, Severity
+from .events import Announce, Effect, Event, ProbeAddresses, Send
 from .evidence import PathEvidence, PortEvidence
 from .failback import Failback
-from .failure_detection import PortMonitor, StallTracker
+from .failover_history import FailoverHistory
+from .failure_detection import PortMonitor
 from .faults import FaultRules
 from .graceful_restart import Restart
 from .guest_ports import GuestPorts
-from .health import Health
+from .handback import Handback
 from .model import (
-    JUST_STARTED,
     NEVER,
-    NO_TERM,
     REFUSED,
     CauseKind,
     HandoverReason,
@@ -42,7 +41,12 @@ from .model import (
 )
 from .newest_data import NewestData
 from .passive import Passive
-from .takeover import Takeover, Terms
+from .peer_restart import PeerRestart
+from .stalls import StallTracker
+from .state import GatewayState
+from .takeover import Takeover
+from .term_origin import Move
+from .terms import Terms
 
 #: With at least this many working paths, each heartbeat uses only half of them, alternately.
 #: That saves a third of the agent's processor time, and each heartbeat still takes two independent paths.
@@ -53,59 +57,44 @@ CLONE_TIMEOUT_S = 5.0
 CLAIM_RETRY_INTERVAL_S = 60.0
 
 
-class Core:
-    """The decision state of one cluster member. ``began`` is its start time, in seconds on the boot clock."""
+class Core(GatewayState):
+    """One gateway's state with all the parts that decide on it. It routes each event, and acts on their results."""
 
     def __init__(self, plan: Plan, start: Start, began: float) -> None:
-        self.plan = plan
-        self.start = start
-        self.began = self.now = self.since = self.served_since = self._next_beat = began
-        self.role = Role.PASSIVE
-        self.phase = Phase.LISTENING
-        self.term = NO_TERM
-        self.why: str = JUST_STARTED
-        self.maintenance = start.maintenance
-        self.app_works = False  #: the web app answers, and its database needs no migration
-        self.is_peer_app_down = False  #: of the two web apps, only this active gateway's answers
-        self.health = Health()
-        self.ports: dict[str, PortEvidence] = {}
-        self.renewed_at: float | None = None
-        self.leased_s = 0.0  #: length of the last lease; the settings may have changed since
-        self.contact_since = -NEVER  #: since when the peer has been heard without a long silence
+        super().__init__(plan, start, began)
         self.heartbeat_due = False  #: whether the current call of :meth:`wake` sends a heartbeat
-        #: the settings revisions that have the same ports and addresses as the current settings
-        self.compatible_revisions: set[int] = set()
+        self._next_beat = began
         self._beats = 0
         self._peer_asked_at = self._clone_at = -NEVER
-        self._out: list[Effect] = []
-        self._reset_peer()
 
-        self.data = DatabaseState(self)
-        self.newest = NewestData(self)
+        # These parts observe and advise. Each reads the state, and the earlier parts that it is given.
+        state: GatewayState = self
+        self.terms = Terms(state)
+        self.lan = PortMonitor(state)
+        self.stalls = StallTracker(state)
+        self.peer_restart = PeerRestart(state)
+        self.guest_ports = GuestPorts(state)
+        self.doubts = Doubts(state)
+        self.arbiter = Arbiter(state, self.peer_restart)
+        self.data = DatabaseState(state, self.arbiter, self.peer_restart)
+        self.newest = NewestData(state, self.data)
+        self.history = FailoverHistory(state, self.guest_ports, self.doubts)
+        comparison = Comparison(state, self.guest_ports, self.doubts)
+        self.preference = Failback(state, self.guest_ports, self.data)
+        self.handback = Handback(state, comparison, self.history, self.newest)
+        self.faults = FaultRules(state, comparison, self.history, self.newest, self.doubts)
+
+        # These parts change the role, and call each other through the core.
         self.takeover = Takeover(self)
-        self.lan = PortMonitor(self)
-        self.guest_ports = GuestPorts(self)
-        self.doubts = Doubts(self)
-        self.faults = FaultRules(self)
-        self.stalls = StallTracker(self)
         self.restart = Restart(self)
-        self.preference = Failback(self)
-        self.arbiter = Arbiter(self)
         self.active = Active(self)
-        self.passive = Passive(self, self.began + self.start.hold_s, self.start.adopt)
-        self.terms = Terms(self)
+        self.passive = Passive(self, self.boot_until, self.start.adopt)
+
         self.replan(self.plan, self.began)
         if self.start.claim:
             self.claim(reasons.CREATED, ())
         elif self.start.adopt is not None:
             self.passive.begin_probing(Sentence("its agent was restarted while the virtual IPs were still leased"))
-
-    def _reset_peer(self) -> None:
-        self.peer: Heartbeat | None = None
-        self.peer_at: float | None = None
-        self.peer_lost = self.peer_was_active = False
-        self.peer_synchronous: bool | None = None  #: the commit mode that an active peer last reported, if it did
-        self.paths: dict[str, PathEvidence] = {}
 
     # Called by the agent ---------------------------------------------------------------------------------
 
@@ -145,7 +134,7 @@ class Core:
             case events.HeartbeatReceived():
                 self._on_heartbeat(event)
             case events.AddressSeen():
-                self.lan.on_address_seen(event)
+                self._on_address_seen(event)
             case events.OtherHostSeen():
                 self.lan.on_other_host(event)
             case events.CloneHeard():
@@ -154,14 +143,15 @@ class Core:
                 if port := self.ports.get(event.port):
                     port.record_unsent_probe(now)
             case events.Carrier():
-                self.lan.on_carrier(event)
+                self._on_carrier(event)
             case events.AddressLeaseRenewed():
                 self.active.on_lease_renewed(event)
             case events.HealthReport():
                 self.health.report(event.cause, event.bad, now - event.age_s)
                 self.active.fail_over_for_fault()
             case events.UplinksFound():
-                self.lan.on_uplinks_found(event)
+                self.uplinks = event.ports
+                self._update_carrier_faults()
             case events.TrafficObserved():
                 self.doubts.on_traffic(event)
                 self.guest_ports.on_served(self.doubts.served_ports())
@@ -179,7 +169,7 @@ class Core:
                 self.app_works = event.works
                 self.is_peer_app_down = event.is_peer_down
             case events.FailbackBlocked():
-                self.preference.blocked = event.why
+                self.preference.set_blocked(event.why)
             case events.SettingsExpected():
                 self.stalls.expect_settings()
             case events.RestartRequested():
@@ -193,7 +183,7 @@ class Core:
             case events.DatabaseWritesStopped():
                 self.takeover.on_database_writes_stopped(event)
             case events.FollowerStateReported():
-                self.data.on_follower_report(event)
+                self._on_follower_report(event)
             case events.DataCompared():
                 self.newest.on_data_compared(event)
             case events.CopyCompleted():
@@ -205,7 +195,7 @@ class Core:
             case events.ServicesReady():
                 self.takeover.on_services_ready(event)
             case events.ArbiterAnswered():
-                self.arbiter.on_reply(event)
+                self._on_arbiter_reply(event)
             case events.TermsReserved():
                 self.terms.on_terms_reserved_on_disk(event)
         return self._drain()
@@ -217,19 +207,22 @@ class Core:
         self.now = max(self.now, now)
         self.heartbeat_due = now >= self._next_beat
         if self.arbiter.use:
-            self.arbiter.step()
+            if timeout := self.arbiter.find_timeout():
+                self._on_arbiter_reply(timeout)
+            if dismissal := self.arbiter.step():
+                self.active.on_dismissed(dismissal)
         if self.heartbeat_due:
             self._next_beat = max(self._next_beat + self.plan.timing.interval_s, now)
             self.lan.step()
-            self.guest_ports.step()
-            self.doubts.update()
             self.faults.step()
+            self._update_suspected_faults()
+            self.history.step()
             if self.role is Role.PASSIVE and REFUSED in self.health.causes and now >= self.passive.yield_until:
                 self.health.forget((REFUSED.kind,))  # the rejected addresses may be tried again
             self.active.fail_over_for_fault()
-            self.preference.step()
+            self.active.fail_back_if_due()
             if self.role is Role.ACTIVE:
-                self.newest.step()
+                self.active.settle_newest_data()
                 self.active.renew_before_heartbeat()
             self._beats += 1
             self.emit(Send(MessageType.BEAT, self._select_heartbeat_paths()))
@@ -301,10 +294,6 @@ class Core:
         self.newest.on_stall()
         return self._drain()
 
-    def is_lease_expired(self, at: float) -> bool:
-        """Return whether the address lease has expired by the given time, in seconds on the boot clock."""
-        return self.renewed_at is not None and at - self.renewed_at > self.leased_s
-
     def beat(
         self,
         kind: MessageType,
@@ -334,7 +323,7 @@ class Core:
             ports=tuple(
                 [self._build_port_report(port, port_info.get(name), holds) for name, port in self.ports.items()]
             ),
-            failed_takeover=self.active.is_returning() if kind is MessageType.GRANT else self.faults.failed_takeover,
+            failed_takeover=self.active.is_returning() if kind is MessageType.GRANT else self.history.failed_takeover,
         )
 
     def _build_port_report(self, port: PortEvidence, info: PortInfo | None, holds: bool) -> PortReport:
@@ -417,6 +406,50 @@ class Core:
         if timing.is_quick and self.peer_at is not None and self.now - self.peer_at > timing.suspect_s:
             for path in self.paths.values():
                 path.excused_s += self.now - self.peer_at - timing.interval_s
+
+    def _on_address_seen(self, event: events.AddressSeen) -> None:
+        """Handle an answer for a virtual IP. While the peer's MAC is unknown, any answer counts as the peer's."""
+        port = self.ports.get(event.port)
+        if port is None:
+            return
+        if event.mac == (self.peer_mac(event.port) or event.mac) and self.plan.peer:
+            self.stalls.on_sign_of_life()
+            port.answered(self.now)
+            if self.role is Role.ACTIVE and self.active.handover is None and not self.passive.adopting:
+                self.active.on_duplicate_address(port)
+        else:
+            self.lan.on_address_conflict(port, event)
+
+    def _on_carrier(self, event: events.Carrier) -> None:
+        self.lan.on_carrier(event)
+        self._update_carrier_faults()
+        if not event.up and any(path.direct and path.port == event.port for path in self.plan.paths):
+            self.arbiter.on_carrier_lost()
+            self.passive.on_direct_cable_down(event.port)
+
+    def _update_carrier_faults(self) -> None:
+        """Record lost carriers as health faults, and act on a change at once."""
+        before = frozenset(self.health.causes)
+        for cause, is_present in self.lan.check_carriers().items():
+            self.health.report(cause, is_present, self.now)
+        if self.health.causes != before:
+            self.send(MessageType.BEAT)
+            self.active.fail_over_for_fault()
+
+    def _update_suspected_faults(self) -> None:
+        """Record suspected faults as health faults, so that the peer and the status pages learn of them."""
+        for cause, is_present in self.doubts.update(is_handing_over=self.active.handover is not None).items():
+            self.health.report(cause, is_present, self.now)
+
+    def _on_follower_report(self, event: events.FollowerStateReported) -> None:
+        if self.is_active() and self.plan.peer:
+            self.newest.on_follower_report(event.caught_up)
+            self.data.on_follower_report(event, is_stopping_writes=self.takeover.yielding)
+
+    def _on_arbiter_reply(self, event: events.ArbiterAnswered) -> None:
+        was_awaited = self.arbiter.on_reply(event)
+        if was_awaited and self.role is Role.PASSIVE:
+            self.passive.on_arbiter_reply()
 
     def _on_clone_heard(self, event: events.CloneHeard) -> None:
         if not self.is_clone_alive():
@@ -504,14 +537,14 @@ class Core:
         if term != self.start.adopt:
             self.preference.on_term_started(grant.motive if grant else None)
         self.health.forget((CauseKind.UNSEEN, CauseKind.UNREACHABLE))
-        self.doubts = Doubts(self)
-        self.faults.on_term_started(grant, resumed=term == self.start.adopt)
+        self.doubts.reset()
+        self.origin = self.history.on_term_started(grant, resumed=term == self.start.adopt)
         self.newest.on_claim(grant)
-        self.data.on_claim(grant)
-        self.active.out_of_hold = out_of_hold
+        self.data.on_claim(grant, has_newest_data=not (self.newest.behind or self.newest.writes_wait()))
+        self.active.on_claim(out_of_hold)
         # After a wait for the peer's lease, the peer's services have stopped: none outlives its agent that long.
         released = released or out_of_hold or not self.plan.peer
-        self.takeover.take_over(released, after_fault=self.faults.began_by is Move.FACT)
+        self.takeover.take_over(released, after_fault=self.origin.move is Move.FACT)
         self.send(MessageType.BEAT)
         self.log_event(
             "active",
@@ -546,7 +579,7 @@ class Core:
         self._reset_peer()
         self.data.forget_peer()
         self.newest.forget_peer()
-        self.restart.forget_peer()
+        self.peer_restart.forget_peer()
         for port in self.ports.values():
             port.forget_peer()
         self.arbiter.forget_peer()
@@ -577,65 +610,9 @@ class Core:
                 return ()
         return tuple(self.paths)[self._beats % 2 :: 2]
 
-    def is_active(self) -> bool:
-        return self.role is Role.ACTIVE
-
-    def has_served_guests(self) -> bool:
-        return any(
-            port.stranger_at is not None and port.stranger_at >= self.served_since for port in self.ports.values()
-        )
-
-    def is_peer_fresh(self) -> bool:
-        """Return whether the peer was heard so recently, on any path, that its agent counts as present."""
-        return self.peer_at is not None and self.now - self.peer_at < self.plan.timing.absent_s
-
-    def is_peer_shown_as_reachable(self) -> bool:
-        """Return whether the peer is shown as reachable, although a heartbeat may be late."""
-        recent = self.peer_at is not None and self.now - self.peer_at <= self.plan.timing.path_down_s
-        return recent and not self.peer_lost
-
-    def peer_mac(self, name: str) -> bytes:
-        """Return the peer's MAC on a port: from its signed heartbeats, else the last stored MAC, else b""."""
-        index = self.plan.ports.index(name)
-        if index < len(reports := self.peer_ports()):
-            return reports[index].mac
-        # Prefer the MAC from heartbeats, because the stored MAC may be outdated.
-        return self.ports[name].signed_mac or (self.plan.peer_macs[index] if index < len(self.plan.peer_macs) else b"")
-
-    def peer_ports(self) -> tuple[PortReport, ...]:
-        """Return the peer's last port reports; empty if it has other ports or addresses."""
-        return self.peer.ports if self.peer and self.peer.revision in self.compatible_revisions else ()
-
     def probe_addresses(self) -> None:
         for port in self.ports.values():
             if port.carrier:
                 port.unanswered += 1
         self.stalls.on_probe_sent()
         self.emit(ProbeAddresses())
-
-    def required_probes(self) -> int:
-        """Return how many consecutive unanswered probes count as silence."""
-        to_guests = [path for path in self.paths.values() if path.path.port in self.plan.ports]
-        lost = max((path.loss_percent(self.plan.timing.interval_s) for path in to_guests), default=0.0) / 100
-        return tables.required_probe_count(lost, self.plan.timing.round_probes)
-
-    def describe_silence(self) -> str:
-        if self.peer_at is None:
-            return Sentence("no heartbeat had ever arrived")
-        return Sentence("no heartbeat on any link for %(ms)s ms", ms=f"{(self.now - self.peer_at) * 1000:.0f}")
-
-    def send(self, kind: MessageType) -> None:
-        self.emit(Send(kind))
-
-    def log_event(
-        self, kind: str, severity: Severity, text: str, evidence: tuple[str, ...] = (), reason: str = ""
-    ) -> None:
-        self.emit(Note(kind, severity, text, evidence, reason))
-
-    def emit(self, effect: Effect) -> None:
-        self._out.append(effect)
-
-    def _drain(self) -> list[Effect]:
-        out = self._out
-        self._out = []
-        return out

@@ -7,14 +7,12 @@ failover suspends failback until the role moves again or the setting changes.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from ..i18n.sentence import Sentence
 from . import tables
+from .commit_mode import DatabaseState
+from .guest_ports import GuestPorts
 from .model import NEVER, WEB_APP_DOWN, Cause, CauseKind, HandoverReason, Role
-
-if TYPE_CHECKING:
-    from .core import Core
+from .state import GatewayState
 
 #: A failback has succeeded if the preferred gateway keeps the role this many seconds.
 STABLE_PERIOD_S = 24 * 3600.0
@@ -28,11 +26,13 @@ IN_MAINTENANCE = Sentence("a gateway is in maintenance")
 class Failback:
     """The timer that hands the role back to a preferred peer."""
 
-    def __init__(self, core: Core) -> None:
-        self.core = core
+    def __init__(self, state: GatewayState, guest_ports: GuestPorts, data: DatabaseState) -> None:
+        self.state = state
+        self.guest_ports = guest_ports
+        self.data = data
         #: why failovers are blocked; "" if they are not
         self.blocked = ""
-        self.reset(core.start.asked)
+        self.reset(state.start.asked)
 
     def reset(self, asked: bool = False) -> None:
         """Begin afresh, as after a change of the preferred gateway or of its delay."""
@@ -45,65 +45,71 @@ class Failback:
 
     def is_active_although_peer_is_preferred(self) -> bool:
         """Return whether this gateway is active although the peer is preferred."""
-        plan = self.core.plan
-        return bool(plan.peer) and plan.preferred == plan.peer and self.core.role is Role.ACTIVE
+        plan = self.state.plan
+        return bool(plan.peer) and plan.preferred == plan.peer and self.state.role is Role.ACTIVE
 
     def delay_s(self) -> float:
         """Return how long the peer must be healthy before a failback, in seconds."""
-        delay_s = self.core.plan.preferred_delay_s
+        delay_s = self.state.plan.preferred_delay_s
         return max(delay_s, min(delay_s * 2.0**self.failed, MAX_DELAY_S))
 
     def left_s(self) -> float | None:
         """Return how long until the role is handed back, in seconds; None if the timer is not running."""
         if not self.is_active_although_peer_is_preferred() or self._healthy_since is None:
             return None
-        return max(0.0, self._healthy_since + self.delay_s() - self.core.now)
+        return max(0.0, self._healthy_since + self.delay_s() - self.state.now)
 
     def blocking_reason(self) -> str:
         """Return why the failback timer is not running, or "" if it is running."""
-        core = self.core
-        peer = self.core.peer
+        state = self.state
+        peer = self.state.peer
         if self.asked:
             return REQUESTED
         if self.blocked:
             return self.blocked
-        if core.maintenance or (peer is not None and peer.maintenance):
+        if state.maintenance or (peer is not None and peer.maintenance):
             return IN_MAINTENANCE
-        if peer is None or core.peer_lost or not core.is_peer_fresh():
-            return Sentence("no heartbeats arrive from %(peer)s", peer=core.plan.peer_name)
-        if peer.role is not Role.PASSIVE or peer.listening or core.renewed_at is None:
+        if peer is None or state.peer_lost or not state.is_peer_fresh():
+            return Sentence("no heartbeats arrive from %(peer)s", peer=state.plan.peer_name)
+        if peer.role is not Role.PASSIVE or peer.listening or state.renewed_at is None:
             return Sentence("the roles are still changing")
         if peer.failed_takeover:
-            return Sentence("the last failover to %(peer)s did not work", peer=core.plan.peer_name)
-        common = core.guest_ports.list_common_faults()
+            return Sentence("the last failover to %(peer)s did not work", peer=state.plan.peer_name)
+        common = self.guest_ports.list_common_faults()
         unreached = {
-            Cause(CauseKind.UNSEEN, core.plan.ports.index(port))
-            for port in core.lan.ports_without_peer() - {core.plan.port_name(cause.port) for cause in common}
+            Cause(CauseKind.UNSEEN, state.plan.ports.index(port))
+            for port in state.ports_without_peer() - {state.plan.port_name(cause.port) for cause in common}
         }
-        if causes := peer.causes - common or ({WEB_APP_DOWN} if core.is_peer_app_down else unreached):
+        if causes := peer.causes - common or ({WEB_APP_DOWN} if state.is_peer_app_down else unreached):
             return Sentence(
                 "%(peer)s is not healthy: %(causes)s",
-                peer=core.plan.peer_name,
-                causes=tables.describe_health_faults(causes, core.plan),
+                peer=state.plan.peer_name,
+                causes=tables.describe_health_faults(causes, state.plan),
             )
-        if core.plan.data and not (core.data.commits_wait_for_peer() if core.plan.synchronous else core.data.caught_up):
-            return Sentence("%(peer)s has not received all writes yet", peer=core.plan.peer_name)
+        if state.plan.data and not (
+            self.data.commits_wait_for_peer() if state.plan.synchronous else self.data.caught_up
+        ):
+            return Sentence("%(peer)s has not received all writes yet", peer=state.plan.peer_name)
         return ""
 
-    def step(self) -> None:
-        """Advance the failback timer with each heartbeat, and hand the role back when the delay has passed."""
-        core = self.core
+    def step(self, is_handing_over: bool) -> bool:
+        """Advance the failback timer with each heartbeat, and return whether to offer the role to the peer now."""
+        state = self.state
         if not self.is_active_although_peer_is_preferred() or self.blocking_reason():
             self._healthy_since = None
         elif self._healthy_since is None:
-            self._healthy_since = core.now
-        elif self.left_s() == 0 and core.active.handover is None:
+            self._healthy_since = state.now
+        elif self.left_s() == 0 and not is_handing_over:
             self._healthy_since = None
-            core.active.begin_handover(HandoverReason.PREFERRED)
+            return True
+        return False
+
+    def set_blocked(self, why: str) -> None:
+        self.blocked = why
 
     def on_failback_granted(self) -> None:
         """Record the time of a failback."""
-        self._returned_at = self.core.now
+        self._returned_at = self.state.now
 
     def on_failback_refused(self) -> None:
         """Count a failback that the peer refused."""
@@ -116,7 +122,7 @@ class Failback:
         """
         self.asked = motive is HandoverReason.REQUEST
         self._healthy_since = None
-        lasted_s = self.core.now - self._returned_at
+        lasted_s = self.state.now - self._returned_at
         self._returned_at = -NEVER
         if lasted_s > STABLE_PERIOD_S:
             self.failed = 0

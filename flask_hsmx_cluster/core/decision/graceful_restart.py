@@ -12,27 +12,20 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from .events import ExtendAddressLease, HandoverEnded, KeepData, RestartRequested, Send, WriteLeaseExtended
-from .model import MAX_RESTART_S, NEVER, HandoverReason, Heartbeat, MessageType, Phase, Role, grace_s
+from .model import NEVER, HandoverReason, Heartbeat, MessageType, Phase, Role
+from .peer_restart import OFFER_MARGIN_S
 
 if TYPE_CHECKING:
     from .core import Core
 
 #: Timeout for extending the write lease, in seconds. After it, the database refuses writes until the new agent runs.
 EXTEND_TIMEOUT_S = 0.3
-#: The longest time between a restart offer and its shutdown notice, in seconds.
-#: A peer that misses the notice waits this much longer.
-OFFER_MARGIN_S = 2.0
 #: The error message for a restart that is refused because nobody has confirmed this gateway's role.
 UNPROVEN = Sentence("The arbiter has not recently confirmed that this gateway may serve")
 #: The shutdown notice is sent this many times over every path.
 SHUTDOWN_NOTICES = 3
 #: A new agent has started its workers and renewed its proofs this many seconds after its start-up delay.
 SETTLE_S = 30.0
-
-
-def reported_lease_s(beat: Heartbeat) -> float:
-    """Return the remaining lease that the peer reports, capped at the longest possible lease, in seconds."""
-    return min(beat.lease_left_ms / 1000, MAX_RESTART_S + OFFER_MARGIN_S)
 
 
 class Restart:
@@ -42,10 +35,6 @@ class Restart:
         self.core = core
         #: the shutdown notice is sent; this process does nothing more
         self.over = False
-        #: until when the peer's agent may be away, in seconds on the boot clock
-        self.peer_until = -NEVER
-        self._peer_announced_at = -NEVER
-        self._peer_left = False
         self._settled_at = -NEVER
         self.reset()
 
@@ -59,7 +48,7 @@ class Restart:
 
     def is_recent(self) -> bool:
         """Return whether either agent is being restarted on purpose, or may still be catching up after that."""
-        return self.over or self.is_peer_restarting() or self.core.now < self._settled_at
+        return self.over or self.core.peer_restart.is_under_way() or self.core.now < self._settled_at
 
     # This gateway ---------------------------------------------------------------------------------------
 
@@ -153,26 +142,15 @@ class Restart:
     def on_heartbeat(self, beat: Heartbeat) -> bool:
         """Track the peer's restart from its message. Return True if the message is the peer's shutdown notice."""
         core = self.core
-        if self.is_peer_restarting() or (beat.listening and self.is_recent()):
+        if core.peer_restart.is_under_way() or (beat.listening and self.is_recent()):
             self._settled_at = core.now + SETTLE_S
             for path in core.paths.values():
                 path.beats.clear()  # the pause is no packet loss
+        core.peer_restart.on_heartbeat(beat)
         restarts = beat.motive is HandoverReason.RESTART
-        if restarts and beat.kind in (MessageType.OFFER, MessageType.BYE):
-            self.peer_until = core.now + reported_lease_s(beat)
-            self._peer_announced_at = core.now
-            self._peer_left = beat.kind is MessageType.BYE
-        elif (
-            beat.kind is MessageType.BEAT
-            and not (restarts or beat.listening)
-            # An early heartbeat may predate the restart, but one with a lease after the notice is from the new agent.
-            and (core.now - self._peer_announced_at > OFFER_MARGIN_S or (self._peer_left and beat.lease_left_ms > 0))
-        ):
-            self.peer_until = -NEVER  # the restart was aborted, or is over
         if not (restarts and beat.kind is MessageType.BYE and (beat.role, core.role) == (Role.ACTIVE, Role.PASSIVE)):
             return False
-        # Shorten the wait, because the restart offer announced a longer absence.
-        core.passive.peer_lease_until = self.peer_until
+        core.passive.on_peer_left_for_restart()
         if core.phase in (Phase.FOLLOWING, Phase.SUSPECTING):
             core.log_event(
                 "peer_restarts",
@@ -180,24 +158,13 @@ class Restart:
                 Sentence("%(peer)s's agent is restarting", peer=core.plan.peer_name),
                 (
                     Sentence(
-                        "it keeps the virtual IPs for up to %(seconds)s s", seconds=f"{self.peer_until - core.now:.0f}"
+                        "it keeps the virtual IPs for up to %(seconds)s s",
+                        seconds=f"{core.peer_restart.until - core.now:.0f}",
                     ),
                 ),
             )
             core.passive.begin_waiting_for_peer_lease()
         return True
-
-    def is_peer_restarting(self) -> bool:
-        """Return whether the peer's agent is being restarted, and has time left."""
-        return self.core.now < self.peer_until
-
-    def peer_lease_expiry_margin_s(self) -> float:
-        """Return how many seconds the peer's addresses can outlast their lease. A restart increases this margin."""
-        extended_s = self.peer_until - self._peer_announced_at if self.peer_until > -NEVER else 0.0
-        return grace_s(max(self.core.plan.timing.lease_s, extended_s))
-
-    def forget_peer(self) -> None:
-        self.peer_until = -NEVER
 
     def has_peer_died(self) -> bool:
         """Return whether a restarting peer's machine has died: all direct cables are down and its address is silent.
@@ -208,4 +175,4 @@ class Restart:
         core = self.core
         read = [port for port in core.ports.values() if port.is_silence_evidence(not core.peer_was_active)]
         silent = bool(read) and all(port.unanswered >= core.required_probes() for port in read)
-        return self.is_peer_restarting() and core.lan.direct_cables_down_since() is not None and silent
+        return core.peer_restart.is_under_way() and core.lan.direct_cables_down_since() is not None and silent

@@ -10,7 +10,6 @@ from . import reasons, tables
 from .active import HANDOVER_TIMEOUT_S
 from .events import HandoverEnded, Send, TakeOverRequested
 from .evidence import Reading
-from .graceful_restart import reported_lease_s
 from .model import (
     DATABASE_DOWN,
     JUST_STARTED,
@@ -25,6 +24,7 @@ from .model import (
     Role,
     Term,
 )
+from .peer_restart import reported_lease_s
 from .tables import TieBreakInfo, Verdict
 
 if TYPE_CHECKING:
@@ -99,7 +99,7 @@ class Passive:
 
     def __init__(self, core: Core, listen_until: float, adopting: Term | None) -> None:
         self.core = core
-        self.listen_until = self.boot_until = listen_until
+        self.listen_until = listen_until
         self.adopting = adopting
         self.probing: ProbeRound | None = None
         self.hold: LeaseWait | None = None
@@ -269,7 +269,7 @@ class Passive:
         core = self.core
         return (
             core.lan.direct_cables_down_since() is not None
-            and not core.restart.is_peer_restarting()
+            and not core.peer_restart.is_under_way()
             and any(port.carrier and port.unanswered <= 1 for port in core.ports.values())
         )
 
@@ -404,7 +404,7 @@ class Passive:
         silent_for = core.now - max(core.peer_at or core.began, core.began)
         no_sign = (
             silent_for > GATE_LEASES * timing.lease_s
-            and core.now > core.restart.peer_until + core.restart.peer_lease_expiry_margin_s()
+            and core.now > core.peer_restart.until + core.peer_restart.lease_expiry_margin_s()
             and any(port.carrier for port in core.ports.values())
             and (Reading.SILENT in readings.values() or not core.newest.is_standby_starting_alone())
         )
@@ -529,7 +529,7 @@ class Passive:
         core = self.core
         core.phase = Phase.HOLDING
         self.probing = None
-        self.hold = LeaseWait(core.now, max(self.peer_lease_until, core.restart.peer_until, core.now), core.now)
+        self.hold = LeaseWait(core.now, max(self.peer_lease_until, core.peer_restart.until, core.now), core.now)
 
     def _continue_waiting_for_peer_lease(self, hold: LeaseWait) -> None:
         core = self.core
@@ -545,8 +545,8 @@ class Passive:
         readable = [port for port in core.ports.values() if port.carrier]
         may_claim = bool(readable) and not core.is_clone_alive()
         # The peer's shutdown notice announced its absence until then.
-        trusted_until = max(hold.since, core.restart.peer_until)
-        grace_s = core.restart.peer_lease_expiry_margin_s()
+        trusted_until = max(hold.since, core.peer_restart.until)
+        grace_s = core.peer_restart.lease_expiry_margin_s()
         alone = (
             core.now - trusted_until > max(ARP_ALONE_LEASES * timing.lease_s, grace_s)
             and self._are_arp_replies_suspect()
@@ -571,7 +571,7 @@ class Passive:
         expired = core.now >= (hold.expiry if answered else hold.expiry + grace_s)
         if expired and silent and may_claim and core.arbiter.may_serve():
             since = max((port.answered_at or 0.0) for port in readable)
-            restarted = core.restart.peer_until > hold.since
+            restarted = core.peer_restart.until > hold.since
             why = (
                 Sentence("%(peer)s's agent did not come back from its restart", peer=core.plan.peer_name)
                 if restarted
@@ -610,7 +610,7 @@ class Passive:
         """Claim on an operator's request, although the peer may still be serving or may have newer data."""
         core = self.core
         if core.newest.writes_wait():
-            core.newest.end_wait_on_request(event.by)
+            core.active.accept_writes_on_request(event.by)
             core.emit(HandoverEnded(True, "", 0.0))
         elif core.role is Role.PASSIVE and core.phase in (Phase.HOLDING, Phase.WAITING) and not core.is_clone_alive():
             silent_s = core.now - max(core.peer_at or core.began, core.began)
@@ -634,7 +634,7 @@ class Passive:
                 ),
             )
             if core.newest.writes_wait():
-                core.newest.end_wait_on_request(event.by)
+                core.active.accept_writes_on_request(event.by)
             core.emit(HandoverEnded(True, "", 0.0))
         elif core.is_clone_alive():
             core.emit(
@@ -654,7 +654,7 @@ class Passive:
 
     def _lease_wait_probe_interval_s(self, hold: LeaseWait) -> float:
         late_s = self.core.now - hold.expiry
-        if not 0 <= late_s < self.core.restart.peer_lease_expiry_margin_s():
+        if not 0 <= late_s < self.core.peer_restart.lease_expiry_margin_s():
             return HOLD_PROBE_INTERVAL_S
         return EXPIRY_PROBE_INTERVAL_S if late_s < OVERDUE_S else OVERDUE_PROBE_INTERVAL_S
 
@@ -703,6 +703,10 @@ class Passive:
             or (before.role, before.listening) != (peer.role, peer.listening)
         ):
             self.peer_passive_since = core.now
+
+    def on_peer_left_for_restart(self) -> None:
+        """Expect the peer's lease to end as its shutdown notice says. Its restart offer announced a longer one."""
+        self.peer_lease_until = self.core.peer_restart.until
 
     def forget_peer(self) -> None:
         """Drop the state caused by a former peer. Resuming the term after an agent restart continues."""

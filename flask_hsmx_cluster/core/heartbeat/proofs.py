@@ -80,7 +80,7 @@ def _check_heartbeats_on_guest_networks(core: Core, now: float) -> Iterator[Proo
     """
     max_age_s = core.plan.timing.path_down_s + GUEST_LINK_GRACE_S
     for port in core.plan.ports:
-        if port in core.lan.uplinks:  # a provider may isolate its ports, and the uplink has its own test
+        if port in core.uplinks:  # a provider may isolate its ports, and the uplink has its own test
             continue
         heard = [path.heard_at for path in core.paths.values() if path.path.port == port and path.heard_at is not None]
         if heard and core.ports[port].carrier and now - max(heard) > max_age_s:

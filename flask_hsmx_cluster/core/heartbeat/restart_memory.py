@@ -47,7 +47,7 @@ class RestartMemory:
             for name, path in core.paths.items()
             if path.heard_at is not None and not path.path.direct
         }
-        lost_ports = {name: core.ports[name].both_ways_at for name in core.lan.ports_without_peer() if core.is_active()}
+        lost_ports = {name: core.ports[name].both_ways_at for name in core.ports_without_peer() if core.is_active()}
         restart_until = core.now + core.restart.within_s if core.restart.over else 0.0
         record = _Record(self._boot_id, core.plan.peer, silent_since, lost_ports, restart_until)
         if record != self._saved:

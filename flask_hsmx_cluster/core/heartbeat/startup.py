@@ -18,7 +18,7 @@ from pathlib import Path
 
 from ...errors import ClusterError
 from ..decision.model import MAX_TERM, Start, Term
-from ..decision.takeover import TERM_BLOCK
+from ..decision.terms import TERM_BLOCK
 from ..health.data_freshness import DataFreshness
 from ..i18n.sentence import Sentence
 from ..linux import file_io

@@ -110,7 +110,7 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
             Sentence("Failover is disabled: the term counter is exhausted."),
             Sentence("Leave the cluster on both gateways, then create it again."),
         )
-    peer_restarting = core.restart.is_peer_restarting() and core.phase is not Phase.WAITING
+    peer_restarting = core.peer_restart.is_under_way() and core.phase is not Phase.WAITING
     if peer_restarting:
         yield Alarm(
             "restart",
@@ -207,7 +207,7 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
 
 
 def _list_failed_takeover_alarms(core: Core) -> Iterator[Alarm]:
-    if core.plan.peer and core.faults.failed_takeover:
+    if core.plan.peer and core.history.failed_takeover:
         text = Sentence("Guests got no answer after the last failover to this gateway, so the role went back.")
     elif core.peer is not None and core.peer.failed_takeover and core.peer.kind is not MessageType.GRANT:
         text = Sentence(
@@ -394,7 +394,7 @@ def _describe_obstacle(core: Core) -> str:
         return Sentence("%(peer)s is unreachable. Check its power and its cables.", peer=peer)
     if DATABASE_DOWN in core.peer.causes:
         return Sentence("The database of %(peer)s does not answer. Start PostgreSQL there.", peer=peer)
-    if not core.newest.has_data_link():
+    if not core.has_data_link():
         return Sentence("No link can carry the data of %(peer)s. Check the sync cable.", peer=peer)
     return Sentence("%(peer)s has not sent its data yet. If this lasts, check its alarms.", peer=peer)
 
@@ -489,11 +489,11 @@ def snapshot(
         "guest_path": {
             "ports": sorted(core.guest_ports.all()),
             "ever_served": sorted(core.guest_ports.ever_served()),
-            "uplinks": sorted(core.lan.uplinks),
+            "uplinks": sorted(core.uplinks),
             "served_s": core.doubts.get_served_ages() if core.role is Role.ACTIVE else None,
         },
         "unanswered_s": core.doubts.get_unanswered_ages(),
-        "unanswered_by_peer": sorted(core.faults.unanswered_by_peer),
+        "unanswered_by_peer": sorted(core.doubts.unanswered_by_peer),
         "unreached_by_peer": [
             port
             for port, report in zip(core.ports, core.peer_ports(), strict=False)
@@ -655,10 +655,10 @@ def _describe_phase(core: Core) -> str:
             "This gateway receives no heartbeats. It stays passive because the arbiter, which is "
             "required, does not answer."
         )
-    if core.phase is Phase.HOLDING and core.restart.is_peer_restarting():
+    if core.phase is Phase.HOLDING and core.peer_restart.is_under_way():
         return Sentence(
             "This gateway waits up to %(seconds)s s for %(peer)s, whose agent is restarting.",
-            seconds=f"{core.restart.peer_until - core.now:.0f}",
+            seconds=f"{core.peer_restart.until - core.now:.0f}",
             peer=peer,
         )
     return PHASE_TEXTS[core.phase]

@@ -129,7 +129,7 @@ def decide_failback(asked: bool, upkeep: str, standing: str, failed: bool, well_
         core.now = now
         core.peer = heartbeat
         core.peer_at = now - (1.0 if standing == "silent" else 0.0)
-        core.preference.step()
+        core.active.fail_back_if_due()
     return "**offers** the role" if MessageType.OFFER in list_sent_messages(core._drain()) else "keeps the role"
 
 

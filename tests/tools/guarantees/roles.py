@@ -202,7 +202,7 @@ def decide_health_failover(taken: bool, heard: str, fact: bool, damping: bool, h
     core.peer_at = core.now - (1.0 if heard == "nobody" else 0.0)
     core.health.causes = set(mine)
     if not damping:
-        core.faults.check_damping.record_failover(core.now)
+        core.history.check_damping.record_failover(core.now)
     core._drain()
     core.active.fail_over_for_fault()
     return "**offers** the role" if MessageType.OFFER in list_sent_messages(core._drain()) else "keeps the role"

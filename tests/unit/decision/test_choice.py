@@ -8,10 +8,11 @@ from dataclasses import replace
 import pytest
 
 from flask_hsmx_cluster.core.decision import events, model
-from flask_hsmx_cluster.core.decision.choice import RETRIAL_S, Move, Stay
+from flask_hsmx_cluster.core.decision.choice import RETRIAL_S, Stay
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.doubts import Doubt
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Path, PortReport, Role, Traffic
+from flask_hsmx_cluster.core.decision.term_origin import Move
 from tests.tools.guarantees.cores import MAC, NOW, make_heartbeat, make_plan
 
 FAULTS = {
@@ -45,14 +46,14 @@ def begin_term(has: Situation) -> Core:
     grant = make_heartbeat(Role.PASSIVE, motive=motive, causes=granted_for, failed_takeover=has("returned"))
     core.peer_was_active = bool(granted_for) or has("requested")
     core.health.causes = set(list_faults(has, "old_"))
-    core.faults.on_term_started(grant, resumed=False)
+    core.origin = core.history.on_term_started(grant, resumed=False)
     core.now += 1 if has("new") else 30 if has("settled") else RETRIAL_S if has("an_hour") else 16
     for doubt in (Doubt.DARK, Doubt.OUTAGE):
         core.doubts.current = {FAULTS["unanswered0"]: doubt}
         for _ in range(2 * has(f"two_{doubt.name}_trials")):
-            core.faults.on_role_granted(Move.TRIAL, HandoverReason.HEALTH)
-            core.faults.trial_damping.release()
-    for word, damping in (("trial_pause", core.faults.trial_damping), ("check_pause", core.faults.check_damping)):
+            core.history.on_role_granted(Move.TRIAL, HandoverReason.HEALTH)
+            core.history.trial_damping.release()
+    for word, damping in (("trial_pause", core.history.trial_damping), ("check_pause", core.history.check_damping)):
         if has(word):
             damping.record_failover(core.now)
     return core
@@ -86,7 +87,7 @@ def create_gateway(has: Situation) -> Core:
         failed_takeover=has("peer_failed_takeover"),
     )
     if has("lasting"):
-        core.guest_ports.step()
+        core.faults.step()
         core.now += 5
     return core
 

@@ -104,7 +104,7 @@ def test_wait_for_the_peers_lease_is_capped() -> None:
         beat = Heartbeat(kind, Role.ACTIVE, Term(1, "b" * 32), motive, lease_left_ms=2**32 - 1)
         core.handle(events.HeartbeatReceived("sync", beat), NOW)
         assert core.passive.peer_lease_until <= NOW + 62
-        assert core.restart.peer_until <= NOW + 62
+        assert core.peer_restart.until <= NOW + 62
 
 
 @pytest.mark.parametrize(("carrier", "role"), [(True, Role.ACTIVE), (False, Role.PASSIVE)])

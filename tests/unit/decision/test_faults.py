@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from flask_hsmx_cluster.core.decision import events
-from flask_hsmx_cluster.core.decision.choice import Move
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import (
     DISK_FULL,
@@ -24,6 +23,7 @@ from flask_hsmx_cluster.core.decision.model import (
     Start,
     Traffic,
 )
+from flask_hsmx_cluster.core.decision.term_origin import Move
 from tests.tools.guarantees.cores import DATABASE, MAC, NOW, make_plan
 
 LAN0, LAN1 = (Cause(CauseKind.NO_CARRIER, index) for index in range(2))
@@ -47,7 +47,7 @@ def create_gateway(after_failover: bool = False, data: bool = False) -> Core:
 
 def observe(core: Core, *networks: Traffic, dialling: bool = False) -> Move | None:
     core.handle(events.TrafficObserved(networks, dialling), core.now)
-    core.doubts.update()
+    core._update_suspected_faults()
     return core.faults.choose_move()
 
 
@@ -156,7 +156,9 @@ def test_unused_port_without_a_cable_does_not_undo_a_trial_but_a_new_fact_does()
     core = create_gateway()
     core.health.causes = {LAN1}
     unanswered = frozenset({Cause(CauseKind.UNREACHABLE)})
-    core.faults.on_term_started(replace(PASSIVE, motive=HandoverReason.HEALTH, causes=unanswered), resumed=False)
+    core.origin = core.history.on_term_started(
+        replace(PASSIVE, motive=HandoverReason.HEALTH, causes=unanswered), resumed=False
+    )
     assert observe(core, Traffic("lan0", served=True)) is None
     core.health.causes.add(UPLINK_DOWN)
     assert observe(core) is Move.FACT
@@ -165,7 +167,7 @@ def test_unused_port_without_a_cable_does_not_undo_a_trial_but_a_new_fact_does()
 @pytest.mark.parametrize(("fault", "move"), [(DISK_FULL, Move.CHECK), (DISK, None), (Cause(CauseKind.SERVICE), None)])
 def test_full_disk_does_not_wait_for_an_earlier_failover(fault: Cause, move) -> None:
     core = create_gateway()
-    core.faults.check_damping.record_failover(core.now)
+    core.history.check_damping.record_failover(core.now)
     core.health.causes = {fault}
     assert observe(core) is move
 
@@ -236,8 +238,8 @@ def test_offer_is_withdrawn_if_the_answer_shows_the_same_fact() -> None:
 def begin_term_in_outage(core: Core, is_return: bool) -> None:
     causes = frozenset({Cause(CauseKind.UNREACHABLE)})
     grant = replace(PASSIVE, motive=HandoverReason.HEALTH, causes=causes, failed_takeover=is_return)
-    core.faults.on_term_started(grant, resumed=False)
-    core.faults.trial_damping.release()
+    core.origin = core.history.on_term_started(grant, resumed=False)
+    core.history.trial_damping.release()
 
 
 @pytest.mark.parametrize(("is_return", "move"), [(False, Move.RETURN), (True, None)])
@@ -251,7 +253,7 @@ def test_dead_resolver_gets_one_trial_although_some_guests_need_no_names(is_retu
 def test_test_that_begins_to_fail_during_an_outage_gets_its_own_trial(before: CheckResult, move) -> None:
     core = create_gateway()
     core.handle(events.GuestsChecked("test", before), core.now)
-    core.faults.on_role_granted(observe(core, DARK), HandoverReason.HEALTH)
+    core.history.on_role_granted(observe(core, DARK), HandoverReason.HEALTH)
     begin_term_in_outage(core, is_return=True)
     core.handle(events.GuestsChecked("test", CheckResult.FAILS_HERE), core.now)
     assert observe(core, DARK) is move

@@ -112,7 +112,7 @@ def happen(core, verb, *words):
     effects = core.handle(event, core.now) if event else []
     if core.is_active():
         core.renewed_at = None if "unleased" in words else core.now
-        core.newest.step()
+        core.active.settle_newest_data()
     return effects
 
 
@@ -134,8 +134,8 @@ def tell(story):
         "awaits_peer": newest.awaits_peer(),
         "starts_alone": newest.is_standby_starting_alone(),
         "peer_newer": newest.is_peer_newer(),
-        "peer_can_serve": newest.can_peer_serve(),
-        "fetches": newest.may_fetch(),
+        "peer_can_serve": core.handback.can_peer_serve(),
+        "fetches": core.handback.may_fetch(),
         "delays_stop": newest.delays_stop(has_peer_files=True),
         "delays_stop_for_files": newest.delays_stop(has_peer_files=False),
         "hands_over": handover is not None and handover.motive is HandoverReason.DATA,
