@@ -1,5 +1,6 @@
 """Imports point down only: assembly, then features, then the core. Imports inside functions count, too."""
 
+import ast
 import graphlib
 import re
 from collections import defaultdict
@@ -80,3 +81,53 @@ def test_leaf_feature_is_imported_by_no_other_module(feature):
 def test_only_the_simulated_pair_imports_itself_and_only_its_fixtures_import_pytest():
     assert [pair for pair in IMPORTS if get_folder(pair[1]) == "testing" != get_folder(pair[0])] == []
     assert [module for module in MODULES if "<pytest>" in list_imports(module, lazy=True)] == ["testing.fixtures"]
+
+
+#: The files of the decision code that change the role. The others observe and advise.
+ROLE_CHANGERS = {"core", "active", "passive", "takeover", "graceful_restart"}
+DECISION = {path.stem: list(ast.walk(ast.parse(path.read_text()))) for path in PACKAGE.glob("core/decision/*.py")}
+ADVISERS = sorted(DECISION.keys() - ROLE_CHANGERS)
+
+
+def list_decision_parts():
+    """Return the names that the core gives to its parts."""
+    return {
+        ast.unparse(node.targets[0]).removeprefix("self.")
+        for node in DECISION["core"]
+        if isinstance(node, ast.Assign) and re.match(r"[A-Z]\w+\((state|self)\b", ast.unparse(node.value))
+    }
+
+
+def list_assigned(file):
+    return [ast.unparse(node) for node in DECISION[file] if isinstance(getattr(node, "ctx", None), ast.Store | ast.Del)]
+
+
+def test_only_the_decision_files_that_change_the_role_import_each_other():
+    """Imports for type checking count."""
+    graph = {
+        file: {
+            node.module or alias.name
+            for node in DECISION[file]
+            if isinstance(node, ast.ImportFrom) and node.level == 1
+            for alias in node.names
+        }
+        for file in ADVISERS
+    }
+    assert [file for file in graph if graph[file] & ROLE_CHANGERS] == ["bounds"]  # it adds up their timeouts
+    assert [file for file in graph if "bounds" in graph[file]] == []
+    graphlib.TopologicalSorter(graph).prepare()
+
+
+def test_no_decision_part_assigns_a_field_of_another_part():
+    parts = list_decision_parts()
+    assert {"arbiter", "comparison", "passive"} <= parts
+    foreign = re.compile(rf"(self\.)?(core\.)?({'|'.join(parts)})\.")
+    assert [(file, name) for file in DECISION for name in list_assigned(file) if foreign.match(name)] == []
+
+
+def test_advising_decision_parts_only_read_what_they_are_given():
+    """A call whose result is unused is a command. The only ones allowed emit an effect."""
+    given = re.compile(rf"(self\.)?(state|{'|'.join(list_decision_parts())})\.(?!(emit|send|log_event)\()")
+    for file in ADVISERS:
+        commands = [ast.unparse(node) for node in DECISION[file] if isinstance(node, ast.Expr)]
+        assert list(filter(given.match, commands + list_assigned(file))) == [], file

@@ -43,8 +43,10 @@ MODULES = (
     "evidence.py",
     "health.py",
     "passive.py",
+    "state.py",
     "tables.py",
     "takeover.py",
+    "terms.py",
 )
 
 
