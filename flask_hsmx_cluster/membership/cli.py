@@ -44,23 +44,29 @@ from . import api, text
     help="Address that is always on the active gateway. Give one or two.",
 )
 @add_link_options
-@click.option("--heartbeat-ms", type=DurationType("ms"), default=settings.HEARTBEAT_MS[1], show_default=True)
+@click.option("--heartbeat-ms", type=DurationType("ms"), default=settings.HEARTBEAT_MS.default, show_default=True)
 @click.option(
     "--ping-pongs",
     type=int,
-    default=settings.PING_PONGS[1],
+    default=settings.PING_PONGS.default,
     show_default=True,
     help="Failed probes on each link before a failover.",
 )
-@click.option("--lease-s", type=DurationType("s"), default=settings.LEASE_S[1], show_default=True)
+@click.option("--lease-s", type=DurationType("s"), default=settings.LEASE_S.default, show_default=True)
 @click.option(
-    "--boot-hold-s", type=DurationType("s"), default=settings.BOOT_HOLD_S[1], show_default=True, help="Start-up delay."
+    "--boot-hold-s",
+    type=DurationType("s"),
+    default=settings.BOOT_HOLD_S.default,
+    show_default=True,
+    help="Start-up delay.",
 )
-@click.option("--announce-refresh-s", type=DurationType("s"), default=settings.ANNOUNCE_REFRESH_S[1], show_default=True)
+@click.option(
+    "--announce-refresh-s", type=DurationType("s"), default=settings.ANNOUNCE_REFRESH_S.default, show_default=True
+)
 @click.option(
     "--stale-wait",
     type=ParsedOption("SECONDS|never", parsing.parse_stale_data_wait),
-    default=str(settings.STALE_WAIT_S[1]),
+    default=str(settings.STALE_WAIT_S.default),
     show_default=True,
     help="How long writes wait for an absent gateway that may have newer data.",
 )

@@ -72,5 +72,5 @@ def remove_node_from_settings(settings: Settings, node_id: str) -> Settings:
             Link(link.kind, {key: end for key, end in link.ends.items() if key != node_id}) for link in settings.links
         ),
         interfaces=interfaces_config.remove_node_addresses(settings.interfaces, node_id),
-        advanced=replace(settings.advanced, preferred="", preferred_delay_min=PREFERRED_DELAY_MIN[1]),
+        advanced=replace(settings.advanced, preferred="", preferred_delay_min=PREFERRED_DELAY_MIN.default),
     )

@@ -27,7 +27,7 @@ from .peer_ports import read_peer_ports
 RevisionNumber = Annotated[int, between(0, 2**53)]
 ConfirmTime = Annotated[
     int,
-    between(CONFIRM_WITHIN_S[0], CONFIRM_WITHIN_S[2]),
+    between(CONFIRM_WITHIN_S.lowest, CONFIRM_WITHIN_S.highest),
     Description("The former settings return unless settings/confirm follows within this time."),
 ]
 #: The signal that is sent after a request has saved settings, and the reply key that the signal carries.

@@ -170,7 +170,7 @@ def _import(file: IO[bytes], confirm_within: int | None, dry_run: bool, yes: boo
         if not may_prompt():
             raise click.UsageError("Nothing was saved. Without a terminal, or with --json, add --yes to save.")
         click.confirm("Save these settings?", abort=True)
-    flags = build_save_flags(confirm_within or (CONFIRM_WITHIN_S[1] if preview["can_lock_out"] else None))
+    flags = build_save_flags(confirm_within or (CONFIRM_WITHIN_S.default if preview["can_lock_out"] else None))
     saved = send(api.SaveSettings(settings=wanted, base_revision=current.reply["revision"], **flags))
     saved.pop("warnings", None)  # the preview has them all
     result: api.SaveResult = {**preview, **saved, "dry_run": False}

@@ -317,7 +317,7 @@ def _describe_pppoe_and_targets(settings: SettingsJson) -> Iterator[tuple[str, s
 def _describe_advanced_settings(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     advanced = settings["advanced"]
     none = Sentence("none")
-    wait_s = advanced.get("stale_wait_s", STALE_WAIT_S[1])
+    wait_s = advanced.get("stale_wait_s", STALE_WAIT_S.default)
     preferred = advanced.get("preferred")
     yield Sentence("Heartbeat interval"), f"{advanced['heartbeat_ms']} ms"
     yield Sentence("Failed probes before failover"), str(advanced["ping_pongs"])

@@ -146,7 +146,7 @@ class SettingsForm(BaseRevisionForm):
     boot_hold_s = build_number_field(settings.BOOT_HOLD_S, "s")
     announce_refresh_s = build_number_field(settings.ANNOUNCE_REFRESH_S, "s")
     stale_wait = ChoiceField(
-        default=str(settings.STALE_WAIT_S[1]),
+        default=str(settings.STALE_WAIT_S.default),
         validators=[make_parser_validator(validate_stale_data_wait)],
         choices=[
             ("0", Sentence("none: serve at once")),
@@ -294,7 +294,7 @@ class SettingsForm(BaseRevisionForm):
 def build_form_data(current: SettingsJson, node_id: str, revision: int) -> dict[str, object]:
     """Return settings as data of a :class:`SettingsForm`."""
     data: dict[str, object] = {"base_revision": str(revision), "node": node_id, **current["advanced"]}
-    wait = current["advanced"].get("stale_wait_s", settings.STALE_WAIT_S[1])
+    wait = current["advanced"].get("stale_wait_s", settings.STALE_WAIT_S.default)
     data["stale_wait"] = "never" if wait is None else str(wait)
     data["references"] = "\n".join(current["advanced"]["references"])
     data |= {f"vip{number}": vip for number, vip in enumerate(current["virtual_ips"][:2])}

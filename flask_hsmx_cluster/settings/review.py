@@ -42,7 +42,7 @@ from .api import DifferenceList, GetSettings, SaveResult, SaveSettings
 from .client import ClusterMemberSettings, list_peer_addresses
 from .warnings import fetch_virtual_mac_warnings, list_dropped_keys
 
-CONFIRM_TIMEOUT_S = CONFIRM_WITHIN_S[1]
+CONFIRM_TIMEOUT_S = CONFIRM_WITHIN_S.default
 
 
 class AddressChange(NamedTuple):

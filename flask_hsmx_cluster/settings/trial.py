@@ -65,7 +65,7 @@ class Trial:
     """
 
     way_back: Annotated[Revision, Revision.from_dict]
-    within_s: Annotated[int, between(1, CONFIRM_WITHIN_S[2])]
+    within_s: Annotated[int, between(1, CONFIRM_WITHIN_S.highest)]
     user: str = ""
     confirmed: bool = False
     confirmed_by: str = ""

@@ -175,9 +175,9 @@ def _run(case: Case, wall_factor: float) -> Outcome:
     for machine in world.machines.values():
         machine.clocks.rate = 1 + world.dice.uniform(-DRIFT, DRIFT)
         machine.clocks.boot(world.dice.uniform(5, 1e6))
-    interval_s = max(world.timing.interval_s / 2, HEARTBEAT_MS[0] / 1000)
+    interval_s = max(world.timing.interval_s / 2, HEARTBEAT_MS.lowest / 1000)
     lease_s = world.timing.lease_s / 2
-    world.quicker = replace(world.timing, interval_s=interval_s, lease_s=max(LEASE_S[0], 4 * interval_s, lease_s))
+    world.quicker = replace(world.timing, interval_s=interval_s, lease_s=max(LEASE_S.lowest, 4 * interval_s, lease_s))
     world.wall_factor = wall_factor
     world.references = True
     world.preferred = case.preferred

@@ -16,6 +16,7 @@ from ..i18n.sentence import Sentence
 from ..values import OMIT_DEFAULT, Address, Integer, Interface, Json, Text, max_length, read, write
 from .interfaces import MAX_INTERFACES, NetworkInterface, parse_interface_settings
 from .json_form import SettingsJson
+from .limits import Limits
 from .networks import MAX_ALIASES, MAX_NETWORKS, MAX_ROUTES, Alias, Network, Route
 from .notify import MAX_TARGETS, URL_PROTOCOL, Target
 from .pppoe import MAX_CONNECTIONS, Connection
@@ -24,16 +25,16 @@ LinkKind = Literal["sync", "backup", "service"]
 LINK_KINDS: tuple[LinkKind, ...] = get_args(LinkKind)
 #: The links that only the two gateways share, the preferred one first.
 DIRECT_LINKS: tuple[LinkKind, ...] = ("sync", "backup")
-#: Bounds of the advanced settings: (lowest, default, highest).
-HEARTBEAT_MS = (10, 100, 5000)
-PING_PONGS = (3, 5, 20)
-LEASE_S = (2, 2, 30)
-BOOT_HOLD_S = (1, 3, 120)
-ANNOUNCE_REFRESH_S = (10, 100, 100)
-STALE_WAIT_S = (0, 60, 86400)
-PREFERRED_DELAY_MIN = (1, 10, 1440)
-#: Seconds allowed for confirming new settings before they are reverted: (lowest, default of the web pages, highest).
-CONFIRM_WITHIN_S = (10, 60, 3600)
+#: The advanced settings.
+HEARTBEAT_MS = Limits(10, 100, 5000)
+PING_PONGS = Limits(3, 5, 20)
+LEASE_S = Limits(2, 2, 30)
+BOOT_HOLD_S = Limits(1, 3, 120)
+ANNOUNCE_REFRESH_S = Limits(10, 100, 100)
+STALE_WAIT_S = Limits(0, 60, 86400)
+PREFERRED_DELAY_MIN = Limits(1, 10, 1440)
+#: Seconds allowed for confirming new settings before they are reverted. The default is that of the web pages.
+CONFIRM_WITHIN_S = Limits(10, 60, 3600)
 MAX_VIRTUAL_IPS = 2
 MAX_REFERENCES = 4
 #: Maximum size of the settings as JSON, in bytes. One message to the peer must hold two revisions.
@@ -101,15 +102,15 @@ class Advanced:
     :param preferred_delay_min: how many minutes the preferred gateway must be healthy before it takes over.
     """
 
-    heartbeat_ms: Integer = HEARTBEAT_MS[1]
-    ping_pongs: Integer = PING_PONGS[1]
-    lease_s: Integer = LEASE_S[1]
-    boot_hold_s: Integer = BOOT_HOLD_S[1]
-    announce_refresh_s: Integer = ANNOUNCE_REFRESH_S[1]
-    stale_wait_s: Annotated[Integer | None, OMIT_DEFAULT] = STALE_WAIT_S[1]
+    heartbeat_ms: Integer = HEARTBEAT_MS.default
+    ping_pongs: Integer = PING_PONGS.default
+    lease_s: Integer = LEASE_S.default
+    boot_hold_s: Integer = BOOT_HOLD_S.default
+    announce_refresh_s: Integer = ANNOUNCE_REFRESH_S.default
+    stale_wait_s: Annotated[Integer | None, OMIT_DEFAULT] = STALE_WAIT_S.default
     references: Annotated[tuple[Address, ...], max_length(MAX_REFERENCES)] = ()
     preferred: Text = ""
-    preferred_delay_min: Integer = PREFERRED_DELAY_MIN[1]
+    preferred_delay_min: Integer = PREFERRED_DELAY_MIN.default
 
 
 def _parse_advanced_settings(data: object) -> Advanced:
@@ -119,7 +120,7 @@ def _parse_advanced_settings(data: object) -> Advanced:
     """
     given = read(Json, data)
     if not given.get("preferred"):
-        given |= {"preferred": "", "preferred_delay_min": PREFERRED_DELAY_MIN[1]}
+        given |= {"preferred": "", "preferred_delay_min": PREFERRED_DELAY_MIN.default}
     return read(Advanced, given)
 
 
@@ -160,7 +161,7 @@ class Settings:
             return 4
         if self.pppoe or self.interfaces:
             return 3
-        waits_otherwise = self.advanced.stale_wait_s != STALE_WAIT_S[1]
+        waits_otherwise = self.advanced.stale_wait_s != STALE_WAIT_S.default
         return 2 if self.networks or self.aliases or self.routes or waits_otherwise else 1
 
     @property

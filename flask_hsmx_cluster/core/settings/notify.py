@@ -13,6 +13,7 @@ from urllib.parse import SplitResult, urlsplit
 
 from ..values import Count, max_length, printable, write
 from .json_form import NotificationTargetJson
+from .limits import Limits
 
 KEY: Final = "notify"
 KINDS = ("mail", "webhook", "syslog")
@@ -29,10 +30,10 @@ MAX_URL_LENGTH = 2000
 #: The first peer protocol version that supports webhook URLs with a ``#format`` or over :data:`MAX_TEXT_LENGTH`.
 URL_PROTOCOL = 6
 _Text = Annotated[str, printable(MAX_TEXT_LENGTH)]
-#: Minimum interval between notifications of one alarm: lowest, default and highest, in minutes.
-REPEAT_MIN = (1, 30, 1440)
-#: Interval of reminders: lowest (0: never), default and highest, in hours.
-REMIND_H = (0, 24, 720)
+#: Minimum interval between notifications of one alarm, in minutes.
+REPEAT_MIN = Limits(1, 30, 1440)
+#: Interval of reminders, in hours. 0 means never.
+REMIND_H = Limits(0, 24, 720)
 #: Placeholder for the hidden path and query of a URL. It is not ASCII, so a masked URL cannot be saved by mistake.
 HIDDEN_PATH = "/…"
 #: Usual ports of syslog by transport.
@@ -69,8 +70,8 @@ class Target:
     recipients: Annotated[tuple[_Text, ...], max_length(MAX_RECIPIENTS)] = ()
     fingerprint: _Text = ""
     least: _Text = "warning"
-    repeat_min: Count = REPEAT_MIN[1]
-    remind_h: Count = REMIND_H[1]
+    repeat_min: Count = REPEAT_MIN.default
+    remind_h: Count = REMIND_H.default
     enabled: bool = True
 
     @property
