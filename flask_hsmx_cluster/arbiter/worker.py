@@ -89,6 +89,7 @@ class ArbiterWorker:
     @handles(Configure)
     def configure(self, request: Configure) -> None:
         """Apply the configuration, and report unusable certificate files immediately."""
+        # On the wire, the configuration is called `stated`.
         self._etcd = Etcd(ArbiterConfig.from_json(request.stated))
         self._queue.put(_Task.PROBE)
         try:
@@ -101,6 +102,7 @@ class ArbiterWorker:
             ) from None
 
     def acquire_grant(self, request: AcquireGrant) -> None:
+        """Ask etcd, and report the result. On the wire, `turn` is the request's id and `word` the verdict."""
         requested_at = boot_time_s()
         holds = self._ask_etcd(lambda etcd: etcd.hold(request.key, request.owner, request.ttl_s))
         self._fast_socket.write(GrantEvent(event="answer", turn=request.turn, word=_VERDICTS[holds], at=requested_at))

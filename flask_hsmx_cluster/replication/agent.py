@@ -1,4 +1,4 @@
-"""Registers the shared database in the agent."""
+"""Adds the managers of database replication to the agent, when it starts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Runs the database checks and derives the replication alarms."""
+"""Derives the alarms about the database and its replication. This runs in the agent.
+
+The sources are the reports of the replicator (the child process that operates PostgreSQL), the checks that it runs on
+request, and the alarms that the peer sends.
+"""
 
 from __future__ import annotations
 
@@ -26,11 +30,11 @@ from .worker_api import GetReport, StartChecks
 #: Timeout of the replicator's checks, which also query the peer's database, in seconds.
 CHECK_TIMEOUT_S = 20.0
 POLL_INTERVAL_S = 0.1
-#: A stall counts once replication has been expected to run for this many seconds.
+#: A stalled apply worker raises an alarm only after replication should have been running for this many seconds.
 STALL_ALARM_DELAY_S = 3.0
 #: The first delay between two checks for the cause of a stall, in seconds.
 DIAGNOSIS_INTERVAL_S = 3.0
-#: The findings of a replicator that fails are shown for this many more seconds. A restart of PostgreSQL takes less.
+#: When the replicator stops reporting, its last findings stay for this many seconds, to bridge a restart of PostgreSQL.
 MAX_REPORT_AGE_S = 5.0
 #: From this version on, a peer reads the alarms in the readiness report.
 _READS_REPORT = "0.4"
@@ -152,7 +156,11 @@ class ReplicationAlarms(AgentPart):
         return self._streams.proofs(self._cluster.role(), self._gateway_names()[1])
 
     def list_alarms_for_peer(self, problem: ClusterError | None) -> list[PeerAlarm]:
-        """Return the alarms that a peer before version 0.4 shows. A later one needs only what decides its health."""
+        """Return the alarms to send to the peer.
+
+        A peer before version 0.4 gets all of them. A later one reads them from the readiness report, and gets only the
+        alarm about lost rows, on which the health of its own database depends.
+        """
         now = boot_time_s()
         peer = self._store.peer()
         reads_report = peer is not None and _version_sort_key(peer.version) >= _version_sort_key(_READS_REPORT)

@@ -1,4 +1,8 @@
-"""The requests about the shared database, and its section of the status."""
+"""The requests about the shared database, and its section of the status.
+
+Every process may import this module. It also has the types of the report that the replicator (the agent's child process
+for PostgreSQL) sends to the agent, and the kinds of alarm.
+"""
 
 from __future__ import annotations
 
@@ -204,7 +208,7 @@ class DatabaseReport(TypedDict, total=False):
     """The state of this gateway's database. It is empty before the replicator's first report.
 
     A replicator of an earlier version reports no ``condition``, ``commit``, ``audit``, ``outgoing`` or ``stall``.
-    ``stall`` is ``failing`` or ``missing`` while a replication worker is so, and otherwise empty.
+    ``stall`` is ``failing`` if an apply worker keeps failing, ``missing`` if none runs, and otherwise empty.
     ``quarantined`` counts the changes that wait in quarantine, and ``kept_last`` is the id of the newest.
     """
 
@@ -379,7 +383,7 @@ declare_alarms(
     AlarmKind("table_*", Sentence("shared tables")),
     #: A declared table doesn't exist. Fix: Migrate this gateway.
     AlarmKind("table_missing", Sentence("shared tables"), caused_by=_STOPPED),
-    # The models don't fit for a moment in each release.
+    # The delay covers an upgrade, during which the models and the tables differ for a moment.
     #: A declared column doesn't exist. Fix: Migrate this gateway.
     AlarmKind("column_missing", Sentence("shared tables"), delay_s=30, caused_by=_STOPPED),
 )

@@ -1,4 +1,4 @@
-"""The replicator's configuration, and its credentials for PostgreSQL."""
+"""The configuration that the agent sends to the replicator, its child process for PostgreSQL, and their credentials."""
 
 from __future__ import annotations
 

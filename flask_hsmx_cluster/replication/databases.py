@@ -1,4 +1,7 @@
-"""The replicator's connections to both gateways' databases, and the configuration that they follow from."""
+"""The replicator's current configuration, and its connections to both gateways' databases.
+
+The replicator is the agent's child process for PostgreSQL. All its request handlers share one :class:`Databases`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Derives events from two successive reports of the replicator."""
+"""Derives entries for the event log, such as "initial copy complete", from two successive reports on the database."""
 
 from __future__ import annotations
 

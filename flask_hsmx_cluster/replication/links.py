@@ -1,4 +1,4 @@
-"""The links that carry replication, and the choice between them."""
+"""Chooses the network link that carries replication: the sync link, or the backup link while that is down."""
 
 from __future__ import annotations
 

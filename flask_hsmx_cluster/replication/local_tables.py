@@ -1,8 +1,8 @@
-"""Lets a table become local although the app writes it as it starts.
+"""Breaks a deadlock on the passive gateway, when an upgrade makes a table local that the app writes at start-up.
 
-The agent learns a declaration by loading the app, and on a passive gateway the table's write fence prevents that. The
-active gateway can load its app. Once it has stopped sharing the table, the passive gateway assumes the same
-declaration, until its own app confirms or contradicts it.
+The agent learns that a table is no longer replicated by loading the app. But the app cannot load while the write fence
+keeps that table read-only. The active gateway has no such problem. So once that has stopped sharing the table, the
+passive gateway assumes the same declaration and lifts the fence, until its own app confirms or contradicts it.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class LocalTables(AgentPart):
             return
         assumed = self._scope.assumed_local
         tables = frozenset(reply["tables"]) - (_list_local(self._scope.current) - assumed) - self._contradicted
-        # Rows that are still under way could collide with the app's.
+        # Lift no further fence while replicated rows are still in transit. They could collide with the app's rows.
         self._assume(tables if reply["is_delivered"] else tables & assumed)
 
     def recheck(self) -> None:

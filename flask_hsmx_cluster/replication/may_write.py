@@ -1,4 +1,4 @@
-"""Lets the host's code ask whether the write fence is open."""
+"""Lets the host app ask whether it may write shared tables, which the write fence refuses on a passive gateway."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The scope of this pair: what the host declares, and the tables that the pair shared before a rule made them local.
+"""Which tables this pair replicates (its *scope*): those that the host declares, and those that it already shared.
 
 A change of the default rules must not change what a running pair replicates. Its gateways would disagree during the
 upgrade, and rows written afterwards would be missing after a failover.

@@ -1,4 +1,4 @@
-"""The requests between the gateways about their databases."""
+"""The requests that the two agents send each other about their databases, and the types that validate the replies."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ _Identifier = Annotated[str, printable(63), matches(".+")]
 
 class LocalTablesReply(TypedDict):
     tables: Annotated[list[tuple[_Identifier, _Identifier]], max_length(MAX_TABLES)]  #: schema and name
-    is_delivered: bool  #: the asking gateway has the rows from the time when they were shared
+    is_delivered: bool  #: the asking gateway has received all rows from the time when these tables were shared
 
 
 class GetLocalTables(PeerRequest[LocalTablesReply], name="data_local_tables", timeout_s=3.0, direct=True):
@@ -95,7 +95,7 @@ class GetLocalTables(PeerRequest[LocalTablesReply], name="data_local_tables", ti
 
 
 class ReceivedPositions(TypedDict):
-    """How far a database has the other gateway's WAL, in the main stream and in the bulk stream."""
+    """Up to which LSN a database has applied the other gateway's WAL, in the main stream and in the bulk stream."""
 
     lsn: _Lsn
     bulk_lsn: _Lsn
@@ -120,16 +120,19 @@ class PeerForkPoint(ForkPositions):
 class GetPeerForkPoint(PeerRequest[PeerForkPoint], name="data_fork", direct=True):
     """Ask the active gateway where its data diverged from ours."""
 
-    fetches: bool = False  #: The asking gateway is the active one, and its writes wait for this one's rows.
+    #: The roles are reversed: the asking gateway is active, and refuses writes until it has the passive one's rows.
+    fetches: bool = False
 
 
 class RowsReply(ReceivedPositions):
-    """How far the active gateway has the asking gateway's WAL, and whether it has written rows that that one lacks."""
+    """Up to which LSN the active gateway has the asking one's WAL, and whether it has rows that the latter lacks."""
 
     has_own_writes: bool
-    lacks_copy: NotRequired[bool]  #: no initial copy has joined the two databases
-    has_earlier_writes: NotRequired[bool]  #: it has such rows, but those of a gateway that it awaits outrank them
-    awaits: NotRequired[bool]  #: its writes wait for the asking gateway, which has served later
+    lacks_copy: NotRequired[bool]  #: neither database has been initialised from the other
+    #: It has such rows, but they count only if the asking gateway has no unreplicated writes.
+    has_earlier_writes: NotRequired[bool]
+    #: It refuses writes until it has the data of the asking gateway, which was active more recently.
+    awaits: NotRequired[bool]
     is_whole: NotRequired[bool]  #: no copy, rejoin or migration is unfinished there
 
 

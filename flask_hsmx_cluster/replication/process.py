@@ -1,4 +1,4 @@
-"""The agent's handle on the replicator."""
+"""The agent's handle on the replicator, its child process for PostgreSQL. The child's side is :mod:`.worker`."""
 
 from __future__ import annotations
 

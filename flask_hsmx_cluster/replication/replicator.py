@@ -1,4 +1,7 @@
-"""Builds the parts that operate this gateway's PostgreSQL for the agent."""
+"""Wires up the replicator, the child process that operates this gateway's PostgreSQL for the agent.
+
+:mod:`.worker` runs the process, and routes the agent's requests to the parts that are built here.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from .reversal import Reversal
 
 
 class Replicator:
-    """Gives each part the earlier parts that it uses. What it needs of a later part, it gets as a callback.
+    """Builds the parts in the order of their dependencies. A part that needs a later one gets a callback.
 
     :ivar handlers: the parts that handle the agent's requests.
     """

@@ -1,8 +1,10 @@
-"""Reverses the streams after a handover that has delivered every write. Equal databases need no rejoin.
+"""Reverses the direction of replication at a planned failover, without the rejoin that a fault needs.
 
-The active gateway subscribes to its peer while writes go on, but leaves that transaction open. It commits once the peer
-is promoted. If a condition is not met, the session ends without a commit. Nothing stays behind then, and the gateway
-rejoins as after a fault.
+Creating subscriptions is slow, and the peer's first commits will wait for them. So the active gateway subscribes to its
+peer beforehand, while writes go on, but leaves that transaction open. It commits once the peer has every write and is
+promoted. If anything goes wrong, the session ends without a commit, and the gateway rejoins as after a fault.
+
+This runs in the replicator of the gateway that hands over. :mod:`.control.handover` lists all steps.
 """
 
 from __future__ import annotations
@@ -32,7 +34,8 @@ HANDOVER_TIMEOUT_S: Final = 10.0
 PROMOTION_TIMEOUT_S: Final = 1.0
 LOCK_POLL_INTERVAL_S: Final = 0.05
 PROMOTION_POLL_INTERVAL_S: Final = 0.003
-#: A follower's other work waits at most this many seconds for the streams to start, because writes wait for them.
+#: This gateway's other database work pauses at most this many seconds while the reversed streams start, because the
+#: peer's commits wait for them.
 START_TIMEOUT_S: Final = 1.0
 START_POLL_INTERVAL_S: Final = 0.2
 _IS_IN_SYNC: Final = f"""SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = '{FOLLOWS}')
@@ -124,6 +127,7 @@ class Reversal:
             log.info("Replication is not reversed at once: %s", error.message)
 
     def _await_handover(self, own: Connection) -> bool:
+        """Return whether the handover delivered every write. Give up if it is late, or our locks block a session."""
         while not self._decided.wait(LOCK_POLL_INTERVAL_S):
             if boot_time_s() > self._expires_at or fetch_first_value(own, _BLOCKS):
                 return False
@@ -141,7 +145,8 @@ class Reversal:
         start = fetch_first_value(peer, _START, slots) if is_promoted else None
         if start is None or self._last_write is None:
             return
-        own.execute("COMMIT AND CHAIN")  # a rollback would not undo the origins' positions
+        # Commit the subscriptions first, because a rollback would not undo advancing their origins.
+        own.execute("COMMIT AND CHAIN")
         for name in names:
             subscriptions.advance_origin(own, name, start)
             subscriptions.alter(own, name, "ENABLE")
@@ -152,7 +157,7 @@ class Reversal:
             wait_until(
                 lambda: fetch_first_value(peer, _HAS_STARTED, start, slots), START_TIMEOUT_S, START_POLL_INTERVAL_S
             )
-        if self._has_reversed:  # no promotion has come between
+        if self._has_reversed:  # a promotion of this gateway meanwhile would have cleared the flag
             self._on_reversed(took_s)
 
 

@@ -1,4 +1,9 @@
-"""Finds out which gateway has written rows that the other one lacks."""
+"""Finds out which gateway has written rows that the other one lacks.
+
+This runs in both agents when a gateway returns, before a rejoin overwrites its rows. No table is read: the agents
+exchange the LSNs that they have received, and each database searches its WAL beyond them (:mod:`.failover.own_writes`).
+``core/node/newest_data.py`` acts on the result.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +15,13 @@ from .peer_api import CompareRows, RowsReply
 from .process import ReplicatorProcess
 from .worker_api import FindOwnWrites, GetReceivedPositions
 
-#: A peer with 0.5.0 and newer bulk rows awaits a handover until the first write, also in an idle hotel.
-#: It is told to follow after this many seconds, in which its files can be fetched. Those rows go to quarantine.
+#: A peer with version 0.5.0 and newer bulk rows expects a handover until this gateway writes, which an idle site may
+#: never do. After this many seconds, enough to fetch its files, it is told to follow. Its bulk rows go to quarantine.
 HANDOVER_WAIT_TIMEOUT_S = 60.0
 
 
 class RowComparison(AgentPart):
-    """The passive gateway asks, and each database searches its own WAL."""
+    """The passive gateway calls :meth:`compare`, and the active one replies in :meth:`answer`."""
 
     def __init__(self, core: AgentCore, worker: ReplicatorProcess) -> None:
         super().__init__(core)
@@ -41,7 +46,7 @@ class RowComparison(AgentPart):
             peer = self._rpc.send(request)
         except UnknownRequest:  # a version up to 0.3.0 does not hand its role over for newer data
             return Rows.OUTDATED
-        if is_original and peer.get("lacks_copy"):  # a gateway that has only joined has none of the hotel's data
+        if is_original and peer.get("lacks_copy"):  # the peer has joined the cluster, but never got its initial copy
             return Rows.NEWER
         if peer["has_own_writes"] or not (own["may_be_newest"] or peer.get("awaits")):
             return Rows.OUTDATED
@@ -50,7 +55,8 @@ class RowComparison(AgentPart):
             return Rows.OUTDATED
         if found["has_own_writes"] and not found.get("only_bulk"):
             return Rows.NEWER
-        # A rejoin of the peer empties the slot before it has the rows, even during the search.
+        # An empty search proves nothing while the peer is fetching our rows, because its rejoin empties our slot first.
+        # Ask again, since that rejoin may have begun during the search.
         if peer.get("awaits") and not self._rpc.send(request).get("is_whole"):
             return Rows.NEWER
         if peer.get("has_earlier_writes"):
@@ -77,7 +83,8 @@ class RowComparison(AgentPart):
     def answer(self, request: CompareRows) -> RowsReply:
         own = self._worker.send(GetReceivedPositions())
         found = self._worker.send(FindOwnWrites(received={"lsn": request.lsn, "bulk_lsn": request.bulk_lsn}))
-        # What is left of an earlier term, such as a commit that nobody confirmed, must not outweigh the peer's writes.
+        # If the peer was active more recently, its writes win over leftovers of this gateway's earlier term, such as an
+        # unconfirmed commit.
         awaits = self._heartbeat.awaits_peer_data()
         has_writes = found["has_own_writes"] and not found.get("only_bulk")
         return {

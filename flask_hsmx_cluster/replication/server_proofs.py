@@ -1,4 +1,8 @@
-"""The proofs about this gateway's PostgreSQL server, from the replicator's last report."""
+"""The readiness checks (proofs) of this gateway's PostgreSQL server: would a failover lose writes, or refuse them?
+
+The agent derives them from the last report on the database, which has the results of :mod:`.checks.audit` and of the
+test commits of :mod:`.failover.commit_control`.
+"""
 
 from __future__ import annotations
 

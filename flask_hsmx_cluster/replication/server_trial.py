@@ -1,4 +1,7 @@
-"""Tries the cluster's own statements on a PostgreSQL version that no test has seen. They leave nothing behind."""
+"""A smoke test for a PostgreSQL version with which this package has not been tested.
+
+It runs the cluster's own SQL with a temporary slot and in a transaction that is rolled back, so nothing stays behind.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The base of long operations that run on a thread while callers poll their state."""
+"""Base class for long database operations, such as a copy, which run on a thread while callers poll their state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The titles of this feature's events."""
+"""The titles under which the events of database replication are listed."""
 
 from ..core.health.titles import EVENT_TITLES
 from ..core.i18n.sentence import Sentence

@@ -1,4 +1,8 @@
-"""The replicator's process: it serves the agent's requests, and reports on the follower and on commits."""
+"""The main loop and threads of the replicator, the child process that operates PostgreSQL for the agent.
+
+It answers the agent's requests with the parts that :mod:`.replicator` builds. On the active gateway it also reports,
+unasked, how far the passive gateway (the *follower*) lags, and whether commits wait for it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The agent's requests to the replicator. Those of a failover are in :mod:`..core.rpc.worker_api`."""
+"""The agent's requests to the replicator, its child process for PostgreSQL. Most are handled in ``handlers/``.
+
+The time-critical requests of a failover are in :mod:`..core.rpc.worker_api`. The names on the wire are those of
+released versions, so some differ from the class names.
+"""
 
 from __future__ import annotations
 
@@ -191,10 +195,11 @@ CopyState = Literal["none", "served alone", "joined"]
 
 class OwnReceivedPositions(ReceivedPositions):
     copy: NotRequired[CopyState]
-    may_be_newest: bool  #: it was the active database since it last followed, and could be that again
-    has_served: NotRequired[bool]  #: the same, even if a rejoin is unfinished
+    may_be_newest: bool  #: it has been active since it last replicated from the peer, and its data is complete
+    has_served: NotRequired[bool]  #: it has been active since then, even if a rejoin is unfinished
     is_whole: NotRequired[bool]  #: no copy, rejoin or migration is unfinished
-    is_delivered: NotRequired[bool]  #: its handover delivered every row, and it follows already
+    #: Its planned failover delivered every row, and it already replicates from the peer.
+    is_delivered: NotRequired[bool]
 
 
 class GetReceivedPositions(WorkerRequest[OwnReceivedPositions], name="received"):
@@ -210,7 +215,7 @@ class OwnWrites(TypedDict):
 class FindOwnWrites(WorkerRequest[OwnWrites], name="own_writes"):
     """Search this database's WAL for shared rows that were written here, and that the other gateway lacks."""
 
-    received: ReceivedPositions  #: how far the other gateway has this WAL
+    received: ReceivedPositions  #: up to which LSN the other gateway has applied this database's WAL
 
 
 class OwnForkPositions(ForkPositions):

@@ -168,7 +168,10 @@ ArbiterVerdict = Literal["granted", "denied", "silent"]
 
 
 class AcquireGrant(WorkerRequest[None], name="ask"):
-    """Acquire or renew the arbiter's permission to be active. The result arrives as a :class:`GrantEvent`."""
+    """Acquire or renew the arbiter's permission to be active. The result arrives as a :class:`GrantEvent`.
+
+    ``turn`` is the request's id, which the event repeats.
+    """
 
     turn: int
     key: str
@@ -181,6 +184,8 @@ class ReleaseGrant(WorkerRequest[None], name="leave"):
 
 
 class GrantEvent(TypedDict):
+    """The arbiter's verdict (``word``) on the request with the id ``turn``. Released agents read these keys."""
+
     event: Literal["answer"]
     turn: int
     word: ArbiterVerdict

@@ -1,1 +1,1 @@
-"""Backups of the host's database, and their way back into a running pair. Both run as the app's role."""
+"""Backs up the host app's database, and restores a backup into a running pair. Both log in as the app's role."""

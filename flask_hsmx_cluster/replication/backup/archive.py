@@ -4,7 +4,7 @@
 entries are taken out of the table of contents as it passes by. An archive that was written to a pipe has no offsets,
 so the rows behind it are copied as they are.
 
-The text that names ``pg_dump``'s version also gets a checksum of all that follows, and the gateway's node ids.
+A *note* is appended to the header's field for ``pg_dump``'s version: a checksum of all that follows, and the node ids.
 """
 
 from __future__ import annotations
@@ -37,17 +37,17 @@ _NOTE: Final = re.compile(rb"; sha256 (?P<checksum>\w{64}); gateway (?P<node>\w*
 _IS_COPYING: Final = """
 SELECT copying OR EXISTS (SELECT FROM pg_subscription_rel JOIN pg_subscription s ON s.oid = srsubid
     WHERE subenabled AND subname ^@ 'hsmx_cluster' AND srsubstate IN ('i', 'd')) FROM hsmx_cluster.node"""
-#: Selects the workers that receive the other gateway's changes: 0 for a missing or blocked one, and none if no changes
-#: are expected. A gateway without subscriptions has served last, so it expects them only while its agent runs.
+#: Selects the apply workers' process ids: 0 for a missing or blocked one, and none if no changes are expected. A
+#: gateway without subscriptions was the last active one, so it expects changes only while its agent runs.
 _WORKERS: Final = """
 SELECT ARRAY(SELECT CASE WHEN cardinality(pg_blocking_pids(pid)) = 0 THEN pid ELSE 0 END
     FROM (SELECT) AS one LEFT JOIN pg_stat_subscription ON subname ^@ 'hsmx_cluster' AND relid IS NULL
     WHERE NOT hsmx_cluster.leased() AND (subname IS NOT NULL
         OR EXISTS (SELECT FROM pg_stat_activity WHERE application_name = 'hsmx_cluster agent')) ORDER BY 1)"""
-#: A failing worker ends within a moment. So the workers must be the same at two looks, this many seconds apart.
+#: A failing apply worker exits quickly. So the process ids must be equal in two samples, this many seconds apart.
 LOOK_INTERVAL_S: Final = 1.0
 LOOKS: Final = 10
-#: How often a dump begins, if it has to give way to replication.
+#: How often a dump is attempted, if it is aborted because it blocks replication.
 ATTEMPTS: Final = 10
 _NO_CHECKSUM: Final = b"0" * 64
 #: The header, and with it the note, ends within this many bytes.

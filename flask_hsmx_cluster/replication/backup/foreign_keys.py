@@ -1,7 +1,8 @@
-"""Deals with rows that refer to nothing after a restore.
+"""Drops and re-adds foreign keys around a restore (:mod:`.restore`), and handles rows whose parent is missing.
 
-Shared and bulk tables reach the passive gateway in two streams, so its backup may have a row without its parent.
-And a local row may refer to a row that is newer than the backup. Such bulk rows are skipped, and all others are kept.
+*Bulk* tables, which may lag, reach the passive gateway through a subscription of their own. So a backup from there may
+have a row without its parent. And a local (unreplicated) row may refer to a row that is newer than the backup. Orphans
+in bulk tables are skipped. All others are kept and reported.
 """
 
 from __future__ import annotations
@@ -96,7 +97,7 @@ class ForeignKey:
             self._add_to(owners, places, self.definition)
             return None
         repair = f"VALIDATE CONSTRAINT {self.name}"
-        if child.partitioned:  # before PostgreSQL 18, only its partitions can have such a key
+        if child.partitioned:  # before PostgreSQL 18, only its partitions can have a NOT VALID key
             places = owners.connection.execute(_LEAVES, (child.oid,)).fetchall()
             repair = f"ADD CONSTRAINT {self.name} {self.definition}"
         self._add_to(owners, places, f"{self.definition} NOT VALID")

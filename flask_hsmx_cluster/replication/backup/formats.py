@@ -1,4 +1,7 @@
-"""Opens a dump in any of ``pg_dump``'s formats as an SQL script. Its content tells the format, not its name."""
+"""Opens a dump in any of ``pg_dump``'s formats as an SQL script, for :mod:`.restore`.
+
+The format is recognised by the file's content, not by its name.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ _FORMAT: Final = re.compile(
     rb"|\A[^\0]*?(?:(?P<custom>PGDMP\x01)|(?P<plain>-- PostgreSQL database dump\r*\n))"
 )
 _GZIP: Final = b"\x1f\x8b"
-#: How a file begins that may have a dump inside, what it is, and the command that gets the dump out.
+#: Containers that the user must unpack first: their magic bytes, their description, and the command for it.
 _WRAPPINGS: Final = (
     (_GZIP, "compressed twice with gzip", "gzip -dc FILE >DUMP"),
     (rb"\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18", "compressed with zstd", "zstd -dc FILE >DUMP"),
@@ -43,7 +46,7 @@ _END_OF_DATA_FILE: Final = b"\n\n"
 
 @contextmanager
 def open_script(login: Login, path: Path | None) -> Iterator[tuple[IO[bytes], Member | None]]:
-    """Give a dump's script, and the gateway on which ``backup`` wrote it. The block must read the whole script.
+    """Yield a dump's script, and the gateway on which ``backup`` wrote it. The block must read the whole script.
 
     :param path: a file, a pipe or a directory. None is the standard input.
     :raises RequestRefused: it is no dump, or is damaged.

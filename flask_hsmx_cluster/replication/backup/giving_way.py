@@ -1,4 +1,4 @@
-"""Ends a dump that blocks replication.
+"""Aborts a ``pg_dump`` on the passive gateway if it blocks replication. :mod:`.archive` then starts it again.
 
 A replicated TRUNCATE would wait for the dump's locks, and all synchronous commits would wait behind it.
 """

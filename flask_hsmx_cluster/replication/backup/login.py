@@ -1,4 +1,4 @@
-"""The app's own login, for a session and for PostgreSQL's client programs."""
+"""Logs in to PostgreSQL as the host app does, for a backup or a restore, and runs ``pg_dump`` and ``pg_restore``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lets root's restore act as each table's owner, within the app's own session.
+"""Lets a restore that root runs act as each table's owner, within a session of the app's own role.
 
 A superuser's session with ``SET ROLE`` would not do, because the host's functions could reset the role.
 :mod:`..postgres.owner_rights` needs the cluster's schema, which a new gateway lacks. So the app's session creates a
@@ -149,7 +149,8 @@ class Owners:
         connection = self.connection
         schemas = fetch_first_value(connection, "SELECT current_schemas(false)")
         path = join_identifiers(("pg_catalog", *schemas, "pg_temp"))
-        self._secrets[oid] = secrets.token_bytes()  # a role could alter its own function to learn it
+        # Each role gets its own secret, because it could alter its function to learn it.
+        self._secrets[oid] = secrets.token_bytes()
         digest = hashlib.sha256(self._secrets[oid]).hexdigest()
         name = f"hsmx_restore_{secrets.token_hex(8)}"
         connection.execute(sql.SQL(_RUNNER).format(name=sql.Identifier(name), path=path, digest=digest))

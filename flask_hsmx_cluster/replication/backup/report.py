@@ -1,4 +1,4 @@
-"""What a restore has done, as data and in words."""
+"""The result of restoring a backup (:mod:`.restore`), as data for ``--json`` and as lines for the terminal."""
 
 from __future__ import annotations
 

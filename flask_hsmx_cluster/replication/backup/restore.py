@@ -1,8 +1,9 @@
-"""Restores a backup in one transaction, which replicates like any of the app's own.
+"""Restores a backup on the active gateway in one transaction, which replicates like any of the app's own.
 
-The backup's rows are staged first, while the app goes on. Then the tables are locked and compared with them, and only
-the rows that differ are written. The host's triggers, rules and foreign keys are suspended meanwhile: the backup has
-their results already, and they could change local rows. The foreign keys are checked when they return.
+The backup's rows are first loaded into temporary tables, while the app goes on. Then the real tables are locked and
+compared with them, and only the rows that differ are written. The host's triggers, rules and foreign keys are suspended
+meanwhile: the backup has their results already, and they could change unreplicated rows. The foreign keys are checked
+when they are added again.
 """
 
 from __future__ import annotations
@@ -36,8 +37,8 @@ from .staging import Staging, get_staging_table
 #: Long ones make autovacuum give way. With the pauses, in which the app goes on, they take about 20 s.
 LOCK_TIMEOUTS: Final = ("300ms", "300ms", "1500ms") * 4
 LOCK_PAUSE_S: Final = 1.0
-#: Selects the triggers and rules of these tables: the table, the statements that suspend and resume it, and the
-#: table's name if nobody can read it in between.
+#: Selects the triggers and rules of these tables: the table, the statements that disable and enable each, and the
+#: table's name if that needs an ACCESS EXCLUSIVE lock.
 _REACTIONS: Final = b"""
 SELECT relation::oid, format('ALTER TABLE ONLY %%s DISABLE %%s %%I', relation, kind, name),
     format('ALTER TABLE ONLY %%s ENABLE %%s %%s %%I', relation, CASE enabled WHEN 'A' THEN 'ALWAYS' END, kind, name),
@@ -208,7 +209,7 @@ def _advance_sequences(owners: Owners, tables: Sequence[SharedTable], last_numbe
     numbered = {(table.oid, column): table for table in tables for column in table.columns}
     for oid, name, step, least, most, owner, column, plain in connection.execute(_SEQUENCES.encode()).fetchall():
         table = numbered.get((owner, column))
-        if owner and not table:  # it numbers something local
+        if owner and not table:  # the sequence belongs to a column that is not restored
             continue
         numbers = [last_numbers.get(tuple(name))]
         if table and plain:  # a passive gateway's sequence may lag behind its rows

@@ -1,4 +1,4 @@
-"""Makes a table's rows equal to the staged ones, with as few writes as possible.
+"""The write step of a restore: makes a table equal to the backup's rows (:mod:`.staging`) with few writes.
 
 A row whose key remains is updated in place, so it keeps its local columns on both gateways.
 """
@@ -15,7 +15,7 @@ from ..postgres.row_sql import build_row_text_sql, join_identifiers, join_with_c
 from .owners import Owners
 from .staging import get_staging_table
 
-#: Pairs the rows by key, and keeps the places of those that differ. Without a key, identical rows are counted.
+#: Pairs the rows by key, and stores the ctids of those that differ. Without a key, identical rows are numbered.
 _COMPARE: Final = """
 CREATE TABLE {differing} AS
 SELECT present.part, present.place, staged.place AS source FROM ({present}) AS present FULL JOIN ({staged}) AS staged

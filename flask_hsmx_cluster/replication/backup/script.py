@@ -1,4 +1,7 @@
-"""Reads the rows out of the SQL script that ``pg_dump`` or ``pg_restore`` has printed. None of it is run."""
+"""Reads the rows out of the SQL script that ``pg_dump`` or ``pg_restore`` has printed. None of it is run.
+
+A restore needs only the COPY data, the sequences' values, and how tables are partitioned. :mod:`.staging` loads them.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,7 @@ class Script:
         self.encoding = "UTF8"
         #: The last number of each sequence that had issued one.
         self.last_numbers: dict[Name, int] = {}
-        #: The tables that the script creates, each with the table that it is a partition or an heir of.
+        #: The tables that the script creates, each with its parent if it is a partition or inherits.
         self.parents: dict[Name, Name | None] = {}
         #: The partitions of each partitioned table that the script creates.
         self.partitions: dict[Name, list[Name]] = {}

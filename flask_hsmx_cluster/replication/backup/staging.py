@@ -1,4 +1,4 @@
-"""Loads a backup's rows into temporary tables, and checks that they fit the database."""
+"""The first step of :mod:`.restore`: loads a backup into temporary tables, and checks that it fits the database."""
 
 from __future__ import annotations
 
@@ -155,7 +155,7 @@ class Staging:
         )
 
     def _find_lacking_part(self, table: SharedTable, is_whole: bool) -> str | None:
-        """Return the table or partition whose rows were left out. A partition that is newer than the backup is none."""
+        """Return the table or partition whose rows the dump omits. Partitions created since don't count."""
         names = [(part.schema, part.name) for part in table.relations]
         partitions = dict(self.script.partitions)
         for name in names:  # adds those that were dropped since

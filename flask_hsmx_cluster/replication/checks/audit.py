@@ -1,4 +1,8 @@
-"""Checks that PostgreSQL is still set up as the cluster needs. It repairs what it can, and reports the rest."""
+"""Checks that PostgreSQL is still set up as the cluster needs. It repairs what it can, and reports the rest.
+
+This thread of the replicator process looks at settings, roles, ``pg_hba.conf``, certificates and logins. Its findings
+become alarms, and one of the passive gateway's readiness checks (:mod:`..server_proofs`).
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What the comparisons have found, as alarms and a proof, and the schedule of the daily comparison.
+"""Schedules the daily comparison of both databases' rows, and turns its result into alarms and a readiness check.
 
-The passive gateway compares. Both gateways keep its findings in a file, so that these outlast a restart and a failover.
-Each reads the other's copy, and the higher revision wins.
+This runs in the agent. The passive gateway compares (:mod:`..resync.verify`). Both gateways keep the findings in a
+file, so that these outlast a restart and a failover. Each reads the other's copy, and the higher revision wins.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Warns before the WAL that is retained for an absent peer reaches its limit."""
+"""Warns before the WAL that the slots retain for an absent peer reaches ``max_slot_wal_keep_size``.
+
+This is one of the periodic checks of :mod:`.checks`.
+"""
 
 from __future__ import annotations
 

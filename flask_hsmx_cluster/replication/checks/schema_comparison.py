@@ -1,4 +1,8 @@
-"""Checks that the passive gateway's tables can store the active gateway's rows."""
+"""Checks that the passive gateway's tables can store the active gateway's rows.
+
+Logical replication carries no DDL. So this runs before each copy or rejoin, and with the periodic checks. It reads both
+catalogs, and leaves the comparison to :mod:`..scope.table_schema`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Turns the replicator's observations of the change streams into proofs and alarms. Does no I/O."""
+"""Turns the measured replication lag into readiness checks (proofs) and alarms.
+
+This runs in the agent and does no I/O. :mod:`.stream_monitor` measures each stream, which is a subscription with its
+slot, in the replicator process.
+"""
 
 from __future__ import annotations
 
@@ -111,7 +115,7 @@ def _assess_stream_readiness(report: OutgoingStreamsStatus, delivery: StreamDeli
     if report["altered"]:
         return Proof(key, subject, False, _ALTERED, report["observed_at"], MAX_REPORT_AGE_S)
     if not keeps_up(delivery):
-        # Without writes of its own, this gateway may be the one that lacks data.
+        # An active gateway that refuses writes may be waiting for the peer's data, so don't blame the peer.
         fault = _describe_lag(delivery["subscription"], peer) if report["writable"] else _NOT_WRITABLE
         return Proof(key, subject, False, fault, report["observed_at"], MAX_REPORT_AGE_S)
     text = Sentence("%(peer)s has stored the latest changes.", peer=peer)

@@ -1,8 +1,8 @@
-"""Observes the change streams in the replicator.
+"""Measures the lag of each stream (a subscription with its slot) in seconds, for :mod:`.stream_health`.
 
-The active gateway notes its WAL position at each poll. A stream is proven up to the time of the newest note that the
-peer's apply worker has reported back. The worker reports every second, also on an idle pair, but only between
-transactions. So one that waits for a lock, fails or is frozen proves nothing.
+The active gateway's replicator samples its WAL position at each poll. A stream counts as delivered up to the time of
+the newest sample that the peer's apply worker has confirmed. The worker reports every second, also on an idle pair, but
+only between transactions. So the lag grows if it waits for a lock, fails or is frozen.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from ..streams import subscriptions
 CATALOG_INTERVAL_S: Final = 5.0
 #: Number of WAL positions that are remembered. A stream that lags behind all of them counts as not moving.
 MAX_POSITIONS: Final = 60
-#: A worker that is silent for this many seconds is prompted by a commit. Its clock may have been set back.
+#: After this many seconds without a report from an apply worker, an empty commit provokes one. The worker times its
+#: reports by the wall clock, which may have been set back.
 PROMPT_AFTER_S: Final = 2.5
 #: Selects the flushed WAL position, and for each usable slot the confirmed position and the last report.
 _POSITIONS: Final = b"""

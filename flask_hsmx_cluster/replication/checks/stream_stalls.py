@@ -1,4 +1,7 @@
-"""Detects stalled streams on the passive gateway, and makes their retries back off."""
+"""Detects subscriptions that are stuck on the passive gateway, and makes their retries back off.
+
+:mod:`..handlers.follower` polls this, and starts a resync when one is due.
+"""
 
 from __future__ import annotations
 
@@ -97,7 +100,7 @@ class ApplyStallDetector:
             position.resyncs.reset()
 
     def pace_workers(self, connection: Connection, present_ms: int, now: float) -> None:
-        """Make PostgreSQL wait the present delay before it starts a worker again. It logs each start and failure."""
+        """Set ``wal_retrieve_retry_interval`` to the current back-off, because each failed worker fills the log."""
         wanted = f"{self.retries.delay_s:.0f}s" if self.retries.delay_s else WORKER_RETRY.value
         self._setting_changes.reset_if_changed((wanted, present_ms))
         differs = present_ms // 1000 != self.retries.delay_s

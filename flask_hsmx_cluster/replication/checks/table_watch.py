@@ -26,9 +26,10 @@ from ..storage import event_triggers
 from ..streams import publications
 
 log = logging.getLogger(__name__)
-#: Seconds between inspections while the digest stays the same. It does not cover functions, or tables of patterns.
+#: Seconds between inspections while the digest stays the same. They are needed because the digest misses functions, and
+#: new tables that match a declared name pattern.
 INSPECTION_INTERVAL_S: Final = 60.0
-# The digest has no transaction ids, so a repair that mends nothing does not ask for the next one.
+# The digest leaves out transaction ids. Otherwise a repair that changes nothing would trigger the next one.
 _DIGEST: Final = b"""
 WITH watched AS (
     SELECT oid, relname, relreplident FROM pg_class WHERE relname = ANY(%s::name[]) AND relpersistence <> 't'
@@ -91,7 +92,7 @@ class TableWatch:
 
 
 def find_damage(connection: Connection, declared: Scope, scope: Scope) -> Iterator[str]:
-    """Name what is not as the replicator's configuration would make it.
+    """Yield a description of each database object that differs from what the cluster has set up.
 
     :param declared: all the tables that the host declares as shared.
     :param scope: the tables that were shared by the last configuration.

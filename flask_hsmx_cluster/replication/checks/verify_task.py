@@ -1,4 +1,7 @@
-"""Runs a comparison, or a repair between two comparisons, in the background, and reports it as JSON."""
+"""Runs a comparison of both databases' rows on a thread of the passive gateway's replicator, and reports on it.
+
+:mod:`..resync.verify` compares. A repair compares, replaces the differing rows (:mod:`.repair`), and compares again.
+"""
 
 from __future__ import annotations
 
@@ -92,7 +95,7 @@ class ComparisonTask(BackgroundTask[Comparison]):
 
         with self._lock:
             if not self._state["under_way"]:
-                if self.under_way():  # otherwise the comparison has already reported its end
+                if self.under_way():  # the thread has reported its end, and is about to exit
                     self._thread.join()
                 self._start(run_comparison, mode=mode)
             elif MODES.index(mode) > MODES.index(self._state["mode"]):

@@ -1,4 +1,8 @@
-"""Makes this gateway's database replicate from the peer's."""
+"""The agent's side of *following*: decides when this gateway's database starts to replicate from the peer's.
+
+A periodic job asks the peer for the fork point, where the two databases diverged, and passes it to the replicator
+process (:mod:`..handlers.follower`). :mod:`..resync.rejoin` lists all steps of a rejoin.
+"""
 
 from __future__ import annotations
 
@@ -46,8 +50,9 @@ class FollowerControl(AgentPart):
         self._monitor = monitor
         self._peer_database = peer_database
         self._may_follow = may_follow
-        self._starts = Backoff(FOLLOW_INTERVAL_S)  # of copies and resyncs
-        # Subscriptions resume by themselves after a boot. Only a resync checks the tables, and shortens a backlog.
+        self._starts = Backoff(FOLLOW_INTERVAL_S)  # spaces out the attempts to start a copy or a rejoin
+        # Each new agent runs one rejoin, although subscriptions resume by themselves after a boot. Only a rejoin checks
+        # the tables, and replaces a large backlog in bulk.
         self._has_begun_resync = False
         self._situation: object = None
 

@@ -43,8 +43,9 @@ MAX_TEST_WRITE_S = 0.5
 WARM_UP_TIMEOUT_S = 5.0
 TEST_WRITE_TIMEOUT_S = 1.0
 WARM_UP_INTERVAL_S = 0.1
-#: How long a handover waits for the reverse streams to be prepared, and how long before a failback that begins.
+#: How many seconds a handover waits for the reverse subscriptions to be prepared.
 REVERSAL_TIMEOUT_S = 4.0
+#: They are prepared this many seconds before an automatic failback.
 FAILBACK_NOTICE_S = 3.0
 
 

@@ -1,4 +1,7 @@
-"""What the agent knows about its database, without asking again."""
+"""The agent's cache of its database's state, so that the status and the health checks never wait for PostgreSQL.
+
+A periodic job of :mod:`..manager` fills it from the replicator, the agent's child process for PostgreSQL.
+"""
 
 from __future__ import annotations
 

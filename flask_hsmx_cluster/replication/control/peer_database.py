@@ -1,4 +1,4 @@
-"""Where the peer's database is, and how to log in to it."""
+"""Works out, in the agent, where the peer's database is and how to log in to it. :mod:`.supervisor` passes that on."""
 
 from __future__ import annotations
 

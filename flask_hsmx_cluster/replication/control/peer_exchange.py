@@ -1,4 +1,4 @@
-"""What the two agents tell each other about their databases."""
+"""What the two agents tell each other about their databases: ports, shared tables, alarms and the fork point."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Keeps the replicator running, with the configuration that follows from the cluster's settings."""
+"""Keeps the replicator, the agent's child process for PostgreSQL, running and configured.
+
+A periodic job builds the configuration from the cluster's settings, and sends it whenever it has changed
+(:mod:`..handlers.installer`). A database counts as *shared* once ``flask cluster database prepare`` has run.
+"""
 
 from __future__ import annotations
 
@@ -111,8 +115,8 @@ class ReplicatorSupervisor(WorkerManager[ReplicatorProcess], AgentPart):
         if revision_state is None:
             if self._creating:
                 return Sentence("a cluster is being created")
-            # A gateway may only be standing by, for example until its network cards appear.
-            # Such a gateway has not left the cluster, and keeps its replication state.
+            # A member may be excluded only for now, for example until its network cards appear. It then stands by, and
+            # keeps its replication state.
             has_left = self._store.revision_state() is None
             request_type: type[worker_api.LeaveCluster | worker_api.StandBy] = (
                 worker_api.LeaveCluster if has_left else worker_api.StandBy
@@ -212,7 +216,8 @@ class ReplicatorSupervisor(WorkerManager[ReplicatorProcess], AgentPart):
 
     def update_scope(self) -> None:
         if self._pair_scope.depends_on_peer:
-            revision_state = self._store.revision_state()  # a gateway that stands by has not left the cluster
+            # Read the store, which also has the settings of a member that is excluded for now.
+            revision_state = self._store.revision_state()
             peer = revision_state.applied.settings.peer_of(self._cluster.node_id) if revision_state else None
             self._pair_scope.update(peer.node_id if peer else "")
 

@@ -1,4 +1,7 @@
-"""Questions about the database that can be asked before a cluster is formed."""
+"""The agent's read-only questions about its database, which also work before a cluster is formed.
+
+Creating and joining a cluster use them. The replicator process answers in :mod:`..prepare.inspection`.
+"""
 
 from __future__ import annotations
 

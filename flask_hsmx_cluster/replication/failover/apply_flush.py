@@ -1,4 +1,7 @@
-"""On the passive gateway: flushes applied changes as often as the active gateway's commit mode needs."""
+"""On the passive gateway: flushes applied changes as often as the active gateway's commit mode needs.
+
+It does so by switching the subscription's ``synchronous_commit``, from a thread of the replicator process.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +68,7 @@ class ApplyFlushController:
         self._diverged = FailureLog(log, "This gateway's data continues the active gateway's again")
 
     def ensure_running(self, restart: bool = False) -> None:
-        """Start the thread unless it is running, or its failed starts back off.
+        """Start the thread, unless it is running or the delay after a failed start has not passed.
 
         :param restart: replace a running thread, which may hang on a connection from before the peer's absence.
         """
@@ -112,6 +115,7 @@ class ApplyFlushController:
             return False
         if not begun:  # the peer's server has just started, and has not recorded its WAL position yet
             return False
+        # This name tells the active gateway that the check has passed.
         peer.execute(sql.SQL("SET application_name = {}").format(sql.Literal(FOLLOWS)))
         return bool(streams)
 
@@ -143,7 +147,8 @@ class ApplyFlushController:
             before = waits
             if not waits and time.monotonic() - notified_at < SLOW_POLL_INTERVAL_S:
                 own.execute(_FLUSH_APPLIED)
-                time.sleep(FAST_POLL_INTERVAL_S)  # the peer hands over, or its standby name takes effect shortly
+                # The notification announces a handover or synchronous commits, so keep flushing at short intervals.
+                time.sleep(FAST_POLL_INTERVAL_S)
             else:
                 select.select([peer], [], [], SLOW_POLL_INTERVAL_S)
 

@@ -1,4 +1,8 @@
-"""Keeps the commit mode that the agent requested in force, and reports what test commits show."""
+"""Keeps the commit mode that the agent requested in force, and reports what test commits show.
+
+The mode is synchronous, where commits wait for the peer, or asynchronous. The decision core chooses it, and this thread
+of the replicator process enforces it. :mod:`.commit_probe` says why reading the setting is not enough.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +78,7 @@ class _CommitModeRequest:
         return SUBSCRIPTION if self.synchronous else ""
 
     def is_new(self) -> bool:
-        """Return whether a handover's first writes may still be waiting."""
+        """Return whether the request is so recent that a promotion may still be waiting for it to take effect."""
         return boot_time_s() < self.made_at + FIRST_WRITE_TIMEOUT_S
 
 
@@ -86,8 +90,8 @@ class CommitControl:
     """A thread that enforces the requested commit mode and verifies it with test commits.
 
     It restores ``synchronous_standby_names`` if that was changed. PostgreSQL may be unable to clear the name: its
-    configuration has an error, ``ALTER SYSTEM`` is refused, or the
-    checkpointer is busy. Each wait is then cancelled, which acknowledges the commit just as clearing the name does.
+    configuration has an error, ``ALTER SYSTEM`` is refused, or the checkpointer is busy. The thread then cancels each
+    commit's wait for the standby, which acknowledges the commit just as clearing the name does.
 
     :param open_connection: opens a session with the given name.
     """

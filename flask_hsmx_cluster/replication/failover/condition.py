@@ -1,4 +1,7 @@
-"""Whether a gateway's database may serve, after it was upgraded, restored or created anew."""
+"""Whether a gateway's database may be promoted, after it was upgraded, restored or created anew.
+
+:mod:`.continuity` finds the condition in the replicator process. The agent counts it in the gateway's health.
+"""
 
 from __future__ import annotations
 

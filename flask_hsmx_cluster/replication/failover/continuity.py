@@ -4,7 +4,7 @@ A major upgrade, a restore or a new ``initdb`` voids all slots, WAL positions an
 database cannot detect that itself. So a *census* in the state directory has its fingerprint and names the shared
 tables that had rows. A snapshot has the same fingerprint, but its WAL ends before what the peer has received.
 
-A replaced database is not promoted and counts as ill health, so the peer takes over and this gateway copies its rows.
+A replaced database is not promoted and counts as a fault, so the peer takes over and this gateway copies its rows.
 If the peer does not take over, a database that still has its rows continues. One that has lost rows never does.
 The peer then returns to a database that may lack some of its rows, and quarantines them.
 """
@@ -58,7 +58,7 @@ UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL;
 UPDATE hsmx_cluster.life SET follower_lsn = '0/0';
 DELETE FROM hsmx_cluster.followed
 """
-#: Stands in the census for the fingerprint of a database that a snapshot has replaced.
+#: Replaces the fingerprint in the census once a restored snapshot is detected, so that the two no longer match.
 _SNAPSHOT: Final = "snapshot"
 _INCARNATIONS: Final = b"SELECT incarnation FROM hsmx_cluster.incarnation"
 _SET_JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s"
@@ -115,12 +115,13 @@ class DatabaseReplacementDetector:
         return connection
 
     def note_received(self, position: timelines.RunPosition) -> None:
-        """Remember how far the peer has this database's WAL."""
+        """Remember up to which LSN the peer has this database's WAL. A restart before that LSN reveals a snapshot."""
         self._received = position
 
     def _require_same_database(self, connection: Connection) -> None:
         if self._census and self._received and timelines.has_restarted_before(connection, self._received):
-            # Tables that were still empty then are no loss: like a single gateway, this one may have to go on alone.
+            # Forget which tables had rows. One that was still empty in the snapshot must not count as lost, because
+            # this gateway may have to continue alone, as a standalone one would.
             self._store(replace(self._census, fingerprint=_SNAPSHOT, populated=()))
         census = self._census
         if census is not None and identity.read_fingerprint(connection) != census.fingerprint:
@@ -204,7 +205,7 @@ class DatabaseReplacementDetector:
             self._stored = census
             self._trouble.over()
 
-    # -- the ways out -------------------------------------------------------------------------------------------
+    # -- trusting a restored database ---------------------------------------------------------------------------
 
     def accept_restored_database_if_due(self, connection: Connection, setup: ReplicatorConfig) -> None:
         """On the active gateway: accept a restored database once the peer has had its time to take over."""

@@ -1,4 +1,8 @@
-"""On the active gateway: measures how far the peer is behind. From that, the agent chooses the commit mode."""
+"""On the active gateway: measures how far the peer is behind. From that, the agent chooses the commit mode.
+
+A thread of the replicator process polls this. The *follower* is the passive gateway. Commits become synchronous only
+once it has caught up, and :mod:`.throttle` slows writers down until it does.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Finds out whether this database has writes that the other gateway's lacks.
+"""Finds out whether this database has writes that the other gateway's lacks, for :mod:`..row_comparison`.
 
-They are looked up in the WAL, so they are found even after a power cut.
+It decodes a temporary copy of the peer's slot from the last LSN that the peer has received, and looks for a change
+without a replication origin. The WAL is durable, so such writes are found even after a power cut.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from ..worker_api import CopyState
 from . import promotion, timelines
 
 SEARCH_TIMEOUT: Final = "1500ms"
-#: A slot that cannot be searched is taken to hold writes. Other errors pass, so the search is repeated.
+#: After these errors, the slot is assumed to hold writes. Any other error is raised, and the agent asks again.
 _UNSEARCHABLE: Final = (
     errors.QueryCanceled,
     errors.ConfigurationLimitExceeded,
@@ -52,7 +53,7 @@ SELECT data FROM pg_logical_slot_get_binary_changes(%s, %s, %s, 'proto_version',
 
 
 def read_received_positions(connection: Connection) -> ReceivedPositions:
-    """Return how far this database has the other gateway's WAL on its disk."""
+    """Return up to which LSN this database has applied and flushed the other gateway's WAL."""
     # The subscriptions are read first, because a promotion records their positions before it drops them.
     applied = {stream.name: stream.origin_lsn for stream in subscriptions.read_subscription_states(connection)}
     [(lsn, bulk_lsn)] = connection.execute(_FORK).fetchall()
@@ -68,12 +69,12 @@ def is_whole(connection: Connection, peer_system: str) -> bool:
 
 
 def has_served(connection: Connection) -> bool:
-    """Return whether this database was the active one since it last followed."""
+    """Return whether this database has been the active one since it last replicated from the peer."""
     return not (subscriptions.was_only_passive(connection) or migration_state.differs_only_by_migration(connection))
 
 
 def read_copy_state(connection: Connection) -> CopyState:
-    """Return whether an initial copy has joined this database to the peer's, and if not, whether it has served."""
+    """Return whether an initial copy has joined this database to the peer's, and if not, whether it was ever active."""
     state: CopyState = fetch_first_value(connection, _COPY_STATE)
     return state
 
@@ -114,7 +115,7 @@ def has_own_writes(
     except errors.DiskFull:  # decoding writes files
         if fenced_lsn is None:
             raise
-        return True  # until the other gateway has fetched everything up to the fence
+        return True  # assume writes, until the peer has received everything up to fenced_lsn
     return False
 
 
@@ -124,7 +125,7 @@ def _search_slot(connection: Connection, stream: str, slot: str, start: str, end
         return False
     if slots.is_slot_lost(connection, slot):
         return True
-    # A copy may be consumed, and can be read while the slot is in use.
+    # Read a copy of the slot: consuming it loses nothing, and works while the original is in use.
     connection.execute("SELECT pg_copy_logical_replication_slot(%s, %s, true)", (slot, _COPY))
     connection.execute(_SKIP, (end, start, _COPY))
     arguments = _COPY, end, BATCH_SIZE, ",".join(publications)

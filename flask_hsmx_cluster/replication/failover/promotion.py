@@ -1,4 +1,9 @@
-"""Promotion and demotion of this gateway's database."""
+"""The SQL that promotes and demotes this gateway's database, for :mod:`..handlers.role`.
+
+With logical replication both servers are primaries, so there is no ``pg_promote()``. A promotion disables the
+subscriptions, records the fork point for the peer's rejoin, and grants the write lease (:mod:`.write_fence`). A
+demotion revokes the lease, and ends the open write transactions.
+"""
 
 from __future__ import annotations
 
@@ -29,10 +34,10 @@ TERMINATE_TIMEOUT_S = 1.0
 
 #: The lowest possible WAL position.
 ZERO_LSN = "0/0"
-# The positions stay when the same term is promoted again, unless rows were fetched in between.
-# A promotion that was never completed leaves its subscriptions behind.
-# If nothing was applied since then, the peer still lacks that term's writes, so the slots must not skip them.
-# An interrupted rejoin leaves subscriptions without a position, so the fork point never moves back.
+# Records the fork point. Repeating a promotion in the same term changes nothing, unless rows were applied in between.
+# If nothing was applied since an earlier promotion that was never completed, own_lsn stays: the peer still lacks that
+# term's writes, so the slots must not skip them. greatest() keeps the fork point from moving back, because an
+# interrupted rejoin leaves subscriptions without a position.
 _REMEMBER_FORK = b"""UPDATE hsmx_cluster.node
 SET term = %s, fork_lsn = greatest(fork_lsn, applied), fork_bulk_lsn = greatest(fork_bulk_lsn, bulk_applied),
     own_lsn = CASE WHEN fork_lsn > '0/0' AND fork_lsn >= applied AND fork_bulk_lsn >= bulk_applied
@@ -40,8 +45,9 @@ SET term = %s, fork_lsn = greatest(fork_lsn, applied), fork_bulk_lsn = greatest(
 FROM (VALUES (%s::pg_lsn, %s::pg_lsn)) AS reached (applied, bulk_applied)
 WHERE term <> %s OR applied > coalesce(fork_lsn, '0/0') RETURNING own_lsn::text"""
 _REMEMBER_TERM = b"UPDATE hsmx_cluster.node SET term = %s RETURNING coalesce(own_lsn, '0/0')::text"
-#: Selects for each subscription the end of the last applied transaction. The position that its worker reports is
-#: no substitute: that also passes the start of a restarted peer, which then seems to have gone back in time.
+#: Selects for each subscription the end of the last applied transaction. The position that its worker reports is no
+#: substitute: it can advance past the LSN at which the peer has restarted, and the peer would then look restored from
+#: older data.
 _REACHED = b"""SELECT s.subname, coalesce(pg_replication_origin_progress('pg_' || s.oid, false), '0/0')::text
 FROM pg_subscription s
 WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
@@ -287,7 +293,8 @@ def wait_until_peer_confirms_writes(
             return False
         if bulk_slot is None or any(name == bulk_slot and applied_lsn > first for name, _, applied_lsn in rows):
             return True
-        # A worker with unflushed commits stays silent for wal_writer_delay. Another mark wakes it after the flush.
+        # The bulk stream's worker reports nothing for wal_writer_delay while it has unflushed commits. Ask for a flush,
+        # and wake the worker with another commit.
         commit_mode.request_peer_flush(connection)
         [(last,)] = connection.execute(_MARK, prepare=True).fetchall()
         return False

@@ -21,8 +21,8 @@ from ..postgres.server_shell import has_less_free_space
 from ..streams.slots import drop_slot
 
 log = logging.getLogger(__name__)
-#: A slot is given up if less than this many bytes are free, and it keeps more than is free.
-#: By default, PostgreSQL may write as much WAL until its next checkpoint has ended.
+#: A slot is dropped if the free space is less than this many bytes, and less than the WAL that the slot retains. By
+#: default, PostgreSQL may write this much WAL before its next checkpoint has ended.
 RESERVE_BYTES: Final = 1 << 30
 #: Selects the slots that keep at least two files of WAL which the server itself no longer needs.
 _KEPT: Final = b"""

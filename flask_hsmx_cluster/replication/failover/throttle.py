@@ -1,4 +1,8 @@
-"""Decides how much writers are slowed while the peer lags. :mod:`.write_fence` applies the delay."""
+"""Decides how much writers are slowed while the peer lags. :mod:`.write_fence` applies the delay.
+
+Commits become synchronous only once the peer has caught up, which under steady load it might never do.
+:mod:`.follower_monitor` supplies the WAL positions.
+"""
 
 from __future__ import annotations
 

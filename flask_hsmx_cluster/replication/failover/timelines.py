@@ -1,11 +1,13 @@
 """Detects a database that has gone back in time: a restored snapshot, a copied disk (hard case ``back_in_time``).
 
-Comparing LSNs is not enough, because the restored WAL soon grows past the old position. So each server run (a ``life``)
-records its starting LSN. On the active gateway it also writes a replicated incarnation number before any other data. A
-subscriber that is past that number's LSN but lacks the number has data from a lost timeline.
+Logical replication has no timeline ids, and comparing LSNs is not enough, because the restored WAL soon grows past the
+old position. So each *run* of the server, from one start to the next, records its first LSN in the table ``life``.
 
-A passive gateway replicates nothing, so it records its own LSN on the active gateway every second. A run that starts
-before that LSN has lost applied changes, which PostgreSQL would silently skip.
+On the active gateway, each run also writes a replicated *incarnation number* before any other data. A subscriber that
+is past that number's LSN but lacks the number has data from a lost timeline.
+
+A passive gateway sends no changes, so it records its own LSN in the active gateway's database every second. A run that
+starts before that LSN has lost applied changes, which PostgreSQL would silently skip.
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ class RunPosition(NamedTuple):
 
 
 def has_restarted_before(connection: Connection, position: RunPosition) -> bool:
-    """Return whether the server has started again, certainly without its WAL up to a position."""
+    """Return whether the server has restarted with a WAL that certainly ends before a position it had flushed."""
     return bool(fetch_first_value(connection, _RESTARTED_BEFORE, *position))
 
 

@@ -1,11 +1,14 @@
 """The write fence: only the gateway with the write lease can change shared data, whatever the client.
 
-The agent renews the lease (:mod:`..storage.schema`) together with the addresses; it always ends before theirs.
-The guard is a trigger on every shared table and on each of its partitions (an INSERT into a partition passes no
-trigger of its parent). Apply workers write in the replica role, which fires no such trigger.
+The lease is an expiry time in the database. The agent renews it together with the lifetime of the virtual IPs, and it
+always expires first. So a gateway whose agent hangs stops writing before it loses its addresses.
 
-The guard also throttles writers while the peer lags (:mod:`.throttle`), and admits seeding that changes nothing
-(:mod:`..storage.seeding`).
+The fence is a trigger on every shared table, and on each partition, because an INSERT into a partition fires no
+statement trigger of its parent. Apply workers write with ``session_replication_role = replica``, which skips it. This
+module installs the triggers and sets the lease. The trigger functions are in :mod:`..storage.schema`.
+
+The trigger also throttles writers while the peer lags (:mod:`.throttle`), and admits start-up INSERTs of default rows
+that exist already (:mod:`..storage.seeding`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Makes the passive gateway's database follow the active one's."""
+"""Makes the passive gateway's database replicate from (*follow*) the active one's.
+
+This runs in the replicator process, at the requests of :mod:`..control.follower`. A *stream* is a subscription with its
+slot on the peer. It is *stalled* if its apply worker keeps failing, or does not run.
+"""
 
 from __future__ import annotations
 
@@ -84,7 +88,8 @@ class Follower:
         self._databases.require_peer()
         self._role.require_read_only(self._databases.connection())
         self._migrator.resume(cut_off=False)  # the other gateway has taken over
-        if self._reversal.await_outcome() and self._follows():  # the agent's report was older
+        # A planned failover has reversed replication since the agent's last report, so no rejoin is needed.
+        if self._reversal.await_outcome() and self._follows():
             return self.task.state()
         self._reversal.cancel()
         self._databases.continuity.request_rejoin_if_ahead_of_peer(
@@ -124,7 +129,8 @@ class Follower:
         # Read before the subscriptions, so that the slots skip no write of a promotion that comes in between.
         passive_until = fetch_first_value(connection, "SELECT pg_current_wal_flush_lsn()::text")
         streams = subscriptions.read_subscription_states(connection)
-        if not (self.stalls.stall and self.task.under_way()):  # a resync stops the stream, but not its stall
+        # Keep a known stall while a resync has disabled the subscription.
+        if not (self.stalls.stall and self.task.under_way()):
             self._stalled = self.stalls.observe(streams, boot_time_s())
         # Until this gateway replicates from its peer, its slots may hold writes that must be quarantined.
         if self._are_all_subscriptions_enabled(connection, streams) and not self.task.under_way():
@@ -181,7 +187,8 @@ class Follower:
                 subscriptions.pause(self._databases.connection())
                 # A blocked worker would hold up the peer's shutdown.
                 promotion.terminate_apply_workers(self._databases.connection())
-        timelines.record_start_lsn(self._databases.connection())  # the wait may outlast the next checkpoint
+        # This must precede the next checkpoint, which may come during the pause.
+        timelines.record_start_lsn(self._databases.connection())
 
     def stop_tasks(self, connection: Connection) -> None:
         """Stop the background tasks that follow the peer. A task that has just started may have no session yet."""

@@ -1,6 +1,7 @@
 """The active database's steps in a planned failover, in the order in which the agent requests them.
 
-The demotion here and the promotion of the peer come next, as in any failover (:mod:`.role`).
+This runs in the replicator process. The demotion here and the promotion of the peer come next, as in any failover
+(:mod:`.role`). :mod:`..control.handover` lists all steps.
 """
 
 from __future__ import annotations

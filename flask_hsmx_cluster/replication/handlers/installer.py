@@ -1,4 +1,8 @@
-"""Installs the cluster's objects in this gateway's database, and removes them when the gateway leaves."""
+"""Installs the cluster's objects in this gateway's database, and removes them when the gateway leaves.
+
+These are the schema ``hsmx_cluster``, the publications and slots, the write fence's triggers, and the peer's access.
+This runs in the replicator process, at the requests of :mod:`..control.supervisor`.
+"""
 
 from __future__ import annotations
 
@@ -134,7 +138,8 @@ class Installer:
         self._audit.suspend()
         self._databases.continuity.release()
         with connect(request.dsn) as login:
-            with suppress(DatabaseFailure):  # a gateway outside of a cluster gets no other configuration
+            # Do this upgrade step here, because a standalone gateway is never configured.
+            with suppress(DatabaseFailure):
                 move_certificate(login)
             if schema.read_node_id(login) != request.node_id:
                 return

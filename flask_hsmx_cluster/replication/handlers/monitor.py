@@ -1,4 +1,7 @@
-"""Runs the checks of this gateway's database, and reports its state to the agent."""
+"""Runs the checks of this gateway's database, and reports its state to the agent.
+
+This runs in the replicator process. The agent asks for the report every second, and derives status and alarms from it.
+"""
 
 from __future__ import annotations
 

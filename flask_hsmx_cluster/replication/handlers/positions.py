@@ -1,4 +1,8 @@
-"""Says what each database has of the other's writes. From that, the agents decide whose data is newest."""
+"""Says what each database has of the other's writes. From that, the agents decide whose data is newest.
+
+This runs in the replicator process, for :mod:`..row_comparison`. It also gives a rejoining peer the *fork point*: the
+LSNs of both databases at this one's promotion.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,8 @@ class Positions:
         self._following = following
         self._migrator = migrator
         self._reversal = reversal
-        self._peer_received = ReceivedPositions(lsn="0/0", bulk_lsn="0/0")  #: at the last comparison
+        #: What the peer had of this WAL at the last comparison.
+        self._peer_received = ReceivedPositions(lsn="0/0", bulk_lsn="0/0")
 
     @handles(worker_api.GetReceivedPositions)
     def get_received_positions(self) -> worker_api.OwnReceivedPositions:

@@ -1,4 +1,9 @@
-"""Makes this gateway's database writable or read-only, as the gateway's role demands."""
+"""Makes this gateway's database writable or read-only, as the gateway's role demands.
+
+This runs in the replicator process; the SQL is in :mod:`..failover.promotion`. Both servers are primaries to
+PostgreSQL. Triggers refuse writes to shared tables unless the database has the *write lease*, which expires unless the
+agent renews it. A *term* numbers one period as the active gateway.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +27,8 @@ from ..streams.sequences import SharedSequences
 
 #: A demotion terminates sessions whose transactions are still open after this many seconds.
 DEMOTE_TIMEOUT_S = 0.0
-#: After a planned handover, the slots and the processors are left to the peer's starting workers for this many seconds.
+#: After a planned failover, periodic work pauses for this many seconds, so that it does not compete with the peer's
+#: starting apply workers for slots and processors.
 PEER_START_S = 0.5
 
 
@@ -64,7 +70,8 @@ class DatabaseRole:
 
         def prepare_first_write() -> None:
             nonlocal commits_wait
-            if synchronous:  # Any earlier, ALTER SYSTEM would make psycopg discard the prepared statements.
+            # Not earlier, because ALTER SYSTEM makes psycopg discard the promotion's prepared statements.
+            if synchronous:
                 self._peer_starts_until = boot_time_s() + PEER_START_S
                 self.commits.request(connection, True)
             self.assign_server_run_number(connection)
@@ -106,9 +113,9 @@ class DatabaseRole:
                 self._promoter.close()
 
     def assign_server_run_number(self, connection: Connection) -> None:
-        """Assign a new identifying (incarnation) number after each start of this process or of the server.
+        """Assign a new incarnation number after each start of this process or the server (:mod:`.timelines`).
 
-        The peer must receive the number. It resumes at the position of the promotion, so never call this earlier.
+        Call this only after the promotion. The peer must receive the number, and replicates only from that point on.
         """
         with self._run_number_lock:
             if not self._has_run_number or not timelines.has_server_run_number(connection):

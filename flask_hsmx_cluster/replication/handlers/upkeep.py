@@ -1,4 +1,4 @@
-"""The periodic work that the agent requests in each role."""
+"""The replicator's periodic work on the database, which the agent requests every second according to its role."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from .role import DatabaseRole
 
 
 class Upkeep:
-    """Lets the role and the follower do their periodic work in turn."""
+    """Calls :mod:`.role` for the sequences and the next promotion, and :mod:`.follower` for the subscriptions."""
 
     def __init__(self, databases: Databases, role: DatabaseRole, follower: Follower, reversal: Reversal) -> None:
         self._databases = databases

@@ -1,1 +1,4 @@
-"""The host's migrations on a running pair: the command that applies them, and the checks of those run by hand."""
+"""Schema migrations of the host app on a running pair, which need care because DDL is not replicated.
+
+Start at :mod:`.cli`. Migrations that are run without that command are checked by :mod:`..storage.migration_triggers`.
+"""

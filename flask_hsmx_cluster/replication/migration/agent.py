@@ -1,4 +1,4 @@
-"""Registers the host's migrations in the agent."""
+"""Adds to the agent the managers that coordinate and check the host app's schema migrations."""
 
 from __future__ import annotations
 

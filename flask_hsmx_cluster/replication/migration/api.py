@@ -1,4 +1,4 @@
-"""The requests that guide a migration of the host's tables."""
+"""The requests to the agent about schema migrations: the steps of ``hsmx-cluster migrate``, and the app's models."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class RunMigrationStep(ControlRequest[StepResult], name="migration", changes=Tru
 
 @dataclass(frozen=True)
 class Model:
-    """The table and the columns of one of the host's models. It never leaves the ``required`` ones empty."""
+    """The table and the columns of one of the host's SQLAlchemy models. The ``required`` ones are not nullable."""
 
     schema: str
     table: str

@@ -1,4 +1,13 @@
-"""``hsmx-cluster migrate``: runs the host's own migration command on a gateway of a running pair."""
+"""``hsmx-cluster migrate``: runs the host's own migration command on a gateway of a running pair.
+
+DDL is not replicated, so the command runs on each gateway in turn. The agent chooses one of three modes:
+
+- ``lead``: the passive gateway migrates while the active one pauses its writes, and then takes over.
+- ``follow``: the other gateway, now passive, migrates its tables and fetches the migrated rows.
+- ``in_place``: the active gateway migrates while it serves, because no other can take over.
+
+:meth:`Migration.apply` has the steps. A random *ticket* lets the program's sessions through the write fence.
+"""
 
 from __future__ import annotations
 
@@ -68,7 +77,7 @@ def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: 
     with nullcontext() if os.geteuid() == 0 else suppress(ClusterError):  # only root may be able to read the unit
         web = click.get_current_context().meta[WEB_APP]()
         app_directory = web.directory
-    if os.geteuid() == 0:  # without them, the program could migrate another database than the web app's
+    if os.geteuid() == 0:  # without the web app's environment, the program could migrate another database
         account["env"] = {**web.read_environment(), **account["env"]}
     account["cwd"] = choose_directory(program, account, app_directory)
     migration = Migration(in_place)
@@ -88,7 +97,7 @@ class Migration:
         self._ticket = secrets.token_hex(16)
         self._in_progress = False
         self._renewed_at = 0.0
-        self._maintenance_left_s = 0.0  # of the maintenance that was ended for the takeover
+        self._maintenance_left_s = 0.0  # what remained of the maintenance that was ended for the takeover
 
     def apply(
         self, program: Sequence[str], account: PopenArguments, restarts: Sequence[Sequence[str]]
@@ -222,7 +231,7 @@ class Migration:
                 time.sleep(POLL_INTERVAL_S)
 
     def _restore_maintenance(self) -> None:
-        """After a failed takeover, keep this gateway from serving the rows that no longer reach it."""
+        """After a failed takeover, resume maintenance, so that this gateway's outdated rows are not served."""
         try:
             # If the takeover has happened after all, maintenance would hand over to the former schema.
             if self._maintenance_left_s and send(GetStatus())["node"]["role"] != "active":

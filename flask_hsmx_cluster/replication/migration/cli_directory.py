@@ -1,4 +1,8 @@
-"""Finds the directory in which the host's migration program can work, before the pair's writes are paused."""
+"""Chooses the working directory for the program that ``hsmx-cluster migrate`` runs, such as ``flask db upgrade``.
+
+It tries the caller's directory and the app's with a harmless command, so that a wrong one is noticed before the pair's
+writes are paused.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +27,10 @@ _NOT_FOUND: Final = re.compile(
 )
 _MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
 _INTERPRETER: Final = re.compile(r"python[\d.]*|sh|bash|dash")
-#: Example: "sh -c 'flask db upgrade'". A second command might change something.
+#: Matches a single command such as "sh -c 'flask db upgrade'". Longer scripts are not tried, because they may write.
 _PLAIN_SHELL_COMMAND: Final = re.compile(r"(?:sh|bash|dash) -\w*c '([\w./][\w./:= -]*)'")
-#: An app may migrate as it starts. If it overrides the options, the second variable keeps it out of the database.
+#: Keeps the trial run read-only, because an app may migrate as it starts. If the app overrides PGOPTIONS, the second
+#: variable makes its connection fail.
 _READ_ONLY: Final = {"PGOPTIONS": "-c default_transaction_read_only=on", "PGTARGETSESSIONATTRS": "read-only"}
 
 
@@ -40,7 +45,7 @@ class PopenArguments(TypedDict, total=False):
 
 
 def choose_directory(program: Sequence[str], account: PopenArguments, app_directory: str) -> str | None:
-    """Return the app's directory, or None to stay in the caller's. That comes first, as it may hold a new release.
+    """Return the app's directory, or None for the caller's, which is preferred as it may hold a new release.
 
     :raises RequestRefused: the program would fail in both.
     """
@@ -58,7 +63,7 @@ def choose_directory(program: Sequence[str], account: PopenArguments, app_direct
 
 
 def _may_be_in_release(program: Sequence[str]) -> bool:
-    """Return False if the caller is in ``/`` or a home, and that shows no sign of a release."""
+    """Return False if the working directory is ``/`` or a home directory, and has no files of a release."""
     is_home = os.getcwd() in ("/", os.path.expanduser("~")) or os.path.dirname(os.getcwd()) == "/home"
     named = [word for word in program if re.search("[./]", word) and not os.path.isabs(word)]
     return not is_home or any(map(os.path.exists, ("migrations", "alembic.ini", "Makefile", *named)))

@@ -1,4 +1,9 @@
-"""The agent's part of ``hsmx-cluster migrate``: it passes each step to both gateways' replicators."""
+"""The agent's part of ``hsmx-cluster migrate``: it passes each step to both gateways' replicators.
+
+:mod:`.cli` sends the steps, and explains the modes. A replicator is the child process that runs the SQL
+(:mod:`.migrator`). This manager also refuses a planned failover while the passive gateway lacks rows that a migration
+wrote.
+"""
 
 from __future__ import annotations
 

@@ -1,10 +1,11 @@
-"""The replicator's part of ``hsmx-cluster migrate``.
+"""The database steps of ``hsmx-cluster migrate``, in the replicator process. :mod:`.cli` explains the modes.
 
-A leading gateway keeps its subscriptions, so the failover at the end is an ordinary planned one. No row arrives
-meanwhile, because the active gateway pauses its writes. If that gateway resumes them after all, it drops its slots
-first. Rows of the former schema therefore never reach migrated tables, and no failover is confirmed without them.
+The passive gateway that migrates first (mode ``lead``) keeps its subscriptions, so the failover at the end is an
+ordinary planned one. No row arrives meanwhile, because the active gateway pauses its writes. If that gateway resumes
+them after all, it drops its slots first. So rows of the former schema never reach migrated tables, and no planned
+failover succeeds while they are missing.
 
-The state is in the database, so it survives a power cut. Only the deadlines are kept here.
+The state is in the database, so it survives a power cut. Only the deadlines are kept in memory.
 """
 
 from __future__ import annotations
@@ -220,7 +221,7 @@ class Migrator:
         former, self._migration_deadline = self._migration_deadline, boot_time_s() + RENEW_TIMEOUT_S
         if blocker := own.execute(_BLOCKER).fetchone():
             self._lock_wait_s += self._migration_deadline - former
-            if self._lock_wait_s >= LOCK_TIMEOUT_S:  # the hotel's writes wait meanwhile
+            if self._lock_wait_s >= LOCK_TIMEOUT_S:  # the app's writes may be paused meanwhile
                 raise _build_lock_error(*blocker)
         return {"mode": fetch_first_value(own, "SELECT mode FROM hsmx_cluster.migration")}
 

@@ -1,4 +1,4 @@
-"""The requests between the agents about a migration. The receiver passes each to its replicator."""
+"""The requests between the two agents about a schema migration. :mod:`.manager` and :mod:`.readiness` answer them."""
 
 from __future__ import annotations
 

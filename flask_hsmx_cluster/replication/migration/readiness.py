@@ -1,4 +1,7 @@
-"""The proofs that fail after the host's tables were changed, until the passive gateway could serve with them."""
+"""Readiness checks (proofs) that fail after a schema change, until the passive gateway could take over safely.
+
+They run in the agent. :mod:`.web` supplies the app's models, and :mod:`..checks.table_watch` a digest of the tables.
+"""
 
 from __future__ import annotations
 
@@ -87,7 +90,8 @@ class TableReadiness(AgentPart, Manager):
     def _compare_models(self) -> None:
         misfits = self._worker.send(worker_api.FindMisfits(models=self._models))
         self._missing = misfits["missing"]
-        # The active gateway shows what is harmless: a model may only be read, or a trigger may fill the column.
+        # Such a column may be harmless: the model is only read, or a trigger fills it. So it counts only if the active
+        # gateway's models do fill it.
         asks = misfits["unfilled"] and self._cluster.role() == "passive"
         self._unfilled = self._rpc.send(PeerSelectRequired(columns=misfits["unfilled"]))["columns"] if asks else []
 

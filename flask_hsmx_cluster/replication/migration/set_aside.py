@@ -1,4 +1,4 @@
-"""Lets a gateway that was away run a migration that fails on its outdated rows.
+"""Lets ``hsmx-cluster migrate`` retry on empty tables, if a passive gateway's outdated rows make it fail.
 
 The rows are archived and deleted, and the gateway counts as being in its initial copy, so it cannot take over. If the
 migration then works, the active gateway's rows are copied. Otherwise the old rows are put back.
@@ -39,7 +39,7 @@ _COPIES: Final = b"""
 SELECT obj_description(c.oid, 'pg_class'), relname::text FROM hsmx_cluster.set_aside, pg_class c
 WHERE relnamespace = to_regnamespace(%s) AND relkind = 'r' AND starts_with(relname, stamp)
 """
-# Deleting the rows and putting them back are no writes that belong in quarantine.
+# Advancing own_lsn keeps the deletion and the reinsertion from being quarantined as this gateway's own writes.
 _PUT_BACK: Final = b"""
 UPDATE hsmx_cluster.node SET copying = false, own_lsn = pg_current_wal_insert_lsn();
 DELETE FROM hsmx_cluster.set_aside; DELETE FROM hsmx_cluster.refreshed
@@ -137,7 +137,7 @@ def _list_archived_copies(
 
 
 def _read_former_names(own: Connection, table: SharedTable) -> dict[str, str]:
-    """Return the names that a table and its columns had before the migration. What was made again goes by its name."""
+    """Map a table's and its columns' names to those before the migration. Recreated ones are matched by name."""
     [present] = fetch_first_value(own, _NAMES, [table.oid]).values()
     before = fetch_first_value(own, "SELECT names -> %s::text FROM hsmx_cluster.set_aside", str(table.oid)) or ()
     former = {

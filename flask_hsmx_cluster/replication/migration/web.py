@@ -1,4 +1,7 @@
-"""Tells the agent which models the web app has. They may be newer than those with which the agent has started."""
+"""Tells the agent which models the web app has. They may be newer than those with which the agent has started.
+
+:mod:`.readiness` compares these SQLAlchemy models with the tables, to notice a migration that has not been run.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ INTERVAL_S = 5.0
 
 
 def register(blueprint: Blueprint) -> None:
-    """Declare the models when the other gateway calls, as it does before it believes that a failover would work."""
+    """Send the models when a request from the peer arrives, as one does for each readiness check."""
     repetitions = Backoff(INTERVAL_S, INTERVAL_S)
 
     @blueprint.before_request

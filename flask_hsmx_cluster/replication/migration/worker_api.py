@@ -1,4 +1,4 @@
-"""The agent's requests to the replicator about a migration."""
+"""The agent's requests about a schema migration to the replicator process, which answers in :mod:`.migrator`."""
 
 from __future__ import annotations
 

@@ -199,7 +199,7 @@ def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **p
 
 
 def use_plain_cursors(connection: Connection) -> None:
-    """Undo the host's instrumentation of psycopg. OpenTelemetry's SQL commenter garbles a statement given as bytes."""
+    """Bypass the host's instrumentation of psycopg: OpenTelemetry's SQL commenter garbles statements in bytes."""
     connection.cursor_factory = psycopg.Cursor
 
 

@@ -1,6 +1,7 @@
-"""Identifies the database in which the cluster's schema was set up.
+"""Gives the database a fingerprint and an id, by which :mod:`..failover.continuity` detects its replacement.
 
-A dump or a major upgrade carries the record to a database that it does not describe. That reveals the move.
+The fingerprint is made of the server's system identifier and of oids, and is stored in a table. A dump or a major
+upgrade copies that row into a database with another fingerprint, so the two no longer match.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ PUBLICATIONS = (PUBLICATION, PUBLICATION_ROWS, PUBLICATION_BULK)
 #: Subscription names, also used as ``application_name`` on the publisher.
 SUBSCRIPTION = "hsmx_cluster"
 SUBSCRIPTION_BULK = "hsmx_cluster_bulk"
-#: A passive gateway uses this session name to confirm that it has been replicating from this same database.
+#: The ``application_name`` by which a passive gateway tells the active one that neither database has gone back in time.
 FOLLOWS = "hsmx_cluster follows"
 #: NOTIFY channel on which the active gateway announces that commits are now synchronous.
 WAITS = "hsmx_cluster_waits"

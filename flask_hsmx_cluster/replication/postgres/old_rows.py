@@ -1,4 +1,4 @@
-"""Stores the peer's old rows that a CHECK no longer admits.
+"""Lets a copy or a resync store old rows of the peer that would fail a CHECK constraint today.
 
 Such a constraint is ``NOT VALID``, or depends on the time or on another table. PostgreSQL cannot suspend a CHECK. So
 one that has rejected a row is dropped, and added again as ``NOT VALID`` in the same transaction.
@@ -16,7 +16,7 @@ from .catalog import IS_STEADY_CHECK, SharedTable
 from .connections import Connection
 from .owner_rights import TableOwnerSession
 
-#: Selects a :class:`ViolatedCheck`. An inherited one is its ancestor's.
+#: Selects a :class:`ViolatedCheck`. For an inherited constraint, it selects the ancestor's, which alone can be dropped.
 _CHECK: Final = f"""
 WITH RECURSIVE lineage (oid) AS (
     SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace

@@ -2,6 +2,9 @@
 
 In a message that is read, every length is checked and trailing bytes are rejected. Malformed input only ever raises
 :class:`MalformedMessage`. Values are in text format. Messages are named as in PostgreSQL's manual.
+
+Ordinary replication does not pass through here. The cluster reads slots itself only to learn which rows a gateway has
+changed since the two diverged.
 """
 
 from __future__ import annotations

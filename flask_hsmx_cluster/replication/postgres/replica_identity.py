@@ -26,7 +26,7 @@ SELECT relname::text FROM pg_class c WHERE relnamespace = 'hsmx_cluster'::regnam
     AND relpersistence = 'p' AND relreplident = 'd'
     AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary)
 """
-#: Checks that column types have a default operator class, which an apply worker needs to compare whole rows.
+#: Gives a type such as ``json`` a default operator class, which an apply worker needs to compare whole rows.
 _EQUALITY: Final = """
 CREATE FUNCTION hsmx_cluster.same_text({type}, {type}) RETURNS boolean IMMUTABLE STRICT RETURN $1::text = $2::text;
 CREATE FUNCTION hsmx_cluster.hash_text({type}) RETURNS integer IMMUTABLE STRICT RETURN hashtext($1::text);

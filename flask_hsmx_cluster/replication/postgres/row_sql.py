@@ -1,4 +1,4 @@
-"""SQL for the rows of a shared table.
+"""Builds the SQL that selects and compares a shared table's rows, for the copy, the resync and the comparison.
 
 Queries and temporary tables alias the host's columns as ``c0``, ``c1`` and so on, to avoid name collisions.
 """

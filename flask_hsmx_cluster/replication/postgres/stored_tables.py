@@ -1,4 +1,7 @@
-"""Completes a scope from PostgreSQL's catalog: the tables that patterns cover, and those that a pair shares."""
+"""Completes the *scope*, the host app's declaration of shared tables, from PostgreSQL's catalog.
+
+It finds the tables that match declared name patterns, and those that a pair has shared since an older version.
+"""
 
 from __future__ import annotations
 

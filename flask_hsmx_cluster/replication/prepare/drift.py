@@ -1,4 +1,7 @@
-"""Finds changes to a prepared server. The cluster's own settings are restored, and the host's are reported."""
+"""Finds configuration drift on a prepared PostgreSQL server, for the periodic audit (:mod:`..checks.audit`).
+
+The settings that the cluster requires are restored. Harmful settings of the host are only reported.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Logs in as the host does. Its pooled sessions hide a refused login until it needs a new one, as after a takeover."""
+"""Tests that the host app can still log in to its database, for the periodic audit (:mod:`..checks.audit`).
+
+The app's pooled connections hide a refused login until it needs a new connection, as after a takeover.
+"""
 
 from __future__ import annotations
 

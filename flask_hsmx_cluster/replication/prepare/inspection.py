@@ -1,4 +1,7 @@
-"""Answers the requests that need no configuration, because they also come before a cluster exists."""
+"""The replicator's handlers for requests that also come before a cluster exists, and so need no configuration.
+
+The replicator is the agent's child process for PostgreSQL. Most of these come from :mod:`..control.surveyor`.
+"""
 
 from __future__ import annotations
 

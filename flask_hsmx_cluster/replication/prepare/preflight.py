@@ -1,6 +1,7 @@
-"""Preflight checks of both databases. As in :mod:`...settings.checks`, facts are collected first, then evaluated.
+"""Checks before a gateway joins that its database can replicate the other's.
 
-:mod:`.requirements` lists the requirements for PostgreSQL.
+Each gateway describes its database in a report (its *survey*), which :mod:`.requirements` collects. This module
+compares the two reports in the agent, without logging in to a database.
 """
 
 from __future__ import annotations

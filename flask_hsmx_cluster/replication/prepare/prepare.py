@@ -1,4 +1,8 @@
-"""Prepares a stock PostgreSQL for the cluster, and undoes that. Both can be rerun after an interruption."""
+"""Prepares a stock PostgreSQL for the cluster, and undoes that. Both can be rerun after an interruption.
+
+This is the work of ``flask cluster database prepare``: a TLS certificate, the settings and roles of
+:mod:`.requirements`, and a block in ``pg_hba.conf``.
+"""
 
 from __future__ import annotations
 

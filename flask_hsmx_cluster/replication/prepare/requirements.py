@@ -1,4 +1,7 @@
-"""The cluster's requirements of a PostgreSQL server, and the checks for them."""
+"""The cluster's requirements of a PostgreSQL server, and the checks for them.
+
+:mod:`.prepare` establishes them. They are checked before a cluster is formed, and then by the periodic audit.
+"""
 
 from __future__ import annotations
 

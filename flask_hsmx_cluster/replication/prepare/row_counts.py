@@ -1,4 +1,8 @@
-"""Counts the rows of the host's tables, without running its code as superuser."""
+"""Counts the rows of the host's tables, without running its code as superuser.
+
+The counts show what a join would replace, and whether a restored database has lost its rows.
+:mod:`..postgres.owner_rights` says why even a SELECT can run the host's code.
+"""
 
 from __future__ import annotations
 

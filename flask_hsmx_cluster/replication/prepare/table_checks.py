@@ -1,4 +1,7 @@
-"""Checks the scope against the database: its tables' location, layout and size, and obstacles to replication."""
+"""Checks the *scope*, the host app's declaration of shared tables, against the tables that really exist.
+
+It finds their schemas, layouts and sizes, and whatever would keep them from being replicated.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Registers the quarantine, the archives and the comparison in the agent."""
+"""Adds to the agent the managers for quarantined writes, for archived tables, and for comparing both databases."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The requests about the quarantine, the archived copies and the comparison of both gateways' data."""
+"""The requests about the quarantine, the archived copies and the comparison of both gateways' data.
+
+Pages, commands and REST send them to the agent. The quarantine holds the writes that never reached the other gateway.
+On the wire, a bulk action is called ``sweep``, and an archive ``aside``.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Bulk actions on quarantined transactions, applied in batches in the background.
+"""Reapplies, discards, restores or deletes many quarantined transactions, in batches in the background.
 
 The job runs in the agent of the gateway that holds the rows. Finished batches stay applied if the job is stopped,
 fails, or the agent exits. It can be restarted for the remaining rows.

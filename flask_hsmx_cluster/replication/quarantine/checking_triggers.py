@@ -1,4 +1,7 @@
-"""Calls the host's triggers that only check, in a session in which PostgreSQL fires no trigger.
+"""Runs the host app's validating triggers while quarantined changes are reapplied (:mod:`.replay_mode`).
+
+That session has ``session_replication_role = replica``, so ordinary triggers don't fire. Those that write must stay
+off, but those that only check a row should still refuse a bad one. They are told apart by their source code.
 
 Only a trigger can call a trigger function. So the function is copied into a temporary one, which takes ``NEW``, ``OLD``
 and the ``TG_`` variables as its arguments.

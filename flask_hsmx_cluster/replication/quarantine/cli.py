@@ -1,4 +1,4 @@
-"""The commands of quarantine, bulk actions, comparison and archived copies."""
+"""The commands for the quarantine (writes that never reached the peer), for archived tables, and ``verify``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The agent's part of comparing both gateways' data. The passive gateway compares, on request and once a day."""
+"""The agent's part of comparing both gateways' data. The passive gateway compares, on request and once a day.
+
+The replicator process does the work (:mod:`..checks.verify_task`). The job that watches for its result also records
+replication's other events, such as the end of a copy.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +65,7 @@ class ComparisonManager(AgentPart, Manager):
         return self._differences.proofs()
 
     def record_events(self) -> str:
-        """Record events for the replicator's news since the last call, and start a comparison if one is due."""
+        """Record an event for each change in the replicator's report, and start a comparison if one is due."""
         report = self._replication.last_report()
         if not report.get("following"):
             return Sentence("no report yet")

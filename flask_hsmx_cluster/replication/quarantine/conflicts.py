@@ -1,4 +1,7 @@
-"""Why a quarantined transaction cannot be applied again, and which of its conflicts the operator has overruled."""
+"""Why a quarantined transaction cannot be applied again, and which of its conflicts the operator has overruled.
+
+The transaction never reached the active gateway, whose rows may have changed since. :mod:`.plan` finds the conflicts.
+"""
 
 from __future__ import annotations
 

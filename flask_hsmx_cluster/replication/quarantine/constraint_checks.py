@@ -1,7 +1,8 @@
-"""Enforces foreign keys and deferrable constraints by queries, because the replica role switches their triggers off.
+"""Enforces foreign keys and deferrable constraints by queries, while quarantined changes are reapplied.
 
-The queries read the notes of :mod:`.replay_mode`: each written row, before and after. Like PostgreSQL's own, they run
-as the owner of the table that they search.
+That session has ``session_replication_role = replica``, which disables the triggers behind these constraints. The
+queries read the *notes* of :mod:`.replay_mode`, a temporary table with each written row before and after. Like
+PostgreSQL's own checks, they run as the owner of the table that they search.
 """
 
 from __future__ import annotations
@@ -17,13 +18,14 @@ from ..postgres.names import SCHEMA
 from ..scope.scope import Scope, quote_identifier
 from .target import TargetTable, Write, create_temp_function
 
-# The error names the cluster's schema, which tells it from that of a host's trigger.
+# The error names the cluster's schema, so that it can be told apart from an error raised by a host's trigger.
 _REFUSE: Final = f"""
 BEGIN
     RAISE USING ERRCODE = code, MESSAGE = message, SCHEMA = '{SCHEMA}', TABLE = relation, CONSTRAINT = name;
 END"""
-# A transaction that wrote a duplicate before this one is invisible, and does not check again. So it must end first.
-# A later one notices this one's rows by itself. Waiting for a table lock instead would make all writers queue up.
+# Waits for the transactions that are already writing to the table. One of them may hold an uncommitted duplicate, which
+# our check cannot see, and which it will not check again. Later writers notice our rows by themselves. A table lock
+# would do too, but would make all writers queue up.
 _AWAIT_WRITERS: Final = """
 DECLARE
     writers text[];
@@ -45,7 +47,7 @@ END"""
 #: SQL for the name of the operator ``o``, and for the rows of the table ``t`` without those of inheriting tables.
 _OPERATOR: Final = "format('OPERATOR(%%s.%%s)', o.oprnamespace::regnamespace, o.oprname)"
 _ONLY: Final = "concat(CASE WHEN {0}.relkind <> 'p' THEN 'ONLY ' END, {0}.oid::regclass)"
-#: A constraint is in force if it has enabled triggers. A partition's copy of it is left to the original.
+#: A constraint is in force if it has enabled triggers. A partition's copy is skipped if its parent's is checked.
 _IN_FORCE: Final = """c.{0} = ANY(%(relations)s::oid[])
     AND EXISTS (SELECT FROM pg_trigger WHERE tgconstraint = c.oid AND tgenabled IN ('O', 'A'))
     AND NOT EXISTS (SELECT FROM pg_constraint WHERE oid = c.conparentid AND {0} = ANY(%(relations)s::oid[]))"""

@@ -1,4 +1,7 @@
-"""Exports the quarantine as CSV or JSON, with every value in full."""
+"""Exports the quarantine, the writes that never reached the peer, as CSV or JSON for pages and commands.
+
+The agent's replies are limited in size. So the changes are fetched page by page, and truncated values piece by piece.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names a quarantined row by what people know it by: a voucher's code, a guest's name."""
+"""Chooses a readable label for a quarantined row, such as a voucher's code or a guest's name, instead of its key."""
 
 from __future__ import annotations
 

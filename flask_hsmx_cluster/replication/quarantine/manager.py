@@ -1,4 +1,9 @@
-"""The agent's part of the quarantine and the archives: it lists, reapplies, discards and deletes what they hold."""
+"""The agent's part of the quarantine and the archives: it lists, reapplies, discards and deletes what they hold.
+
+Each gateway has its own quarantine (writes that never reached the peer) and archives (its tables from before a copy).
+An operator's request (:mod:`.api`) therefore goes to the gateway that holds the data (:mod:`.peer_api`), whose
+replicator process runs the SQL (:mod:`.worker_api`).
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Decides whether changes fit the active gateway's rows, and which statements apply them.
+"""Decides whether quarantined changes fit the active gateway's rows, and which statements :mod:`.reapply` runs.
 
-A change fits if the row is what the change started from. An equal result proves nothing: two top-ups of 10 must not
-become one.
+A change fits if the row still has the values from which the change started, its *base*. A row that already equals the
+change's result is a conflict too: if each gateway has added 10 to a balance, the two must not count as one.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 Small transactions share a commit, which makes many of them fast. If the database rejects one, the group is halved
 until that one is alone.
+
+This runs in the replicator process. :mod:`.source` reads the changes, :mod:`.plan` checks them for conflicts,
+:mod:`.replay_mode` writes them, and :mod:`.receipts` records that in the same commit.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The agents' parts of reapplying: one gateway holds the changes, and the active gateway applies them."""
+"""The agents' requests for reapplying quarantined changes, which only the active gateway can write.
+
+:class:`ReapplyClient` runs on the gateway that holds the changes, and :class:`ReapplyHandlers` on the active one, which
+may be the same. The latter passes the work to its replicator process (:mod:`.reapply_runner`).
+"""
 
 from __future__ import annotations
 

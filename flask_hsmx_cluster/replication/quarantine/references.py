@@ -1,4 +1,4 @@
-"""Checks that a change's foreign keys still name the rows that they named when it was made.
+"""Checks that a quarantined change's foreign keys still mean the same rows, before :mod:`.plan` reapplies it.
 
 Both gateways may have given one key to different rows. PostgreSQL only checks that some row has the key. So if the
 change that gave a parent its key was not applied, the active gateway's row must equal that parent. Its own references
@@ -21,7 +21,7 @@ from .row_history import Version
 from .source import Change, QuarantineReader
 from .target import Key, TargetTable
 
-#: Selects each foreign key's parent table and its pairs of columns. A period doesn't identify the parent.
+#: Selects each foreign key's parent table and its pairs of columns, without a temporal key's PERIOD column.
 _FOREIGN_KEYS: Final = b"""
 SELECT (pg_identify_object_as_address('pg_class'::regclass, coalesce(pg_partition_root(confrelid), confrelid), 0))
     .object_names, ARRAY(
@@ -95,7 +95,9 @@ class ReferenceCheck:
         :param present: the active gateway's version of the changed row.
         """
         links = self._links[change.id]
-        if change.compared:  # It only chooses between two versions of a row, so what they share is not in question.
+        # A change that was found by comparison only replaces one version of a row with another. References that both
+        # versions have need no check.
+        if change.compared:
             shared = set(self._foreign_keys.list_references(target, present))
             links = [link for link in links if link[0] not in shared]
         waiting = list(links)
@@ -124,15 +126,19 @@ class ReferenceCheck:
         return links
 
     def _is_applied(self, version: Version, change: Change) -> bool:
-        """Return whether a version is applied, at the latest with the transaction of a change."""
+        """Return whether a parent's change is applied already, or will be in the same transaction as ``change``."""
         if version.id not in self._states:
             self._states |= self._source.read_states([version.id])
-        state = self._states.get(version.id, "reapplied")  # A discarded change would have left a tombstone.
+        # A change that no longer exists was applied: deleting a discarded one leaves a tombstone.
+        state = self._states.get(version.id, "reapplied")
         is_together = state == "kept" and version.position == change.position and not change.compared
         return state == "reapplied" or version.id in self._applied or is_together
 
     def _identify(self, reference: Reference, write: Version, change: Change) -> list[_Link] | None:
-        """Return None if a reference doesn't name the written row. Else return the links that must hold for that."""
+        """Check that the active gateway's row with this key is the parent that the quarantined change meant.
+
+        Return None if it is not. Otherwise return the parent's own references, which must be checked in turn.
+        """
         parent = reference.parent
         key = dict(reference.key)
         identity = parent.table.key or tuple(key)
@@ -140,7 +146,8 @@ class ReferenceCheck:
         meant = key if has_identity else self._source.read_change(write.id).row_after
         creation = self._source.read_history(change, parent.table, identity).find_creation(meant, write.position)
         if creation is None or self._is_applied(creation, change):
-            # Both gateways know the row, but another one may have its unique value.
+            # The parent exists on both gateways. But if the reference is to a unique column, another row may have that
+            # value by now.
             own_key = {name: meant.get(name) for name in identity}
             is_same = has_identity or any(row_matches_values(row, own_key) for row in self._lock(parent, key))
             return [] if is_same else None

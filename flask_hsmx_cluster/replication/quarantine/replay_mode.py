@@ -1,8 +1,9 @@
-"""Replays logged changes exactly, while the host's checks and the write fence stay in force.
+"""Writes quarantined changes for :mod:`.reapply`, while the host's checks and the write fence stay in force.
 
-The log already has what the host's triggers, rules and cascading foreign keys did, so they must not act again. The
-replica role switches them off for this session alone, but with them everything that checks. So each written row is
-noted in a temporary table, and the checks run on those notes:
+The changes come from the WAL, so they include what the host's triggers, rules and cascading foreign keys did. Those
+must not act again. ``session_replication_role = replica`` switches them off for this session alone, but with them
+everything that checks. So each written row is recorded in a temporary table, the *notes*, and the checks run on
+those rows:
 
 * :mod:`.checking_triggers` calls the triggers that only check.
 * :mod:`.constraint_checks` queries foreign keys and deferrable constraints, and cascades to local tables.
@@ -95,9 +96,9 @@ BEGIN
         EXECUTE statement;
     END LOOP;
 END"""
-#: Selects what the replica role gets wrong and no query can make up for: triggers and rules that are enabled for
-#: replicas, temporal foreign keys, and the ``native`` triggers.
-#: Each comes with its state in a replay, and its usual state.
+#: Selects what must be switched by ALTER TABLE during a replay. Triggers and rules that fire for replicas are disabled.
+#: Temporal foreign keys and the ``native`` triggers, which no query can imitate, are enabled. Each comes with the
+#: statement that switches it, and the one that switches it back.
 _SWITCHED: Final = """
 SELECT format('ALTER TABLE ONLY %%s %%s %%s %%I', relation::regclass, wanted, kind, name),
        format('ALTER TABLE ONLY %%s ENABLE %%s %%s %%I', relation::regclass,

@@ -1,4 +1,8 @@
-"""Sends a request to the gateway that must serve it, which may be this one."""
+"""Routes a request about the quarantine, the archives or the comparison to the right gateway's agent.
+
+An operator may use either gateway. But changes are read where they are stored, and reapplied on the active gateway.
+The passive gateway runs the comparison.
+"""
 
 from __future__ import annotations
 

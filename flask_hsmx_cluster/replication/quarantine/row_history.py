@@ -1,4 +1,7 @@
-"""Finds the quarantined changes that wrote a row, by the values with which other rows refer to it."""
+"""Finds the quarantined changes that wrote a row, by the values with which other rows refer to it.
+
+:mod:`.references` uses this to learn whether the parent row of a foreign key is itself still in quarantine.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +14,10 @@ from ..postgres.catalog import SharedTable
 from ..postgres.connections import Connection
 from ..postgres.names import SCHEMA
 
-# One resync stores what it finds by comparison in batches of their own. Such a change has no place in the commit order,
-# and its update of an unknown row may have been an insert. Versions before 0.5 lack the column was_common.
-# The second table name is that of tombstones.
+# Selects each change's id, commit position and key values, and whether it created that key. A change that was found by
+# comparing tables (xid 0) has no position and a batch of its own, so it is matched by the term. Such an update may
+# really have been an insert, unless was_common is set; versions before 0.5 lack that column. The second table name
+# finds tombstones, the keys that remain of discarded and deleted changes.
 _VERSIONS: Final = f"""
 SELECT id, CASE xid WHEN 0 THEN 0 ELSE end_lsn - '0/0' END::bigint,
     ARRAY(SELECT (key || new_row) ->> name FROM unnest(%(columns)s::text[]) AS name),
@@ -26,7 +30,7 @@ _WORD: Final = 1 << 64
 
 
 class Resync(NamedTuple):
-    """Says how a change came into quarantine. After a resync, the same key may name another row."""
+    """The resync that quarantined a change. A history covers only one, since keys may be reused afterwards."""
 
     batch: str
     term: int
@@ -43,7 +47,7 @@ class Version(NamedTuple):
 class RowHistory:
     """An index of one table's quarantined changes by some unique columns. It is read only once, for speed.
 
-    To save memory, each entry is one number of three words: the hash of the values, and a :class:`Version`.
+    To save memory, each entry packs three 64-bit fields into one integer: the values' hash, the position and the id.
     """
 
     def __init__(self, source: Connection, resync: Resync, table: SharedTable, columns: Sequence[str]) -> None:

@@ -1,4 +1,4 @@
-"""A table of the active gateway that changes are applied to: reads its rows, and builds the statements.
+"""The table to which :mod:`.reapply` applies quarantined changes: locks its rows, and builds the statements.
 
 Values are text, as PostgreSQL writes them and the quarantine stores them.
 """

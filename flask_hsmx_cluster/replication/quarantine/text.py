@@ -1,4 +1,4 @@
-"""Texts about the quarantine, the comparison and the archives."""
+"""What pages and commands say about quarantined writes, archived tables, and the comparison of both databases."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Quarantined changes as the transactions that they were committed in: listed, marked and deleted as a whole.
+"""Lists, marks and deletes quarantined changes by whole transactions, for the handlers in :mod:`.view`.
 
-Any change's id stands for its transaction. A row that was found by comparison is a transaction of its own.
+The table ``quarantine`` has one row for each change that never reached the peer. The id of any change stands for its
+transaction. A change that was found by comparing tables, and not in the WAL, counts as a transaction of its own.
 """
 
 from __future__ import annotations
@@ -48,8 +49,8 @@ FROM (
     ) AS version (id, stays)
 ) AS change (id, previous, inherits)
 WHERE inherits AND heir.id = change.id AND old_row IS NULL AND operation <> 'insert' AND state <> 'reapplied'"""
-# Other changes may refer to the row of a discarded one, and must not take another row with that key for it.
-# So a tombstone with only the row's keys stays, hidden like the changes to the cluster's own tables.
+# A waiting change may refer to the row of a discarded one, and must not mistake another row with that key for it. So
+# deleting a discarded change leaves a tombstone with only its keys, hidden like changes to the cluster's own tables.
 _ONLY_KEYS: Final = "(SELECT jsonb_object_agg(name, {0} -> name) FROM unnest(names) AS name WHERE {0} ? name)"
 _LEAVE_TOMBSTONES: Final = f"""
 WITH parent (address, names) AS MATERIALIZED (

@@ -1,4 +1,8 @@
-"""The replicator's view of quarantine and archived copies, in pages of bounded size."""
+"""The replicator's handlers that list, mark and delete quarantined changes and archived tables.
+
+The requests come from the agent (:mod:`.manager`). Replies must fit into one message, so lists come in pages and long
+values are truncated.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The pages and read-only REST endpoints of quarantine, bulk actions, comparison and archived copies."""
+"""The pages and read-only REST endpoints for the quarantine, the archived tables and the comparison of databases.
+
+The quarantine holds writes that never reached the other gateway. The views only send requests to the agent
+(:mod:`.api`).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The agent's requests to the replicator about the quarantine and the archives."""
+"""The agent's requests to the replicator about the quarantine and the archives.
+
+The replicator is the agent's child process for PostgreSQL. It answers in :mod:`.view` and :mod:`.reapply_runner`.
+"""
 
 from __future__ import annotations
 

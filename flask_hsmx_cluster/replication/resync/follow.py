@@ -1,4 +1,8 @@
-"""Starts replication on the passive gateway, by an initial copy or a rejoin."""
+"""Starts replication on the passive gateway, by an initial copy or a rejoin.
+
+This runs on a thread of the replicator process. A database that has a common history with the peer's rejoins
+(:mod:`.rejoin`). Any other gets an initial copy, whose steps are in :func:`first_copy`.
+"""
 
 from __future__ import annotations
 
@@ -113,7 +117,7 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: CopyOrRe
         subscriptions.advance_origin(own, name, peer_snapshot.position)
     with own.transaction():
         own.execute(_COPIED.encode(), (system,))
-        own.execute("DELETE FROM hsmx_cluster.refreshed")  # the views were made from other rows
+        own.execute("DELETE FROM hsmx_cluster.refreshed")  # the materialized views must be refreshed from the new rows
         migration_state.clear_local_change_tracking(own)
         for connection in (own, peer):
             migration_state.clear_migrated_flag(connection)
@@ -225,7 +229,7 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrRejoinStatus]):
         return self.state()
 
     def record_reversal(self, took_s: float) -> None:
-        """Report streams that a handover has reversed as a rejoin that found nothing to do."""
+        """Report a reversal of replication (:mod:`..reversal`) in the status, as a rejoin that had nothing to do."""
         ways = dict.fromkeys(subscriptions.list_subscription_names(self._scope()), "resume")
         summary = RejoinSummary(ways=ways, reasons=[], kept=0, replaced=0, seconds=took_s)
         self._progress = NOT_BEGUN | {"rejoined": summary}

@@ -1,6 +1,8 @@
 """Copies all shared rows from a snapshot of the peer, over several pairs of connections.
 
 A large table is split into page ranges that are copied in parallel.
+
+This is the bulk transfer of the initial copy. :func:`.follow.first_copy` has the steps before and after it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""On the passive gateway: starts to copy the tables that the active gateway has newly shared or recreated."""
+"""On the passive gateway: starts to copy the tables that the active gateway has newly shared or recreated.
+
+Logical replication carries no DDL, so the periodic checks (:mod:`..checks.checks`) call this once both schemas fit.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Reads from the active gateway's slot which rows it has changed. The changes stay in the slot."""
+"""Reads from the active gateway's slot which rows it has changed. The changes stay in the slot.
+
+A resync (:mod:`.stream_resync`) uses this on the returning gateway, to fetch only those rows and to detect conflicts.
+"""
 
 from __future__ import annotations
 

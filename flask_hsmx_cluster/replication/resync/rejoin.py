@@ -1,10 +1,17 @@
-"""The rejoin: a returning gateway follows the active one again, without a full copy and without losing writes.
+"""The rejoin: a returning gateway replicates from the active one again, without a full copy or lost writes.
 
-:meth:`_Rejoin.run` lists the steps. The one that replaces rows is the resync (:mod:`.stream_resync`).
+It does for rows what ``pg_rewind`` does for pages, but keeps the diverged writes in *quarantine*, for an operator to
+decide on. In order:
 
-Every step can be repeated after a crash: quarantining is idempotent, ``dirty_key`` lists the rows still to replace, and
-rows and position change in one commit. A gateway that is promoted during a rejoin keeps its ``dirty_key``. The peer
-finds those entries when it returns, and compares.
+- The agents make sure that this gateway's data is not the newer (``core/node/newest_data.py``).
+- This agent asks the peer for the fork point, and sends ``Follow`` to its replicator (:mod:`..control.follower`).
+- The replicator checks the schemas, and chooses a rejoin or an initial copy (:mod:`.follow`).
+- :meth:`_Rejoin.run` takes its seven steps. The one that replaces rows is the resync (:mod:`.stream_resync`).
+- Once this gateway has caught up, the peer's commits wait for it again (``core/decision/commit_mode.py``).
+
+Every step can be repeated after a crash: quarantining is idempotent, the table ``dirty_key`` lists the rows still to
+replace, and rows and replication position change in one commit. A gateway that is promoted during a rejoin keeps its
+``dirty_key``. The peer finds those entries when it returns, and compares all rows.
 """
 
 from __future__ import annotations

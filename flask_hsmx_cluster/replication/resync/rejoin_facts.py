@@ -1,4 +1,8 @@
-"""Reads the facts from which a rejoin is planned."""
+"""Reads from both databases what :mod:`.rejoin_plan` needs to plan a returning gateway's rejoin.
+
+That is: where each subscription diverged, which slots are lost, whether a database was restored from older data, and
+what unfinished work the table ``dirty_key`` records. ``own`` is the returning gateway, and ``peer`` the active one.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Decides what a rejoin must do, from facts about both databases. Nothing here reads or changes a database."""
+"""Decides what a rejoin must do, from facts about both databases. Nothing here reads or changes a database.
+
+Normally each gateway's slot shows which rows it has changed since the two diverged, and only those are replaced. If a
+slot or a position cannot be trusted, all rows are compared. "Own" and "here" mean the returning gateway, and "peer" the
+active one. :mod:`.rejoin_facts` reads the facts, and :mod:`.rejoin` carries out the plan.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +14,8 @@ from typing import Final
 from ...core.i18n.sentence import Sentence
 from ..storage.migration_config import MIGRATED
 
-#: This marker in ``dirty_key`` stands in place of a table name, and means that every table must be compared.
-#: A subscription's name in the same place means that only the tables of that subscription must be compared.
+#: The table ``dirty_key`` lists the rows that a rejoin must still replace. This marker in place of a table name means
+#: that every table must be compared. A subscription's name there means the same for that subscription's tables.
 EVERYTHING: Final = "*"
 
 

@@ -1,6 +1,6 @@
 """The resync of one stream: the step of a rejoin that brings its tables to a position from which it can continue.
 
-It takes one of three ways:
+A stream is one subscription with its slot on the peer. There are three strategies:
 
 * **resume**: there are no unreplicated local writes. Replication continues from the slot.
 * **replace**: there are some (now quarantined), the backlog is large, or a change can't be applied. The affected rows
@@ -8,7 +8,7 @@ It takes one of three ways:
 * **compare**: a slot is lost, or a gateway went back in time. All rows are compared by digest, and those that differ
   are replaced. They are quarantined first, unless it is known which of them this gateway wrote.
 
-A peer whose disk is full can neither create nor read a slot. If it is read-only, its rows stand still, so they are
+A peer whose disk is full can neither create nor read a slot. If it is read-only, its rows cannot change, so they are
 compared without one.
 
 After ``hsmx-cluster migrate`` (:mod:`..migration`) the streams no longer fit the tables, so all rows are compared.
@@ -84,7 +84,7 @@ class StreamResync:
         self.quarantined = self.replaced = 0
 
     def run(self, has_dirty_rows: bool, most_applied: int, timeout_s: float) -> Strategy:
-        """Replace rows if that is needed or faster than applying the backlog. Return the way that was taken."""
+        """Replace rows if that is needed or faster than applying the backlog. Return the strategy that was used."""
         strategy: Strategy = "resume"
         needed = bool(
             self._plan.compares_all_rows or has_dirty_rows or self._never_synced or self._has_lost_replication_origin()

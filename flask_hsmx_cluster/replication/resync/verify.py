@@ -2,7 +2,7 @@
 
 Each table is walked in chunks of its key. The digest of a chunk is a sum over its rows, so their order does not matter,
 and one row costs each server one hash of its shared columns' text. Where two chunks differ, the rows that do not match
-are *suspects*. Replication lag makes suspects, and so does a collation that puts a row in another chunk. Every suspect
+are *suspects*. The cause may be mere replication lag, or a collation that puts a row in another chunk. Every suspect
 is therefore read again by its key, in rounds:
 
 * It is *equal* once the passive gateway has a value that the active one had.

@@ -1,1 +1,1 @@
-"""What is shared: the host's declarations, and the tables that they cover."""
+"""The *scope*: which tables, rows and columns of the host app are replicated (shared), and which stay local."""

@@ -1,4 +1,7 @@
-"""The coverage report: which tables and columns are shared, and why."""
+"""The coverage report: which tables and columns are shared, and why.
+
+The page *What is shared* and ``flask cluster coverage`` show it. It is built from the host app's SQLAlchemy models.
+"""
 
 from __future__ import annotations
 

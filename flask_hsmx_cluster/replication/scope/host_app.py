@@ -1,4 +1,4 @@
-"""The host's database and its declared scope, as the web app knows them."""
+"""Gives pages and commands the host app's database, and its *scope*: the declaration of what is replicated."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class HostDatabase:
         return self.declared().scope.to_json() if has_tables and self.is_replicable() else ""
 
     def has_unshared_tables(self) -> bool:
-        """Return whether the app has a database of which nothing is replicated, even one that it has not passed."""
+        """Return whether the app has tables but none is replicated, even if it never passed ``db`` to the extension."""
         forgotten = getattr(current_app.extensions.get("sqlalchemy"), "metadata", None)
         tables = self.tables() or (forgotten if isinstance(forgotten, MetaData) else None)
         has_tables = bool(tables.tables) if tables is not None else self.db is not None

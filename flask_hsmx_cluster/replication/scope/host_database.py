@@ -1,4 +1,7 @@
-"""Finds the host's database URL and models from the extension's arguments."""
+"""Finds the host app's database URL and models from the arguments of ``HSMXCluster``, for :mod:`.host_app`.
+
+It also hides the cluster's own tables from Alembic's autogenerate.
+"""
 
 from __future__ import annotations
 

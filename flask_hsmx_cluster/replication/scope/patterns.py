@@ -1,4 +1,4 @@
-"""Declarations by pattern, such as ``kea.*``: which of them applies to a table."""
+"""Matches tables against the glob patterns, such as ``kea.*``, by which the host app declares them shared or local."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ gateway's rows, and never for the host's own writes. Both gateways have it, alwa
 decides where it works. It is sound under three conditions, which are checked:
 
 - no mirrored column is in the key, because a row is looked up before the trigger runs;
-- both columns have the same type and may be empty alike, and every unique constraint holds for the swapped columns too;
+- both columns have the same type and nullability, and every unique constraint holds for the swapped columns too;
 - a value is never stored out of line, because an update does not send an unchanged one, and the trigger would swap what
   was swapped before. Long types are refused, and the columns' storage is set to PLAIN.
 

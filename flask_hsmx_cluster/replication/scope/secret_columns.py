@@ -1,4 +1,4 @@
-"""Recognises columns that hold secrets, by their names."""
+"""Recognises columns that hold secrets by their names, so that the quarantine's pages and labels can hide them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""An archive, as the replicator describes it to the agent, the peer and the REST API."""
+"""The JSON types that describe an archive: the copy of a gateway's tables from before they were overwritten.
+
+They are apart from :mod:`.archived_copies`, so that the agent and the web app need not load the database driver.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Archives: copies of this gateway's tables, made before they are cleared.
+"""Archives: copies of this gateway's tables, made before the peer's rows replace them, as in the initial copy.
 
 Each archive (*set* in the API) is a schema. It stays until an operator deletes it. The cluster never reads it again.
 """

@@ -3,6 +3,11 @@
 PostgreSQL refuses to alter a column that a publication, trigger or replica identity uses. These references are removed
 before an ALTER TABLE and restored after it, in the same transaction. The functions run in the replica role, so they
 fire no further triggers.
+
+Read the SQL from its end. ``before_ddl()`` calls ``let_go()``, which removes the references. ``after_ddl()`` calls
+``take_again()``, which restores them, and ``adopt()`` for each new partition. ``distrust()`` marks a table as out of
+sync, so that it is copied again. A *guard* is a trigger of the write fence (:mod:`..failover.write_fence`), and
+``leased()`` is true on the active gateway.
 """
 
 from __future__ import annotations

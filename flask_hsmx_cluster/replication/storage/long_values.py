@@ -1,4 +1,4 @@
-"""Makes a row that enters a row filter arrive with its long values.
+"""Keeps the TOASTed values of a row that an UPDATE makes match a publication's row filter.
 
 PostgreSQL publishes such an UPDATE as an INSERT. It does not log a TOASTed value that the UPDATE left unchanged, so the
 peer would store NULL. A trigger therefore has those values written again. ``REPLICA IDENTITY FULL`` would also log

@@ -1,4 +1,4 @@
-"""What the command line, the agent and the replicator agree on for a migration."""
+"""The constants of ``hsmx-cluster migrate`` (:mod:`..migration`) that its processes and its SQL triggers share."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ RENEW_INTERVAL_S: Final = 2.0
 RENEW_TIMEOUT_S: Final = 15.0
 #: A migration is given up when it has waited this many seconds for locks.
 LOCK_TIMEOUT_S: Final = 20
-#: A database session proves that it belongs to the migration by its ticket, in this setting or its application name.
+#: A session proves that it belongs to the migration by a random token, its *ticket*, in this setting or in its
+#: application name.
 TICKET_SETTING: Final = "hsmx_cluster.migration"
 SESSION_NAME: Final = "hsmx-cluster migrate "
 TICKET_PATTERN: Final = "^[0-9a-f]{32}$"
-#: The error of a write during the pause. The web app recognises it.
+#: The error of a write while the active gateway pauses writes for the peer's migration. The web app recognises it.
 PAUSED_MESSAGE: Final = "Shared data cannot be changed while the other gateway migrates it"
 #: This pseudo table name in ``dirty_key`` records that a migration changed the database outside of replication.
 MIGRATED: Final = "migrated"

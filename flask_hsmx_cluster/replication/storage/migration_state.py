@@ -1,4 +1,7 @@
-"""How far a database is migrated, and whether the passive gateway may take the active one's rows."""
+"""Reads a database's Alembic revision and migration records, and checks that they allow replication to start.
+
+The triggers of :mod:`.migration_triggers` keep these records. That module also explains *steps* and their data.
+"""
 
 from __future__ import annotations
 

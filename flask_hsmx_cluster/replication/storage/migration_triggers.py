@@ -1,8 +1,12 @@
-"""SQL that lets the command's sessions through the write fence, and refuses what a migration by hand would lose.
+"""The SQL functions that keep the host app's Alembic migrations safe on a replicated pair.
+
+A migration runs either through ``hsmx-cluster migrate`` (*the command*), whose sessions may pass the write fence, or
+*by hand*, as with ``flask db upgrade`` on each gateway in turn. One by hand is refused if it would lose data.
 
 A *step* leads from one Alembic revision to the next, and is named after the first. A trigger on Alembic's version table
-sees its end, before it commits. Its *data* is what it writes to shared rows, or would write if ``may_write()`` let it.
-That must happen exactly once in a pair. The active gateway therefore leaves a replicated *receipt* for each step.
+sees its end, before it commits: start reading at ``on_revision()`` and ``end_step()``. A step's *data* is what it
+writes to shared rows, or would write if ``may_write()`` let it. That must happen exactly once in a pair. The active
+gateway therefore leaves a replicated *receipt* for each step. ``leased()`` is true on that gateway.
 """
 
 from __future__ import annotations

@@ -28,7 +28,8 @@ CREATE TABLE IF NOT EXISTS hsmx_cluster.publication_row (
 -- Publications that were put back after a change, until the slot that missed rows is dropped.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.publication_gap (publication name PRIMARY KEY);
 """
-# An older version is detected by its having rewritten the SQL function guard() without detoast().
+# An older version recreates the publications without recording them, so the records are void after a downgrade. It
+# shows in the functions' xmin: such a version rewrites guard(), but not detoast().
 _FORGET_AFTER_DOWNGRADE: Final = b"""
 DELETE FROM hsmx_cluster.publication_row WHERE (
     SELECT count(DISTINCT xmin::text) > 1 FROM pg_proc

@@ -1,4 +1,7 @@
-"""The vocabulary of quarantined changes and their selection, shared by the web app, the agent and the worker."""
+"""The states of quarantined changes, and the filter that selects them, for the web app, agent and replicator.
+
+A quarantined change is a write that never reached the peer. It is ``kept`` until an operator reapplies or discards it.
+"""
 
 from __future__ import annotations
 

@@ -97,7 +97,8 @@ UPDATE hsmx_cluster.quarantine SET old_row = NULL WHERE id = ANY(ARRAY(
     HAVING bool_or(id IS NULL)
         OR (schema_name, table_name) IN (SELECT schema_name, table_name FROM pg_temp.hsmx_changed WHERE key IS NULL)))
 """
-# The peer has changed such a row and lacks it, so it has deleted it. An insert would bring it back without a conflict.
+# If the peer has changed a row and now lacks it, it has deleted it. The quarantined insert becomes an update, so that
+# reapplying it shows a conflict instead of silently bringing the row back.
 _MARK_DELETED: Final = b"""
 UPDATE hsmx_cluster.quarantine SET operation = 'update' WHERE id = ANY(ARRAY(
     SELECT unnest(array_agg(id)) FROM (

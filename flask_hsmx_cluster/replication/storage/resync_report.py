@@ -1,4 +1,7 @@
-"""A gateway reports the end of its rejoin to the peer's database, whose tables it may not write itself."""
+"""Lets a gateway tell the peer's database that its rejoin has ended, so that outdated records there are corrected.
+
+Its role may not write those tables, so it calls a SECURITY DEFINER function. This is step 6 of :mod:`..resync.rejoin`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""The schema ``hsmx_cluster`` in the host's database: the cluster's tables and the write fence's functions."""
+"""The schema ``hsmx_cluster`` in the host's database: the cluster's tables and the write fence's functions.
+
+The README of ``replication/`` says what the main tables are for. The write fence (:mod:`..failover.write_fence`) checks
+twice. Before each statement, ``guard()`` requires that the write lease is granted, and queues a row in
+``commit_check``. At the commit, that row's deferred trigger ``guard_commit()`` requires that the lease has not expired.
+
+The lease is kept in sequences, because they are read without regard to a transaction's snapshot. Names that end in
+``_cs`` are hundredths of a second on the boot clock.
+"""
 
 from __future__ import annotations
 
@@ -503,7 +511,7 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
 
 
 def _replace_damaged_sequences(connection: Connection) -> None:
-    """A power cut before the first checkpoint can leave a new unlogged sequence unreadable."""
+    """Recreate the unlogged sequences that a power cut before their first checkpoint has left unreadable."""
     for (name,) in connection.execute(_UNLOGGED_SEQUENCES).fetchall():
         sequence = sql.Identifier(SCHEMA, name)
         try:

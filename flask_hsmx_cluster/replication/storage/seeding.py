@@ -1,8 +1,9 @@
 """Lets an app insert its default rows (*seeding*) on a passive gateway, provided that they exist already.
 
-The guard runs before a statement, and cannot know whether it will change a row. A trigger for rows would know, but
-costs the active gateway 6 to 13 % more instructions in each small transaction. So the guard admits a conditional
-statement provisionally, and the commit is refused if the session's count of changed rows has moved.
+The write fence's trigger runs before a statement, and cannot know whether it will change a row. A row-level trigger
+would know, but costs the active gateway 6 to 13 % more instructions in each small transaction. So the fence
+provisionally admits a conditional statement, such as ``INSERT ... ON CONFLICT``, and refuses the commit if the
+session's count of changed rows has grown.
 
 Other statements are refused at once, also an UPDATE or DELETE by key, as an ORM writes it. They nearly always change
 rows, which would stay locked against the apply worker until the commit.

@@ -1,4 +1,7 @@
-"""Watches the PostgreSQL process that starts the subscriptions' apply workers."""
+"""Works around a stuck logical replication launcher, the PostgreSQL process that starts the apply workers.
+
+:mod:`..handlers.follower` polls this on the passive gateway.
+"""
 
 from __future__ import annotations
 

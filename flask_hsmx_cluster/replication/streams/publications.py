@@ -1,4 +1,8 @@
-"""The publications, which say what tables, columns and rows this database sends."""
+"""The publications, which say what tables, columns and rows this database sends.
+
+Both gateways have all three: one for whole tables, one for tables with a row filter, which omits TRUNCATE, and one for
+the *bulk* tables, which may lag. They are built from the *scope*, the host app's declaration of what is shared.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,8 @@ def publish(connection: Connection, scope: Scope) -> None:
         for statement in list_missing_setup_statements(connection, scope):
             connection.execute(statement)
         publication_checks.record_publications_with_missed_rows(connection)
-        # A row written while the publications are missing would block the slot permanently.
+        # Drop and create in one transaction: a row written while a publication is missing would block the slot for
+        # good.
         unpublish(connection)
         _create_publication(connection, PUBLICATION, [*map(_published_tables_sql, whole), *ours], _ALL)
         _create_publication(connection, PUBLICATION_ROWS, [*map(_published_tables_sql, some)], _WITHOUT_TRUNCATE)

@@ -1,8 +1,8 @@
-"""Advances sequences at a takeover. They are not replicated, and no number may be used twice.
+"""Advances sequences at a takeover. Logical replication omits them, and no number may be used twice.
 
 The active gateway writes its sequence positions to a replicated table every second, and the passive gateway stays ahead
-of them. Numbers drawn since then are found in the column's index. If the column hides them, as a text does, a trigger
-records the position with the rows.
+of them. Numbers drawn since then are found at the promotion, as the maximum of the indexed column. Where that fails, as
+for a number inside a text, a trigger records the position in the same transaction as the rows.
 """
 
 from __future__ import annotations

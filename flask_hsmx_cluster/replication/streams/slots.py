@@ -1,4 +1,8 @@
-"""The replication slots, which retain this database's changes until the peer has them."""
+"""The replication slots, which retain this database's changes until the peer has them.
+
+The passive gateway has slots too, and keeps advancing them. Creating one waits for open transactions, so it cannot be
+left to the promotion.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The subscriptions, through which the passive gateway receives the active one's changes."""
+"""The subscriptions, through which the passive gateway receives the active one's changes.
+
+Synchronous commits wait for the main subscription. A second one exists if the host app declares *bulk* tables, which
+may lag. A subscription with its slot on the peer is called a *stream*.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from ..scope.scope import Scope
 
 #: The publications of each subscription.
 PUBLICATIONS_OF = {SUBSCRIPTION: (PUBLICATION, PUBLICATION_ROWS), SUBSCRIPTION_BULK: (PUBLICATION_BULK,)}
-#: ``ALTER SUBSCRIPTION`` reads its row before it locks it. So it fails if another session changes the row meanwhile.
+#: Serialises ``ALTER SUBSCRIPTION``, which reads its row before it locks it, and so fails after a concurrent change.
 TAKE_TURN: Final = "LOCK pg_catalog.pg_subscription IN SHARE ROW EXCLUSIVE MODE"
 _ALL_SUBSCRIPTIONS = """pg_subscription s JOIN pg_database d ON d.oid = subdbid AND datname = current_database()
     AND subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')"""

@@ -1,6 +1,7 @@
 """Records which tables are in sync, so that a new or recreated table is recognised and copied.
 
-The table ``followed`` has the oid of each on this gateway (``here``) and on the peer (``there``).
+A migration may drop a table and create another of the same name, which only the oid reveals. So the cluster's table
+``followed`` has each synced table's oid on this gateway (``here``) and on the peer (``there``).
 """
 
 from __future__ import annotations
