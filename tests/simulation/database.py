@@ -17,11 +17,11 @@ if TYPE_CHECKING:
     from .world import World
 
 EFFECT_NAMES = {
-    "promote": "PromoteData",
-    "yield": "YieldData",
-    "demote": "DemoteData",
+    "promote": "PromoteDatabase",
+    "yield": "StopWrites",
+    "demote": "DemoteDatabase",
     "set_synchronous": "SetSynchronous",
-    "keep": "KeepData",
+    "keep": "ExtendWriteLease",
 }
 #: Interval of polling the follower, and of reconnecting a broken stream, s.
 LOOK_INTERVAL_S = 0.25
@@ -156,7 +156,7 @@ class Database:
         return ({"synchronous": self.synchronous} if self.machine.world.replication else {}), not self.broken
 
     def _renew(self, term: int, until_s: float) -> tuple[dict[str, Any], bool]:
-        self.log.append("PromoteData")
+        self.log.append("PromoteDatabase")
         _, ok = self._promote(term, until_s)
         return {"renewed": False, **self._is_synchronous(term)[0]}, ok
 

@@ -464,7 +464,7 @@ class Checks:
             )
         if not machine.database.takes_writes():
             self.record_violation("not_converged", f"the database of {machine.name} takes no writes")
-        elif self.world.synchronous and not machine.core.data.commits_wait_for_peer():
+        elif self.world.synchronous and not machine.core.commit_mode.commits_wait_for_peer():
             self.record_violation("not_converged", f"writes on {machine.name} are not confirmed by both")
 
     def record_exception(self, error: Exception) -> None:

@@ -376,7 +376,7 @@ class NullArbiter:
     def may_serve(self) -> bool:
         return True
 
-    is_role_secure = has_recent_proof = may_serve
+    is_role_secure = is_role_confirmed = may_serve
 
     def is_renewal_too_late(self) -> bool:
         return False

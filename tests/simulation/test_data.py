@@ -41,7 +41,7 @@ def test_database_is_writable_before_the_address_is_claimed(world: World) -> Non
     while not active(world):
         world.run(0.001)
     assert world.holders() == []
-    assert world.machines["b"].database.log[-1] == "PromoteData"
+    assert world.machines["b"].database.log[-1] == "PromoteDatabase"
     world.run(0.05)
     assert world.holders() == ["b"]
     assert list_writable_gateways(world)[-1] == "b"
@@ -65,7 +65,7 @@ def test_handover_stops_writes_first(world: World) -> None:
     assert active(world) == ["b"]
     assert world.holders() == ["b"]
     assert list_writable_gateways(world) == ["b"]
-    assert world.machines["a"].database.log[-2:] == ["YieldData", "DemoteData"]
+    assert world.machines["a"].database.log[-2:] == ["StopWrites", "DemoteDatabase"]
     assert world.both == 0
     assert world.none_longest < 0.05
 
@@ -127,7 +127,7 @@ def test_planned_handover_waits_once_for_a_slow_confirmation(world: World, motiv
     world._send_event(gateway, events.FailoverRequested(motive))
     run_with_follower(world, 1, follows=False)
     assert active(world) == list_writable_gateways(world) == ["b"]
-    assert gateway.database.log.count("YieldData") == 1
+    assert gateway.database.log.count("StopWrites") == 1
     assert list_event_kinds(world, "a") == ["passive"]
 
 
@@ -222,7 +222,7 @@ def test_commits_that_do_not_wait_are_not_reported_as_synchronous(world: World) 
     active_gateway.database.ignores_mode = True
     active_gateway.database.send_to_agent({"event": "commit", "waited": False})
     run_with_follower(world, 2)
-    assert not active_gateway.core.data.synchronous
+    assert not active_gateway.core.commit_mode.synchronous
     assert passive_gateway.core.newest.behind
     assert list_event_kinds(world, "a") == ["degraded"]
     active_gateway.database.ignores_mode = False
@@ -291,13 +291,13 @@ def test_commits_become_asynchronous_only_after_the_peer_acknowledges(world: Wor
     wires_from_a = {f"{path}:a" for path in ("sync", "backup", "service", "lan0 (Ethernet)")}
     at = cut_at = float("inf")
     while database.synchronous:
-        since = core.data._lost_since
+        since = core.commit_mode._lost_since
         if lost and since is not None and core.now - since > 0.38 and cut_at > world.now:
             world.cut = wires_from_a
             cut_at = world.now
         if world.now > cut_at + lost:
             world.cut = set()
-        if core.data.degraded_since is not None:
+        if core.commit_mode.degraded_since is not None:
             at = min(at, world.now)
         if round(world.now * 1000) % 100 == 0:
             world.follow("a", False)
@@ -317,12 +317,12 @@ def test_handover_aborted_by_a_stall_leaves_no_state(world: World) -> None:
     assert core is not None
     machine.database.deaf = True
     world._send_event(machine, events.FailoverRequested(HandoverReason.REQUEST))
-    while not core.takeover.yielding:
+    while not core.takeover.is_stopping_writes:
         world.run(0.001)
     core.recover_from_stall(0.3, world.now)
     core.wake(world.now + 0.25)
     assert machine.database.synchronous
-    assert core.data.synchronous
+    assert core.commit_mode.synchronous
 
 
 def test_asynchronous_configuration_never_waits_for_the_peer() -> None:

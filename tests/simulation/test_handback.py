@@ -32,7 +32,7 @@ def test_sale_after_the_comparison_cancels_the_handover(monkeypatch, sells, sear
     world.power_on("a")
     world.run(30)
     database = world.machines[holder].database
-    assert b.database.log.count("YieldData") == 1
+    assert b.database.log.count("StopWrites") == 1
     assert world.holders() == [holder]
     assert database.takes_writes()
     assert database.rows == {-2 if sells else -1}

@@ -172,7 +172,7 @@ def test_waiting_commit_fails_when_the_gateway_is_demoted(data_world: World) -> 
     a = data_world.machines["a"]
     data_world.replication.write(a, 0)
     (number,) = a.database.waiting
-    a.perform([events.Release(), events.DemoteData()])
+    a.perform([events.Release(), events.DemoteDatabase()])
     data_world.run(3)
     assert number not in data_world.replication.acknowledged
     assert not a.database.waiting
@@ -231,7 +231,7 @@ def test_unreplicated_writes_are_quarantined_after_both_were_powered_off(data_wo
     assert alone <= a.database.quarantine
     assert replication.list_forgotten_writes(b) == []
     assert b.core is not None
-    assert b.core.data.commits_wait_for_peer()
+    assert b.core.commit_mode.commits_wait_for_peer()
 
 
 @pytest.mark.parametrize("effect", [events.Renew, events.Claim])

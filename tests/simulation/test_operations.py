@@ -7,7 +7,7 @@ import pytest
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.health import REFERENCE_GRACE_S
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason
-from flask_hsmx_cluster.core.decision.passive import GATE_LEASES
+from flask_hsmx_cluster.core.decision.passive import MAX_DELAY_LEASES
 from flask_hsmx_cluster.core.heartbeat.runtime import REFERENCE_TIMEOUT_S
 
 from .world import ALL_PATHS, World, active
@@ -65,7 +65,7 @@ def test_gateway_in_maintenance_takes_over_only_if_its_peer_is_gone(world: World
     world._send_event(world.machines["b"], events.MaintenanceSet(True))
     world.run(0.5)
     world.power_off("a")
-    world.run(GATE_LEASES * world.timing.lease_s - 0.5)
+    world.run(MAX_DELAY_LEASES * world.timing.lease_s - 0.5)
     assert active(world) == [], world.log
     world.run(1.5)
     assert active(world) == ["b"], "a gate postpones, it does not forbid"
@@ -103,7 +103,7 @@ def test_passive_gateway_that_reaches_no_reference_address_delays_its_takeover(w
     world.power_off("a")
     world.run(1)
     assert active(world) == []
-    world.run(GATE_LEASES * world.timing.lease_s)
+    world.run(MAX_DELAY_LEASES * world.timing.lease_s)
     assert active(world) == ["b"], world.log
 
 

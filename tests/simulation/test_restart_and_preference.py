@@ -253,7 +253,7 @@ def test_restart_extends_the_write_lease_before_the_address_lease_with_a_timeout
     before = world.now
     assert world.request_restart("a"), world.log
     assert world.now - before < 0.5, world.log
-    assert world.machines["a"].database.log[-1] == "KeepData", "no renewal shortens it again"
+    assert world.machines["a"].database.log[-1] == "ExtendWriteLease", "no renewal shortens it again"
     assert ("data_not_kept" in world.list_event_kinds("a")) == (silent or broken)
 
 
@@ -448,7 +448,7 @@ def test_failback_to_the_preferred_gateway_happens_after_its_delay() -> None:
     assert DELAY_S + 3 < took < DELAY_S + 4.5, "boot hold, and the delay"
     assert world.both == 0
     assert world.none_longest < 0.02
-    assert world.core("b").preference.left_s() is None
+    assert world.core("b").failback.left_s() is None
 
 
 def test_no_failback_without_a_preferred_gateway() -> None:
@@ -471,18 +471,18 @@ def test_failback_delay_doubles_after_each_short_lived_failback() -> None:
     first, second, third = (wait or 0.0 for wait in waits)
     assert second - first == pytest.approx(DELAY_S, abs=0.5)
     assert third - second == pytest.approx(2 * DELAY_S, abs=0.5)
-    world.core("b").preference.reset()
-    assert world.core("b").preference.delay_s() == DELAY_S, "whoever changes the setting has looked"
+    world.core("b").failback.reset()
+    assert world.core("b").failback.delay_s() == DELAY_S, "whoever changes the setting has looked"
 
 
 def test_failback_timer_restarts_after_each_fault() -> None:
     world = create_world_with_preference()
     world.run(3 + DELAY_S - 1)
-    assert world.core("b").preference.left_s()
+    assert world.core("b").failback.left_s()
     world.set_carrier("a", "lan0", False)
     world.run(0.5)
-    assert world.core("b").preference.left_s() is None
-    assert "not healthy" in world.core("b").preference.blocking_reason()
+    assert world.core("b").failback.left_s() is None
+    assert "not healthy" in world.core("b").failback.blocking_reason()
     world.set_carrier("a", "lan0", True)
     took = measure_failback_s(world, 20)
     assert took is not None
@@ -495,7 +495,7 @@ def test_no_failback_before_the_peer_has_every_write() -> None:
         world.follow("b", False)
         world.run(0.2)
     assert active(world) == ["b"]
-    assert "all writes" in world.core("b").preference.blocking_reason()
+    assert "all writes" in world.core("b").failback.blocking_reason()
     began = world.now
     while active(world) != ["a"] and world.now < began + 20:
         world.follow("b", True)
@@ -520,7 +520,7 @@ def test_failback_does_not_happen_while_an_external_reason_blocks_it() -> None:
     world = create_world_with_preference()
     world._send_event(world.machines["b"], events.FailbackBlocked("a renewal is under way"))
     assert measure_failback_s(world, 15) is None
-    assert world.core("b").preference.blocking_reason() == "a renewal is under way"
+    assert world.core("b").failback.blocking_reason() == "a renewal is under way"
     world._send_event(world.machines["b"], events.FailbackBlocked(""))
     assert measure_failback_s(world, 15) is not None
 
@@ -531,7 +531,7 @@ def test_manual_failover_suspends_failback() -> None:
     world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     assert measure_failback_s(world, 20) is None or active(world) == ["b"]
     assert active(world) == ["b"], world.log
-    assert "operator" in world.core("b").preference.blocking_reason(), world.log
+    assert "operator" in world.core("b").failback.blocking_reason(), world.log
     world.restart("b", 1.0)
     world.run(1)
     assert active(world) == ["b"]
@@ -542,7 +542,7 @@ def test_real_failure_ends_the_suspension_of_failback() -> None:
     assert measure_failback_s(world, 20)
     world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
-    assert world.core("b").preference.asked
+    assert world.core("b").failback.asked
     check = Cause(CauseKind.SERVICE)
     world._send_event(world.machines["b"], events.HealthReport(check, True))
     world.run(0.5)
@@ -551,7 +551,7 @@ def test_real_failure_ends_the_suspension_of_failback() -> None:
     world.run(6)
     world._send_event(world.machines["b"], events.HealthReport(check, False))
     power_cycle_a(world, 1)
-    assert not world.core("b").preference.asked
+    assert not world.core("b").failback.asked
     assert measure_failback_s(world, 40) is not None
 
 
@@ -562,5 +562,5 @@ def test_refused_failback_is_retried_with_backoff() -> None:
     tries = [note for note in world.machines["b"].notes if "Became passive: the preferred" in note.text]
     assert 1 <= len(tries) <= 3, world.log
     assert active(world) == ["b"], world.log
-    assert world.core("b").preference.delay_s() >= 4 * DELAY_S
+    assert world.core("b").failback.delay_s() >= 4 * DELAY_S
     assert world.both == 0

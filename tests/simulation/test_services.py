@@ -54,11 +54,11 @@ def test_addresses_wait_for_services_to_be_prepared(data: bool) -> None:
 def list_steps(world: World, name: str) -> list[str]:
     """Return a list that gets the steps of a gateway's next takeover."""
     steps = []
-    kinds = (events.PromoteData, events.PrepareServices, events.Claim, events.StartServices)
+    kinds = (events.PromoteDatabase, events.PrepareServices, events.Claim, events.StartServices)
 
     def note(machine, effect) -> None:
         if machine.name == name and isinstance(effect, kinds):
-            steps.append(f"{type(effect).__name__}{'' if machine.core.data.writable else ', read-only'}")
+            steps.append(f"{type(effect).__name__}{'' if machine.core.commit_mode.writable else ', read-only'}")
 
     world.observers.append(note)
     return steps
@@ -70,7 +70,7 @@ def test_after_a_fault_only_the_later_services_wait_for_the_database() -> None:
     steps = list_steps(world, "b")
     world.power_off("a")
     world.run(1)
-    assert steps == ["PromoteData, read-only", "PrepareServices, read-only", "Claim, read-only", "StartServices"]
+    assert steps == ["PromoteDatabase, read-only", "PrepareServices, read-only", "Claim, read-only", "StartServices"]
 
 
 def test_planned_failover_drains_the_former_gateway_and_waits_for_the_database() -> None:
@@ -79,7 +79,7 @@ def test_planned_failover_drains_the_former_gateway_and_waits_for_the_database()
     steps = list_steps(world, "b")
     request_failover(world)
     world.run(DRAIN_S / 2)
-    assert steps == ["PromoteData, read-only", "PrepareServices", "Claim", "StartServices"]
+    assert steps == ["PromoteDatabase, read-only", "PrepareServices", "Claim", "StartServices"]
     assert a.has_address() and a.followers.is_silent()
     world.run(DRAIN_S)
     assert not a.has_address() and not a.followers.is_silent()

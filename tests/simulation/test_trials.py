@@ -156,7 +156,7 @@ def test_outage_of_the_provider_does_not_undo_a_trial_that_has_helped() -> None:
 
 
 def test_line_that_comes_back_only_for_the_peer_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.core.decision.choice.RETRIAL_S", 60)
+    monkeypatch.setattr("flask_hsmx_cluster.core.decision.choice.TRIAL_RETRY_S", 60)
     world, internet = form_hotel()
     internet.unanswered.update("ab")
     world.run(40)

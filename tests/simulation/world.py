@@ -381,7 +381,7 @@ def _summarise_effect(effect: events.Effect) -> str:
             return f"Note {effect.kind}"
         case events.HandoverEnded():
             return f"HandoverEnded {effect.ok}"
-        case events.Claim() | events.PromoteData() | events.PrepareServices():
+        case events.Claim() | events.PromoteDatabase() | events.PrepareServices():
             return f"{type(effect).__name__} {effect.term.counter}"
         case events.ReserveTerms():
             return f"ReserveTerms {effect.upto}"

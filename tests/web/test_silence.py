@@ -105,7 +105,7 @@ def test_a_takeover_is_not_called_online_until_a_guest_is_served(pair: Simulated
 
 def test_a_trial_is_not_called_online_until_a_guest_is_served(pair: SimulatedPair) -> None:
     for _ in range(60):
-        report_traffic(pair, trying=3, unanswered=3, is_dark=True)
+        report_traffic(pair, trying=3, unanswered=3, in_site_outage=True)
         if pair.active is pair.b:
             break
     assert read_states(pair, 0) == read_states(pair) == {"unknown"}

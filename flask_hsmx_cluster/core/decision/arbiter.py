@@ -24,7 +24,7 @@ CARRIER_LOSS_DELAY_S = 0.015
 MIN_ROUND_GAP_S = 0.1
 UNANSWERED_ROUND_S = 0.011
 #: The phases in which a passive gateway may need the arbiter.
-IN_DOUBT = (Phase.SUSPECTING, Phase.HOLDING, Phase.WAITING)
+PEER_SILENT_PHASES = (Phase.SUSPECTING, Phase.HOLDING, Phase.WAITING)
 
 
 class Dismissal(NamedTuple):
@@ -45,7 +45,7 @@ class Arbiter:
         self.echoed_at = -NEVER  #: send time of the last message that the peer echoed
         self._reply_at = self._asked_at = self._carrier_at = -NEVER
         self._round_at = self._probed_at = -NEVER  #: arrival times of the first and last probe in the peer's last round
-        self._turn = 0
+        self._request_id = 0
         self._pending = False  #: a request is pending
         self._may_hold_grant = False  #: the arbiter may hold a grant for this gateway
         self.use = ArbiterUse.NONE  #: how the arbiter is used; NONE in a cluster of one gateway
@@ -109,7 +109,7 @@ class Arbiter:
         """Return whether this gateway can expect to stay active, so that commits may become asynchronous."""
         return self.use is ArbiterUse.NONE or not self.is_isolated() or self.verdict() is True
 
-    def has_recent_proof(self) -> bool:
+    def is_role_confirmed(self) -> bool:
         """Return whether the addresses may be renewed. With a required arbiter, the role must be recently confirmed."""
         return (
             self.use is not ArbiterUse.REQUIRED
@@ -138,15 +138,15 @@ class Arbiter:
     def on_reply(self, event: ArbiterAnswered) -> bool:
         """Record a reply, and return whether it answers the pending request."""
         state = self.state
-        if not self._pending or event.turn != self._turn:
+        if not self._pending or event.request_id != self._request_id:
             return False
         self._pending = False
         before = self.reply
-        self.reply = event.word
+        self.reply = event.reply
         self._reply_at = state.now
-        if event.word is ArbiterReply.GRANTED:
+        if event.reply is ArbiterReply.GRANTED:
             self.granted_at = self._reply_at = event.at
-        if state.role is Role.ACTIVE and before not in (None, event.word) and event.word is not ArbiterReply.DENIED:
+        if state.role is Role.ACTIVE and before not in (None, event.reply) and event.reply is not ArbiterReply.DENIED:
             self._log_availability()
         return True
 
@@ -176,13 +176,13 @@ class Arbiter:
         """Return the event that stands in for an overdue reply; None if none is overdue."""
         now = self.state.now
         is_overdue = self._pending and now >= self._asked_at + REPLY_TIMEOUT_S
-        return ArbiterAnswered(self._turn, ArbiterReply.SILENT, now) if is_overdue else None
+        return ArbiterAnswered(self._request_id, ArbiterReply.SILENT, now) if is_overdue else None
 
     def step(self) -> Dismissal | None:
         """Request, renew or give back the arbiter's grant. Return why this gateway must step down, if it must."""
         if self.state.role is Role.ACTIVE:
             return self._run_active_role_timers()
-        if self.state.phase not in IN_DOUBT:
+        if self.state.phase not in PEER_SILENT_PHASES:
             self.leave()
         return None
 
@@ -237,10 +237,10 @@ class Arbiter:
             return
         renews = state.role is Role.ACTIVE and state.now >= self._asked_at + state.plan.timing.renew_s
         if renews or self.reply is None or not self._is_reply_fresh():
-            self._turn += 1
+            self._request_id += 1
             self._pending = self._may_hold_grant = True
             self._asked_at = state.now
-            state.emit(AskArbiter(self._turn))
+            state.emit(AskArbiter(self._request_id))
 
     def _log_availability(self) -> None:
         state = self.state

@@ -12,18 +12,18 @@ from enum import Enum
 
 from .active import HANDOVER_REPEAT_INTERVAL_S
 from .arbiter import REPLY_TIMEOUT_S
-from .doubts import OBSERVATION_S
 from .evidence import QUIET_S, UNSEEN_PROBES_ALIVE
 from .model import NEVER, ArbiterUse, Timing, grace_s, max_kernel_expiry_delay_s
 from .passive import (
-    GATE_LEASES,
+    MAX_DELAY_LEASES,
     MAX_LAST_PROBE_TIMEOUT_S,
     MIN_LAST_PROBE_TIMEOUT_S,
     OVERDUE_PROBE_INTERVAL_S,
     PROBE_INTERVAL_S,
     WAIT_PROBES_PER_S,
 )
-from .takeover import PLANNED_YIELD_TIMEOUT_S, PROMOTE_TIMEOUT_S, SERVICES_TIMEOUT_S, YIELD_TIMEOUT_S
+from .suspicions import OBSERVATION_S
+from .takeover import PLANNED_STOP_WRITES_TIMEOUT_S, PROMOTE_TIMEOUT_S, SERVICES_TIMEOUT_S, STOP_WRITES_TIMEOUT_S
 
 
 class Fault(Enum):
@@ -112,8 +112,10 @@ class Bound:
 # Steps ------------------------------------------------------------------------------------------------------
 
 _PROMOTION = Step("database", "at most 100 ms until it is writable", PROMOTE_TIMEOUT_S)
-_LAST_WRITES = Step("last writes", "at most 200 ms until they are confirmed", YIELD_TIMEOUT_S)
-_PLANNED_LAST_WRITES = Step("last writes, if planned", "at most 1 s until they are confirmed", PLANNED_YIELD_TIMEOUT_S)
+_LAST_WRITES = Step("last writes", "at most 200 ms until they are confirmed", STOP_WRITES_TIMEOUT_S)
+_PLANNED_LAST_WRITES = Step(
+    "last writes, if planned", "at most 1 s until they are confirmed", PLANNED_STOP_WRITES_TIMEOUT_S
+)
 _REPEATED_GRANT = Step(
     "repeated message",
     "20 ms for an offer, 10 ms for a grant that was overtaken by a later message",
@@ -254,7 +256,7 @@ def _list_outages(site: Site) -> dict[Fault, tuple[Step, ...]]:
 
 
 def _delays_before_probing_alone(timing: Timing) -> tuple[Step, Step]:
-    listen_s = max(timing.boot_hold_s, GATE_LEASES * timing.lease_s)
+    listen_s = max(timing.boot_hold_s, MAX_DELAY_LEASES * timing.lease_s)
     again_s = max(timing.lease_s / 4, timing.round_probes / WAIT_PROBES_PER_S) + min(
         timing.interval_s, PROBE_INTERVAL_S
     )

@@ -9,12 +9,12 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from .comparison import Loss
-from .doubts import Doubt
 from .evidence import QUIET_S
+from .suspicions import Suspicion
 from .term_origin import Move
 
 #: The line may come back for the peer only. So an outage gets another trial after this many seconds.
-RETRIAL_S = 3600.0
+TRIAL_RETRY_S = 3600.0
 
 
 class Stay(Enum):
@@ -34,7 +34,7 @@ class Costs(NamedTuple):
 
     peer: Loss
     peer_as_reported: Loss  #: without the writes that it lacks, and without its dead web app
-    facts: Loss  #: this gateway's facts, and the faults that both have
+    hard_faults: Loss  #: this gateway's facts, and the faults that both have
     urgent: Loss  #: its full disk, and the faults that both have
     confirmed: Loss  #: all its faults that count by now
     has_unconfirmed: bool
@@ -43,69 +43,71 @@ class Costs(NamedTuple):
     may_lose_writes: bool  #: this gateway sells, and the peer has not confirmed each sale
 
 
-class Trial(NamedTuple):
+class TrialConditions(NamedTuple):
     """What speaks for and against trying the peer."""
 
-    doubts: tuple[Doubt, ...]
-    used_up: frozenset[Doubt]  #: these have had their trials for now
+    suspicions: tuple[Suspicion, ...]
+    rate_limited: frozenset[Suspicion]  #: these have had their trials for now
     gains_guests: bool  #: more guests are in doubt than the peer would lose, and it would lose none who is served
-    risks_sales_for_idle_ports: bool
+    risks_writes_for_idle_ports: bool
     peer_lacks_writes: bool
-    is_worth_a_wait: bool  #: the ports in doubt were served, and the peer would wait for the writes that it lacks
-    may_return: bool
+    is_worth_read_only: bool  #: the ports in doubt were served, and the peer would wait for the writes that it lacks
+    may_roll_back: bool
     has_served: bool
-    peer_failed_unheard: bool  #: it has returned the role, and has not reached a virtual IP since
+    peer_failed_and_is_cut_off: bool  #: it has returned the role, and has not reached a virtual IP since
 
 
-class View(NamedTuple):
+class Situation(NamedTuple):
     """All that decides. ``began_by`` and ``term_s`` say how and how long ago this gateway got the role."""
 
     costs: Costs
-    trial: Trial
+    trial: TrialConditions
     began_by: Move | None
     term_s: float
     peer_in_maintenance: bool
     is_peer_app_down: bool
-    checks_wait: bool
+    are_checks_rate_limited: bool
 
 
-def choose(view: View) -> Move | Stay:
+def choose(situation: Situation) -> Move | Stay:
     """Return why the role moves, or why it stays."""
-    costs = view.costs
-    in_doubt = [_choose_in_doubt(view, doubt) for doubt in view.trial.doubts]
+    costs = situation.costs
+    on_suspicion = [_choose_on_suspicion(situation, suspicion) for suspicion in situation.trial.suspicions]
     return _find_first(
         # A new gateway has not seen yet which networks are in use.
-        (view.term_s < QUIET_S and costs.peer_misses_port, Stay.UNCONFIRMED),
-        (costs.peer < costs.facts and costs.cuts_all_off, Move.FACT),
-        (view.peer_in_maintenance, Stay.MAINTENANCE),
-        (costs.peer < costs.facts, Move.FACT),
-        (Move.RETURN in in_doubt, Move.RETURN),
-        (Move.TRIAL in in_doubt, Move.TRIAL),
+        (situation.term_s < QUIET_S and costs.peer_misses_port, Stay.UNCONFIRMED),
+        (costs.peer < costs.hard_faults and costs.cuts_all_off, Move.HARD_FAULT),
+        (situation.peer_in_maintenance, Stay.MAINTENANCE),
+        (costs.peer < costs.hard_faults, Move.HARD_FAULT),
+        (Move.ROLLBACK in on_suspicion, Move.ROLLBACK),
+        (Move.TRIAL in on_suspicion, Move.TRIAL),
         (costs.peer < costs.urgent, Move.CHECK),
         # A check may follow the role, and a peer that has just caught up may fall behind again.
-        (costs.peer < costs.confirmed and view.checks_wait, Stay.TOO_SOON),
+        (costs.peer < costs.confirmed and situation.are_checks_rate_limited, Stay.TOO_SOON),
         (costs.peer < costs.confirmed and not costs.may_lose_writes, Move.CHECK),
         # The role stays. The other rows only say why.
-        (costs.peer_as_reported < costs.confirmed and view.is_peer_app_down, Stay.APP_DOWN),
+        (costs.peer_as_reported < costs.confirmed and situation.is_peer_app_down, Stay.APP_DOWN),
         (costs.peer_as_reported < costs.confirmed, Stay.LACKS_WRITES),
         (costs.has_unconfirmed, Stay.UNCONFIRMED),
-        otherwise=in_doubt[0] if in_doubt else Stay.NO_BETTER,
+        otherwise=on_suspicion[0] if on_suspicion else Stay.NO_BETTER,
     )
 
 
-def _choose_in_doubt(view: View, doubt: Doubt) -> Move | Stay:
-    trial = view.trial
-    is_certain = doubt is Doubt.GUESTS_UNHEARD or (doubt is Doubt.OWN_FAULT and trial.is_worth_a_wait)
-    came_with_role = doubt in (Doubt.ADDRESS_SILENT, Doubt.GUESTS_DROPPED, Doubt.GUESTS_UNHEARD)
-    outlasts_trial = view.began_by is Move.TRIAL and doubt is not Doubt.GUESTS_VANISHED
+def _choose_on_suspicion(situation: Situation, suspicion: Suspicion) -> Move | Stay:
+    trial = situation.trial
+    is_certain = suspicion is Suspicion.GUESTS_UNHEARD or (
+        suspicion is Suspicion.OWN_FAULT and trial.is_worth_read_only
+    )
+    came_with_role = suspicion in (Suspicion.ADDRESS_SILENT, Suspicion.GUESTS_DROPPED, Suspicion.GUESTS_UNHEARD)
+    outlasts_trial = situation.began_by is Move.TRIAL and suspicion is not Suspicion.GUESTS_VANISHED
     return _find_first(
-        (not trial.gains_guests or trial.risks_sales_for_idle_ports, Stay.NO_BETTER),
+        (not trial.gains_guests or trial.risks_writes_for_idle_ports, Stay.NO_BETTER),
         (trial.peer_lacks_writes and not is_certain, Stay.LACKS_WRITES),
-        (trial.may_return and not trial.peer_lacks_writes and (came_with_role or outlasts_trial), Move.RETURN),
-        (doubt in (Doubt.DARK, Doubt.COMMON_OUTAGE) and view.is_peer_app_down, Stay.APP_DOWN),
-        (doubt is Doubt.COMMON_OUTAGE and (trial.has_served or view.term_s < RETRIAL_S), Stay.TRIED),
-        (doubt is Doubt.GUESTS_UNHEARD and trial.peer_failed_unheard, Stay.TRIED),
-        (doubt in trial.used_up, Stay.TOO_SOON),
+        (trial.may_roll_back and not trial.peer_lacks_writes and (came_with_role or outlasts_trial), Move.ROLLBACK),
+        (suspicion in (Suspicion.SITE_OUTAGE, Suspicion.COMMON_OUTAGE) and situation.is_peer_app_down, Stay.APP_DOWN),
+        (suspicion is Suspicion.COMMON_OUTAGE and (trial.has_served or situation.term_s < TRIAL_RETRY_S), Stay.TRIED),
+        (suspicion is Suspicion.GUESTS_UNHEARD and trial.peer_failed_and_is_cut_off, Stay.TRIED),
+        (suspicion in trial.rate_limited, Stay.TOO_SOON),
         otherwise=Move.TRIAL,
     )
 

@@ -24,7 +24,7 @@ FOLLOW_TIMEOUT_S = 1.7
 _PLANNED = (HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED)
 
 
-class DatabaseState:
+class CommitMode:
     """The core's view of the shared database, and the choice of its commit mode."""
 
     def __init__(self, state: GatewayState, arbiter: Arbiter, peer_restart: PeerRestart) -> None:
@@ -44,7 +44,7 @@ class DatabaseState:
         self._requested_mode: bool | None = None
         self._requested_at = NEVER
         self._refused = self._released = False
-        self._consent_until = NEVER
+        self._acknowledge_by = NEVER
         self._follow_by = NEVER  #: until when the first commits of a term wait for the peer to follow
         self.has_always_waited = False  #: in this term, although no test commit has ended yet
 
@@ -53,7 +53,7 @@ class DatabaseState:
         waits = self._may_wait and self._requested_mode is not False and self.arbiter.is_role_secure()
         if waits and self.state.peer_at is not None:
             silent_at = NEVER if self._is_peer_restarting() else self.state.peer_at + self._silence_timeout_s()
-            return min(silent_at, self._consent_until, self._follow_by)
+            return min(silent_at, self._acknowledge_by, self._follow_by)
         return NEVER
 
     def _silence_timeout_s(self) -> float:
@@ -105,7 +105,7 @@ class DatabaseState:
             return
         if event.caught_up:
             self._lost_since = None
-            self._consent_until = NEVER
+            self._acknowledge_by = NEVER
             if not self.commits_wait_for_peer() and state.is_peer_fresh():
                 self._request_commit_mode(True)
         elif self._follow_by == NEVER:
@@ -127,7 +127,7 @@ class DatabaseState:
         """Record a promotion. One that comes after the end of its term gives no right to write."""
         self.writable = self.state.term == term and self.state.is_active()
 
-    def on_yield(self) -> None:
+    def on_stopping_writes(self) -> None:
         self.writable = False
 
     def on_writes_stopped(self) -> None:
@@ -143,7 +143,7 @@ class DatabaseState:
             self.has_always_waited = True
             self.state.send(MessageType.BEAT)
 
-    def is_peer_in_step(self) -> bool:
+    def is_peer_in_sync(self) -> bool:
         """Return whether the peer has every write that this gateway has confirmed."""
         return self.has_always_waited or self.commits_wait_for_peer()
 
@@ -169,7 +169,7 @@ class DatabaseState:
                 self.synchronous = False
                 self._tell_peer_about_degraded_mode(Sentence("PostgreSQL does not make commits wait"))
             return
-        if self.commits_wait_for_peer() or self._consent_until != NEVER:
+        if self.commits_wait_for_peer() or self._acknowledge_by != NEVER:
             return
         self.synchronous = True
         self.has_always_waited = False
@@ -187,8 +187,8 @@ class DatabaseState:
         if self._requested_mode is False:
             return
         self._tell_peer_about_degraded_mode(why)
-        if self._consent_until == NEVER:
-            self._consent_until = self.state.now + ACKNOWLEDGE_TIMEOUT_S
+        if self._acknowledge_by == NEVER:
+            self._acknowledge_by = self.state.now + ACKNOWLEDGE_TIMEOUT_S
         self.switch_to_async_if_due()
 
     def _tell_peer_about_degraded_mode(self, why: str) -> None:
@@ -208,11 +208,11 @@ class DatabaseState:
     def switch_to_async_if_due(self) -> None:
         """Switch to asynchronous commits once the peer has been told or is unreachable (hard case ``degraded``)."""
         state = self.state
-        if self._consent_until == NEVER or not self.arbiter.is_role_secure():
+        if self._acknowledge_by == NEVER or not self.arbiter.is_role_secure():
             return
         knows = state.peer is not None and state.peer.position == Position.BEHIND
-        if knows or not state.is_peer_fresh() or state.now >= self._consent_until:
-            self._consent_until = NEVER
+        if knows or not state.is_peer_fresh() or state.now >= self._acknowledge_by:
+            self._acknowledge_by = NEVER
             self._request_commit_mode(False)
 
     def _request_commit_mode(self, on: bool) -> None:
@@ -226,6 +226,6 @@ class DatabaseState:
         """Stop waiting for a peer that has left the cluster."""
         self._lost_since = None
         self.degraded_since = None
-        self._consent_until = NEVER
+        self._acknowledge_by = NEVER
         if self._may_wait:
             self._request_commit_mode(False)

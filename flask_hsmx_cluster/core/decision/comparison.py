@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
-from .doubts import Doubts
 from .guest_ports import GuestPorts
 from .model import (
-    CHECKS,
     DATABASE_DOWN,
     DISK_FULL,
-    FACTS,
+    FAILED_CHECKS,
+    HARD_FAULTS,
     NOT_FORWARDING,
     REFUSED,
     UPLINK_DOWN,
@@ -22,6 +21,7 @@ from .model import (
     select,
 )
 from .state import GatewayState
+from .suspicions import Suspicions
 from .tables import total_weight
 
 #: A network counts as in use if a guest was served there within this many seconds.
@@ -37,26 +37,26 @@ class Loss(NamedTuple):
     forwarding: bool
     ports_with_guests: int
     database: bool
-    room_for_sales: bool
+    disk_full: bool
     web_app: bool
     ports_with_hosts: int
     checks: int
     ports: int
-    facts: int
+    hard_faults: int
 
 
 class Comparison:
     """Weighs faults by the guests whom they affect. It keeps no state of its own."""
 
-    def __init__(self, state: GatewayState, guest_ports: GuestPorts, doubts: Doubts) -> None:
+    def __init__(self, state: GatewayState, guest_ports: GuestPorts, suspicions: Suspicions) -> None:
         self.state = state
         self.guest_ports = guest_ports
-        self.doubts = doubts
+        self.suspicions = suspicions
 
     def weigh(self, causes: frozenset[Cause], lost: Collection[str] = ()) -> Loss:
         """Return the cost of a gateway that has these faults, and that would not serve the ``lost`` ports either."""
         dead = self.find_dead_ports(causes).union(lost)
-        in_use = self.doubts.served_ports(IN_USE_S) | self.doubts.unanswered_by_peer.intersection(lost)
+        in_use = self.suspicions.served_ports(IN_USE_S) | self.suspicions.unanswered_by_peer.intersection(lost)
         with_hosts = {
             name
             for (name, port), report in zip(self.state.ports.items(), self.state.peer_ports(), strict=False)
@@ -71,31 +71,31 @@ class Comparison:
             forwarding=NOT_FORWARDING in causes,
             ports_with_guests=len(dead & with_guests),
             database=DATABASE_DOWN in causes,
-            room_for_sales=DISK_FULL in causes,
+            disk_full=DISK_FULL in causes,
             web_app=WEB_APP_DOWN in causes,
             ports_with_hosts=len(dead & with_hosts),
-            checks=total_weight(select(causes, CHECKS)),
+            checks=total_weight(select(causes, FAILED_CHECKS)),
             ports=len(dead),
-            facts=total_weight(select(causes, FACTS)),
+            hard_faults=total_weight(select(causes, HARD_FAULTS)),
         )
 
     def count_guests(self, ports: set[str]) -> int:
         """Return the guests of these ports. A port in doubt has at least one."""
-        doubts = self.doubts
+        suspicions = self.suspicions
         in_use = (
-            doubts.served_ports(IN_USE_S)
-            | self.state.plan.suspected_ports(doubts.current)
-            | self.doubts.unanswered_by_peer
+            suspicions.served_ports(IN_USE_S)
+            | self.state.plan.suspected_ports(suspicions.current)
+            | self.suspicions.unanswered_by_peer
         )
-        return sum(doubts.guests.get(port) or 1 for port in ports & in_use)
+        return sum(suspicions.guests.get(port) or 1 for port in ports & in_use)
 
     def cuts_all_guests_off(self, causes: frozenset[Cause]) -> bool:
-        if NOT_FORWARDING in causes and not self.doubts.served_ports():  # forwarding may be off only in part
+        if NOT_FORWARDING in causes and not self.suspicions.served_ports():  # forwarding may be off only in part
             return True
         dead = self.find_dead_ports(causes)
-        return bool(dead) and dead >= (self.doubts.served_ports(IN_USE_S) or self.guest_ports.with_guests())
+        return bool(dead) and dead >= (self.suspicions.served_ports(IN_USE_S) or self.guest_ports.with_guests())
 
-    def would_peer_sell(self, peer: Heartbeat) -> bool:
+    def is_peer_better_than_read_only(self, peer: Heartbeat) -> bool:
         """Return whether guests are better off with the peer than with this gateway, whose writes wait."""
         mine = frozenset(self.state.health.causes)
         if (peer.causes - mine) & {REFUSED, Cause(CauseKind.NO_REFERENCE)} or peer.causes & {DATABASE_DOWN, DISK_FULL}:

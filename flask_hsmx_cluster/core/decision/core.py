@@ -12,15 +12,13 @@ from ..i18n.sentence import Sentence
 from . import events, reasons
 from .active import Active
 from .arbiter import Arbiter
-from .commit_mode import DatabaseState
+from .commit_mode import CommitMode
 from .comparison import Comparison
-from .doubts import Doubts
 from .events import Announce, Effect, Event, ProbeAddresses, Send
 from .evidence import PathEvidence, PortEvidence
 from .failback import Failback
 from .failover_history import FailoverHistory
-from .failure_detection import PortMonitor
-from .faults import FaultRules
+from .fault_rules import FaultRules
 from .graceful_restart import Restart
 from .guest_ports import GuestPorts
 from .handback import Handback
@@ -42,8 +40,10 @@ from .model import (
 from .newest_data import NewestData
 from .passive import Passive
 from .peer_restart import PeerRestart
+from .port_monitor import PortMonitor
 from .stalls import StallTracker
 from .state import GatewayState
+from .suspicions import Suspicions
 from .takeover import Takeover
 from .term_origin import Move
 from .terms import Terms
@@ -70,19 +70,19 @@ class Core(GatewayState):
         # These parts observe and advise. Each reads the state, and the earlier parts that it is given.
         state: GatewayState = self
         self.terms = Terms(state)
-        self.lan = PortMonitor(state)
+        self.port_monitor = PortMonitor(state)
         self.stalls = StallTracker(state)
         self.peer_restart = PeerRestart(state)
         self.guest_ports = GuestPorts(state)
-        self.doubts = Doubts(state)
+        self.suspicions = Suspicions(state)
         self.arbiter = Arbiter(state, self.peer_restart)
-        self.data = DatabaseState(state, self.arbiter, self.peer_restart)
-        self.newest = NewestData(state, self.data)
-        self.history = FailoverHistory(state, self.guest_ports, self.doubts)
-        comparison = Comparison(state, self.guest_ports, self.doubts)
-        self.preference = Failback(state, self.guest_ports, self.data)
+        self.commit_mode = CommitMode(state, self.arbiter, self.peer_restart)
+        self.newest = NewestData(state, self.commit_mode)
+        self.history = FailoverHistory(state, self.guest_ports, self.suspicions)
+        comparison = Comparison(state, self.guest_ports, self.suspicions)
+        self.failback = Failback(state, self.guest_ports, self.commit_mode)
         self.handback = Handback(state, comparison, self.history, self.newest)
-        self.faults = FaultRules(state, comparison, self.history, self.newest, self.doubts)
+        self.faults = FaultRules(state, comparison, self.history, self.newest, self.suspicions)
 
         # These parts change the role, and call each other through the core.
         self.takeover = Takeover(self)
@@ -106,7 +106,7 @@ class Core(GatewayState):
         self.arbiter.on_settings_applied()
         self.stalls.on_settings_applied()
         if (former.preferred, former.preferred_delay_s) != (plan.preferred, plan.preferred_delay_s):
-            self.preference.reset()
+            self.failback.reset()
         if former.peer != plan.peer:
             self._forget_peer()
         self.paths = {path.name: self.paths.get(path.name) or PathEvidence(path, now) for path in plan.paths}
@@ -136,7 +136,7 @@ class Core(GatewayState):
             case events.AddressSeen():
                 self._on_address_seen(event)
             case events.OtherHostSeen():
-                self.lan.on_other_host(event)
+                self.port_monitor.on_other_host(event)
             case events.CloneHeard():
                 self._on_clone_heard(event)
             case events.ProbeNotSent():
@@ -153,12 +153,12 @@ class Core(GatewayState):
                 self.uplinks = event.ports
                 self._update_carrier_faults()
             case events.TrafficObserved():
-                self.doubts.on_traffic(event)
-                self.guest_ports.on_served(self.doubts.served_ports())
+                self.suspicions.on_traffic(event)
+                self.guest_ports.on_served(self.suspicions.served_ports())
             case events.PortsServed():
                 self.guest_ports.on_served(event.ports)
             case events.GuestsChecked():
-                self.doubts.on_guests_checked(event)
+                self.suspicions.on_guests_checked(event)
             case events.Refused():
                 self.active.on_addresses_refused(event)
             case events.FailoverRequested():
@@ -169,7 +169,7 @@ class Core(GatewayState):
                 self.app_works = event.works
                 self.is_peer_app_down = event.is_peer_down
             case events.FailbackBlocked():
-                self.preference.set_blocked(event.why)
+                self.failback.set_blocked(event.why)
             case events.SettingsExpected():
                 self.stalls.expect_settings()
             case events.RestartRequested():
@@ -189,9 +189,9 @@ class Core(GatewayState):
             case events.CopyCompleted():
                 self.newest.on_copy_completed()
             case events.CommitModeChanged():
-                self.data.on_commit_mode_set(event.on)
+                self.commit_mode.on_commit_mode_set(event.on)
             case events.CommitProbeFinished():
-                self.data.on_test_commit(event.waited)
+                self.commit_mode.on_test_commit(event.waited)
             case events.ServicesReady():
                 self.takeover.on_services_ready(event)
             case events.ArbiterAnswered():
@@ -213,7 +213,7 @@ class Core(GatewayState):
                 self.active.on_dismissed(dismissal)
         if self.heartbeat_due:
             self._next_beat = max(self._next_beat + self.plan.timing.interval_s, now)
-            self.lan.step()
+            self.port_monitor.step()
             self.faults.step()
             self._update_suspected_faults()
             self.history.step()
@@ -229,7 +229,7 @@ class Core(GatewayState):
         if self.now >= self.takeover.timeout_at:
             self.takeover.on_timeout()
         if self.plan.data:
-            self.data.step()
+            self.commit_mode.step()
         if self.now >= self.restart.timeout_at:
             self.restart.on_write_lease_extended(events.WriteLeaseExtended(False))
         if self.active.handover:
@@ -251,7 +251,7 @@ class Core(GatewayState):
             return NEVER
         handover_at = handover.next_at if handover else NEVER
         arbiter_at = self.arbiter.deadline() if self.arbiter.use else NEVER
-        data_at = self.data.deadline() if self.plan.data else NEVER
+        data_at = self.commit_mode.deadline() if self.plan.data else NEVER
         return max(
             self.now,
             min(
@@ -312,7 +312,7 @@ class Core(GatewayState):
             listening=self.phase is Phase.LISTENING,
             maintenance=self.maintenance,
             served=self.role is Role.ACTIVE and self.has_served_guests(),
-            synchronous=self.data.is_peer_in_step() or self.newest.has_delivered,
+            synchronous=self.commit_mode.is_peer_in_sync() or self.newest.has_delivered,
             spread=kind is MessageType.BEAT and bool(self._select_heartbeat_paths()),
             forwards=forwards,
             lease_left_ms=int(left_s * 1000),
@@ -323,7 +323,9 @@ class Core(GatewayState):
             ports=tuple(
                 [self._build_port_report(port, port_info.get(name), holds) for name, port in self.ports.items()]
             ),
-            failed_takeover=self.active.is_returning() if kind is MessageType.GRANT else self.history.failed_takeover,
+            failed_takeover=self.active.is_rolling_back()
+            if kind is MessageType.GRANT
+            else self.history.failed_takeover,
         )
 
     def _build_port_report(self, port: PortEvidence, info: PortInfo | None, holds: bool) -> PortReport:
@@ -353,7 +355,7 @@ class Core(GatewayState):
         if not event.stale:
             self._excuse_silence()
         path.record_message(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
-        self.lan.on_heartbeat(path.path.port, beat)
+        self.port_monitor.on_heartbeat(path.path.port, beat)
         self.arbiter.on_heartbeat(beat.kind, event.echo_at)
         if beat.kind is MessageType.PROBE:
             self._peer_asked_at = self.now
@@ -368,7 +370,7 @@ class Core(GatewayState):
             self._align_next_heartbeat()
         before = self.peer
         self.peer = beat
-        self.lan.record_peer_macs()
+        self.port_monitor.record_peer_macs()
         self.terms.observe(beat.term)
         if beat.revision not in self.compatible_revisions:  # the peer may have other addresses
             self.reset_probe_counts()
@@ -391,11 +393,11 @@ class Core(GatewayState):
             self.peer_was_active = True
             self.peer_synchronous = beat.synchronous
             if self.role is Role.PASSIVE:
-                self.data.on_following()
+                self.commit_mode.on_following()
         self.passive.note_peer_role(beat, before)
         if self.role is Role.ACTIVE:
             if self.plan.data:
-                self.data.switch_to_async_if_due()
+                self.commit_mode.switch_to_async_if_due()
             self.active.on_heartbeat(beat)
         else:
             self.passive.on_heartbeat(beat)
@@ -418,10 +420,10 @@ class Core(GatewayState):
             if self.role is Role.ACTIVE and self.active.handover is None and not self.passive.adopting:
                 self.active.on_duplicate_address(port)
         else:
-            self.lan.on_address_conflict(port, event)
+            self.port_monitor.on_address_conflict(port, event)
 
     def _on_carrier(self, event: events.Carrier) -> None:
-        self.lan.on_carrier(event)
+        self.port_monitor.on_carrier(event)
         self._update_carrier_faults()
         if not event.up and any(path.direct and path.port == event.port for path in self.plan.paths):
             self.arbiter.on_carrier_lost()
@@ -430,7 +432,7 @@ class Core(GatewayState):
     def _update_carrier_faults(self) -> None:
         """Record lost carriers as health faults, and act on a change at once."""
         before = frozenset(self.health.causes)
-        for cause, is_present in self.lan.check_carriers().items():
+        for cause, is_present in self.port_monitor.check_carriers().items():
             self.health.report(cause, is_present, self.now)
         if self.health.causes != before:
             self.send(MessageType.BEAT)
@@ -438,13 +440,13 @@ class Core(GatewayState):
 
     def _update_suspected_faults(self) -> None:
         """Record suspected faults as health faults, so that the peer and the status pages learn of them."""
-        for cause, is_present in self.doubts.update(is_handing_over=self.active.handover is not None).items():
+        for cause, is_present in self.suspicions.update(is_handing_over=self.active.handover is not None).items():
             self.health.report(cause, is_present, self.now)
 
     def _on_follower_report(self, event: events.FollowerStateReported) -> None:
         if self.is_active() and self.plan.peer:
             self.newest.on_follower_report(event.caught_up)
-            self.data.on_follower_report(event, is_stopping_writes=self.takeover.yielding)
+            self.commit_mode.on_follower_report(event, is_stopping_writes=self.takeover.is_stopping_writes)
 
     def _on_arbiter_reply(self, event: events.ArbiterAnswered) -> None:
         was_awaited = self.arbiter.on_reply(event)
@@ -518,7 +520,7 @@ class Core(GatewayState):
         why: str,
         evidence: tuple[str, ...],
         term: Term | None = None,
-        out_of_hold: bool = False,
+        after_lease_wait: bool = False,
         released: bool = False,
         grant: Heartbeat | None = None,
     ) -> None:
@@ -535,16 +537,16 @@ class Core(GatewayState):
         self.active.end_handover(False, Sentence("This gateway became active again: %(why)s", why=why))
         self.served_since = self.now
         if term != self.start.adopt:
-            self.preference.on_term_started(grant.motive if grant else None)
+            self.failback.on_term_started(grant.motive if grant else None)
         self.health.forget((CauseKind.UNSEEN, CauseKind.UNREACHABLE))
-        self.doubts.reset()
+        self.suspicions.reset()
         self.origin = self.history.on_term_started(grant, resumed=term == self.start.adopt)
         self.newest.on_claim(grant)
-        self.data.on_claim(grant, has_newest_data=not (self.newest.behind or self.newest.writes_wait()))
-        self.active.on_claim(out_of_hold)
+        self.commit_mode.on_claim(grant, has_newest_data=not (self.newest.behind or self.newest.writes_wait()))
+        self.active.on_claim(after_lease_wait)
         # After a wait for the peer's lease, the peer's services have stopped: none outlives its agent that long.
-        released = released or out_of_hold or not self.plan.peer
-        self.takeover.take_over(released, after_fault=self.origin.move is Move.FACT)
+        released = released or after_lease_wait or not self.plan.peer
+        self.takeover.take_over(released, after_fault=self.origin.move is Move.HARD_FAULT)
         self.send(MessageType.BEAT)
         self.log_event(
             "active",
@@ -577,7 +579,7 @@ class Core(GatewayState):
     def _forget_peer(self) -> None:
         """Forget a former peer, except its term: later terms must stay above it."""
         self._reset_peer()
-        self.data.forget_peer()
+        self.commit_mode.forget_peer()
         self.newest.forget_peer()
         self.peer_restart.forget_peer()
         for port in self.ports.values():

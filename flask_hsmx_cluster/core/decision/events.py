@@ -197,7 +197,7 @@ class TermsReserved:
 
 @dataclass(slots=True)
 class DatabasePromoted:
-    """The database's reply to a request to become writable (:class:`PromoteData`).
+    """The database's reply to a request to become writable (:class:`PromoteDatabase`).
 
     :param commits_wait: a test commit was seen waiting for the peer before the first write was accepted.
     """
@@ -210,14 +210,14 @@ class DatabasePromoted:
 
 @dataclass(slots=True)
 class WriteLeaseExtended:
-    """The database's reply to a request to extend its write lease (:class:`KeepData`)."""
+    """The database's reply to a request to extend its write lease (:class:`ExtendWriteLease`)."""
 
     ok: bool
 
 
 @dataclass(slots=True)
 class DatabaseWritesStopped:
-    """The database's reply to :class:`YieldData`. If it is not ok, the peer may lack some writes."""
+    """The database's reply to :class:`StopWrites`. If it is not ok, the peer may lack some writes."""
 
     ok: bool
     text: str = ""
@@ -278,12 +278,12 @@ class ServicesReady:
 class ArbiterAnswered:
     """The result of :class:`AskArbiter`, which may be a timeout.
 
-    :param turn: number of the request.
+    :param request_id: number of the request.
     :param at: when the request was sent, in seconds on the boot clock.
     """
 
-    turn: int
-    word: ArbiterReply
+    request_id: int
+    reply: ArbiterReply
     at: float
 
 
@@ -400,7 +400,7 @@ class RecordFailedTakeover:
 
 
 @dataclass(slots=True)
-class PromoteData:
+class PromoteDatabase:
     """Make the database writable; answered by :class:`DatabasePromoted`.
 
     :param synchronous: make commits wait for the peer first.
@@ -411,7 +411,7 @@ class PromoteData:
 
 
 @dataclass(slots=True)
-class KeepData:
+class ExtendWriteLease:
     """Let the database take writes for ``lease_s`` without a renewal; answered by :class:`WriteLeaseExtended`."""
 
     term: Term
@@ -419,7 +419,7 @@ class KeepData:
 
 
 @dataclass(slots=True)
-class YieldData:
+class StopWrites:
     """Refuse writes and wait until the peer has the last one; answered by :class:`DatabaseWritesStopped`.
 
     :param bulk: the handover is planned, so wait longer, and also for the asynchronously replicated bulk tables.
@@ -431,7 +431,7 @@ class YieldData:
 
 
 @dataclass(slots=True)
-class DemoteData:
+class DemoteDatabase:
     """Make the database read-only, regardless of open transactions."""
 
 
@@ -475,7 +475,7 @@ class StartServices:
 class AskArbiter:
     """Ask the arbiter whether this gateway may serve; answered by :class:`ArbiterAnswered`."""
 
-    turn: int
+    request_id: int
 
 
 @dataclass(slots=True)
@@ -514,10 +514,10 @@ Effect = (
     | ReserveTerms
     | RecordPortsWithGuests
     | RecordFailedTakeover
-    | PromoteData
-    | KeepData
-    | YieldData
-    | DemoteData
+    | PromoteDatabase
+    | ExtendWriteLease
+    | StopWrites
+    | DemoteDatabase
     | SetSynchronous
     | PrepareServices
     | RetireServices

@@ -98,7 +98,7 @@ class PortEvidence:
     both_ways_at: float | None = None
     #: when any message of the peer arrived on this port, by Ethernet or UDP
     peer_heard_at: float | None = None
-    stranger_at: float | None = None
+    other_host_at: float | None = None
     guest_at: float = -NEVER  #: when a host of a shared network was last heard
     neighbours: deque[bytes] = field(default_factory=lambda: deque(maxlen=MAX_NEIGHBOURS))
     #: the peer's last signed MAC, its previous MAC, and the time of the change
@@ -106,7 +106,7 @@ class PortEvidence:
     former_mac: bytes = b""
     mac_changed_at: float = float("-inf")
     #: Unknown MACs that used a shared address and may turn out to be the peer's: first time seen and address, by MAC.
-    unsigned: dict[bytes, tuple[float, str]] = field(default_factory=dict)
+    unknown_macs: dict[bytes, tuple[float, str]] = field(default_factory=dict)
     conflict_at: float | None = None
     conflict_mac: bytes = b""
     conflict_announced_at: float = float("-inf")
@@ -153,7 +153,7 @@ class PortEvidence:
             self.former_mac = self.signed_mac
             self.signed_mac = mac
             self.mac_changed_at = now
-        self.unsigned.pop(mac, None)
+        self.unknown_macs.pop(mac, None)
         if mac == self.conflict_mac:
             self.conflict_at = None
 
@@ -163,7 +163,7 @@ class PortEvidence:
 
     def record_other_host(self, mac: bytes, is_guest: bool, now: float) -> None:
         """Record a frame from a host other than the two gateways."""
-        self.stranger_at = now
+        self.other_host_at = now
         if is_guest:
             self.guest_at = now
         if mac not in self.neighbours:
@@ -172,7 +172,7 @@ class PortEvidence:
 
     def hears_other_hosts(self, now: float) -> bool:
         """Return whether hosts other than the gateways were heard on this port recently, since its carrier came up."""
-        at = self.stranger_at
+        at = self.other_host_at
         return at is not None and at >= self.carrier_since and now - at <= MAX_HOST_AGE_S
 
     def hears_peer(self, now: float, within_s: float) -> bool:
@@ -195,14 +195,14 @@ class PortEvidence:
         since = self.heard_since
         return since is not None and now - since >= REPROBE_DELAY_S and self.guest_at >= max(since, now - QUIET_S + 1)
 
-    def is_silence_evidence(self, cold: bool) -> bool:
+    def is_silence_evidence(self, cold_start: bool) -> bool:
         """Return whether silence on this port proves that the peer is gone (hard case ``blind_port``).
 
-        :param cold: whether this agent has never heard the peer as the active gateway.
+        :param cold_start: whether this agent has never heard the peer as the active gateway.
         """
         if not self.carrier:
             return False
-        proofs = (self.answered_at, self.both_ways_at, self.stranger_at if cold else None)
+        proofs = (self.answered_at, self.both_ways_at, self.other_host_at if cold_start else None)
         return any(at is not None and at >= self.carrier_since for at in proofs)
 
     def may_be_deaf(self, peer_at: float) -> bool:
@@ -215,7 +215,7 @@ class PortEvidence:
         latest = max(self.answered_at or float("-inf"), self.peer_heard_at or float("-inf"))
         return self.heard_since is None and peer_at - latest > DEAF_PORT_LEAD_S
 
-    def reading(self, since: float, cold: bool, peer_at: float | None = None) -> Reading:
+    def reading(self, since: float, cold_start: bool, peer_at: float | None = None) -> Reading:
         """Return the probe result of this port, from the answers since ``since``.
 
         :param peer_at: when the peer was last heard, or None if it never was.
@@ -224,9 +224,9 @@ class PortEvidence:
             return Reading.NO_CARRIER
         if self.answered_at is not None and self.answered_at >= since:
             return Reading.ANSWERED
-        if not self.is_silence_evidence(cold) or self.probe_unsent_at >= since:
+        if not self.is_silence_evidence(cold_start) or self.probe_unsent_at >= since:
             return Reading.BLIND
-        deaf = not cold and peer_at is not None and self.may_be_deaf(peer_at)
+        deaf = not cold_start and peer_at is not None and self.may_be_deaf(peer_at)
         return Reading.BLIND if deaf else Reading.SILENT
 
     def conflict(self, now: float) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from ..i18n.sentence import Sentence
 from . import tables
-from .commit_mode import DatabaseState
+from .commit_mode import CommitMode
 from .guest_ports import GuestPorts
 from .model import NEVER, WEB_APP_DOWN, Cause, CauseKind, HandoverReason, Role
 from .state import GatewayState
@@ -26,10 +26,10 @@ IN_MAINTENANCE = Sentence("a gateway is in maintenance")
 class Failback:
     """The timer that hands the role back to a preferred peer."""
 
-    def __init__(self, state: GatewayState, guest_ports: GuestPorts, data: DatabaseState) -> None:
+    def __init__(self, state: GatewayState, guest_ports: GuestPorts, commit_mode: CommitMode) -> None:
         self.state = state
         self.guest_ports = guest_ports
-        self.data = data
+        self.commit_mode = commit_mode
         #: why failovers are blocked; "" if they are not
         self.blocked = ""
         self.reset(state.start.asked)
@@ -41,7 +41,7 @@ class Failback:
         #: consecutive failbacks that did not last
         self.failed = 0
         self._healthy_since: float | None = None
-        self._returned_at = -NEVER
+        self._failed_back_at = -NEVER
 
     def is_active_although_peer_is_preferred(self) -> bool:
         """Return whether this gateway is active although the peer is preferred."""
@@ -87,7 +87,7 @@ class Failback:
                 causes=tables.describe_health_faults(causes, state.plan),
             )
         if state.plan.data and not (
-            self.data.commits_wait_for_peer() if state.plan.synchronous else self.data.caught_up
+            self.commit_mode.commits_wait_for_peer() if state.plan.synchronous else self.commit_mode.caught_up
         ):
             return Sentence("%(peer)s has not received all writes yet", peer=state.plan.peer_name)
         return ""
@@ -109,7 +109,7 @@ class Failback:
 
     def on_failback_granted(self) -> None:
         """Record the time of a failback."""
-        self._returned_at = self.state.now
+        self._failed_back_at = self.state.now
 
     def on_failback_refused(self) -> None:
         """Count a failback that the peer refused."""
@@ -122,8 +122,8 @@ class Failback:
         """
         self.asked = motive is HandoverReason.REQUEST
         self._healthy_since = None
-        lasted_s = self.state.now - self._returned_at
-        self._returned_at = -NEVER
+        lasted_s = self.state.now - self._failed_back_at
+        self._failed_back_at = -NEVER
         if lasted_s > STABLE_PERIOD_S:
             self.failed = 0
         elif not self.asked:

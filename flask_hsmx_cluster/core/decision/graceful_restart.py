@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
-from .events import ExtendAddressLease, HandoverEnded, KeepData, RestartRequested, Send, WriteLeaseExtended
+from .events import ExtendAddressLease, ExtendWriteLease, HandoverEnded, RestartRequested, Send, WriteLeaseExtended
 from .model import NEVER, HandoverReason, Heartbeat, MessageType, Phase, Role
 from .peer_restart import OFFER_MARGIN_S
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 #: Timeout for extending the write lease, in seconds. After it, the database refuses writes until the new agent runs.
 EXTEND_TIMEOUT_S = 0.3
 #: The error message for a restart that is refused because nobody has confirmed this gateway's role.
-UNPROVEN = Sentence("The arbiter has not recently confirmed that this gateway may serve")
+ROLE_UNCONFIRMED = Sentence("The arbiter has not recently confirmed that this gateway may serve")
 #: The shutdown notice is sent this many times over every path.
 SHUTDOWN_NOTICES = 3
 #: A new agent has started its workers and renewed its proofs this many seconds after its start-up delay.
@@ -66,8 +66,8 @@ class Restart:
         elif core.plan.peer and core.is_peer_fresh():
             self.within_s = event.within_s
             core.active.begin_handover(HandoverReason.RESTART)
-        elif not core.arbiter.has_recent_proof():
-            core.emit(HandoverEnded(False, UNPROVEN, 0.0))
+        elif not core.arbiter.is_role_confirmed():
+            core.emit(HandoverEnded(False, ROLE_UNCONFIRMED, 0.0))
         else:
             # A peer that has not agreed may take over, so the lease must not exceed an ordinary one.
             self.within_s = min(event.within_s, core.plan.timing.lease_s) if core.plan.peer else event.within_s
@@ -79,9 +79,9 @@ class Restart:
         if self.agreed:
             return
         self.agreed = True
-        if self.core.data.writable:
+        if self.core.commit_mode.writable:
             self.timeout_at = self.core.now + EXTEND_TIMEOUT_S
-            self.core.emit(KeepData(self.core.term, self.within_s))
+            self.core.emit(ExtendWriteLease(self.core.term, self.within_s))
         else:
             self._extend_address_lease()
 
@@ -99,8 +99,8 @@ class Restart:
 
     def _extend_address_lease(self) -> None:
         self.timeout_at = NEVER
-        if self.within_s <= self.core.plan.timing.lease_s and not self.core.arbiter.has_recent_proof():
-            self.core.active.end_handover(False, UNPROVEN)
+        if self.within_s <= self.core.plan.timing.lease_s and not self.core.arbiter.is_role_confirmed():
+            self.core.active.end_handover(False, ROLE_UNCONFIRMED)
             return
         self._extending = True
         self.core.emit(ExtendAddressLease(self.within_s))
@@ -175,4 +175,4 @@ class Restart:
         core = self.core
         read = [port for port in core.ports.values() if port.is_silence_evidence(not core.peer_was_active)]
         silent = bool(read) and all(port.unanswered >= core.required_probes() for port in read)
-        return core.peer_restart.is_under_way() and core.lan.direct_cables_down_since() is not None and silent
+        return core.peer_restart.is_under_way() and core.port_monitor.direct_cables_down_since() is not None and silent

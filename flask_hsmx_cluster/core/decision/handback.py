@@ -60,7 +60,7 @@ class Handback:
         # After a few seconds the networks in use are known, and a quick fetch would be over.
         # From then on, a peer with a minor fault is better than a read-only gateway.
         if self.newest.writes_wait() and state.now - state.since >= QUIET_S:
-            return self.comparison.would_peer_sell(peer)
+            return self.comparison.is_peer_better_than_read_only(peer)
         return (
             peer.causes <= state.health.causes
             and not (state.origin.is_trial_or_rollback or state.ports_without_peer())

@@ -11,7 +11,7 @@ The states and transitions are in :mod:`.data_states`. This file turns events in
 from __future__ import annotations
 
 from ..i18n.sentence import Sentence
-from .commit_mode import DatabaseState
+from .commit_mode import CommitMode
 from .data_states import BEHIND, LEAD, SERVED, STALENESS, Lead, Staleness, Trigger
 from .events import DataCompared
 from .model import DATABASE_DOWN, NEVER, URGENT, HandoverReason, Heartbeat, MessageType, Phase, Position, Role
@@ -26,9 +26,9 @@ REBOOT_FACTOR = 10
 class NewestData:
     """Tracks whether this gateway or the peer has the newer data."""
 
-    def __init__(self, state: GatewayState, data: DatabaseState) -> None:
+    def __init__(self, state: GatewayState, commit_mode: CommitMode) -> None:
         self.state = state
-        self.data = data
+        self.commit_mode = commit_mode
         # The variables of the state machine. Only :meth:`_fire` changes them.
         self._staleness = _find_staleness_at_start(state)
         self._lead = Lead.UNKNOWN
@@ -39,7 +39,7 @@ class NewestData:
         self.is_unwritten = False
         self._has_followed = False  #: this agent has been passive beside an active peer, after its start-up delay
         #: the position that the peer had before its restart, if its disk has not kept it
-        self._forgotten: int = Position.BEHIND
+        self._forgotten_position: int = Position.BEHIND
         self._awaited_at = -NEVER  #: when the peer's writes were last within reach; the timeout counts from then
         #: when the peer was stopped cleanly with writes that it had not delivered
         self._peer_stopped_at = state.began if state.start.awaits_reboot else -NEVER
@@ -66,18 +66,18 @@ class NewestData:
     def position(self) -> Position:
         if self._lead in (Lead.ROWS, Lead.FILES):
             return Position.NEWER
-        return self.served or (Position.BEHIND if self.behind else Position.IN_STEP)
+        return self.served or (Position.BEHIND if self.behind else Position.IN_SYNC)
 
-    def _rank(self, peer: Heartbeat) -> int:
-        return max(peer.position, Position.ALONE if self.lacks_copy else self._forgotten)
+    def _peer_position(self, peer: Heartbeat) -> int:
+        return max(peer.position, Position.ALONE if self.lacks_copy else self._forgotten_position)
 
     def is_peer_lagging(self) -> bool:
         """Return whether the peer's database has not caught up with this active gateway's writes."""
-        return self.state.plan.data and not self.data.caught_up and not self.writes_wait()
+        return self.state.plan.data and not self.commit_mode.caught_up and not self.writes_wait()
 
     def is_writing_alone(self) -> bool:
         """Return whether this gateway confirms writes without the peer, although no failover may lose one."""
-        return self.state.plan.is_lossless and self.data.writable and not self.data.is_peer_in_step()
+        return self.state.plan.is_lossless and self.commit_mode.writable and not self.commit_mode.is_peer_in_sync()
 
     def is_peer_newer(self) -> bool:
         """Return whether the peer has writes that this gateway lacks, and this gateway has accepted none."""
@@ -89,7 +89,7 @@ class NewestData:
         state = self.state
         if not state.is_active() or self.writes_wait() or not state.has_data_link():
             return False
-        lacks_rows = state.plan.is_lossless and not self.data.is_peer_in_step()
+        lacks_rows = state.plan.is_lossless and not self.commit_mode.is_peer_in_sync()
         return not has_peer_files or (lacks_rows and DATABASE_DOWN not in state.health.present())
 
     # The wait -------------------------------------------------------------------------------------------
@@ -119,7 +119,7 @@ class NewestData:
     def awaits_peer(self) -> bool:
         """Return whether writes wait for a peer that has served later. Its rows then outrank this gateway's."""
         peer = self.state.peer
-        return self.writes_wait() and peer is not None and self._rank(peer) > self.position
+        return self.writes_wait() and peer is not None and self._peer_position(peer) > self.position
 
     def can_peer_deliver(self) -> bool:
         """Return whether the peer is heard, and its working database may have rows that this gateway needs."""
@@ -128,10 +128,10 @@ class NewestData:
         if peer is None or DATABASE_DOWN in peer.causes or not state.is_peer_shown_as_reachable():
             return False
         return self.lacks_copy or (
-            state.plan.is_lossless and not peer.synchronous and self._rank(peer) >= self.position
+            state.plan.is_lossless and not peer.synchronous and self._peer_position(peer) >= self.position
         )
 
-    def _may_peer_know_more(self) -> bool:
+    def _may_peer_be_newer(self) -> bool:
         state = self.state
         peer = state.peer
         if not state.plan.data or not state.plan.peer:
@@ -141,13 +141,13 @@ class NewestData:
         is_unfit = peer.maintenance or peer.causes - state.health.causes - {DATABASE_DOWN}
         if peer.synchronous and is_unfit and self._has_followed and not (peer.listening or self.lacks_copy):
             return False  # only files or bulk rows are left, and the role cannot go back for them
-        return self._rank(peer) >= min(max(self.position, Position.SERVED), Position.ALONE)
+        return self._peer_position(peer) >= min(max(self.position, Position.SERVED), Position.ALONE)
 
     def _end_wait_if_due(self) -> None:
         state = self.state
         if self.can_peer_deliver():
             self._awaited_at = state.now
-        if not self._may_peer_know_more():
+        if not self._may_peer_be_newer():
             is_confirmed = state.peer is not None and (state.peer.role is Role.PASSIVE or self.served is Position.ALONE)
             self._end_wait(Trigger.PEER_NOT_NEWER if is_confirmed else Trigger.WAIT_NEEDLESS)
         elif state.now >= self.wait_ends_at():
@@ -177,7 +177,7 @@ class NewestData:
         if self.writes_wait():
             return
         commits_wait = state.plan.data and state.plan.synchronous
-        has_standby = self.data.is_peer_in_step() if commits_wait else state.is_peer_shown_as_reachable()
+        has_standby = self.commit_mode.is_peer_in_sync() if commits_wait else state.is_peer_shown_as_reachable()
         if has_standby:
             self._fire(Trigger.SERVES_IN_SYNC)
         else:
@@ -211,9 +211,9 @@ class NewestData:
     def _track_forgotten_position(self, beat: Heartbeat, before: Heartbeat | None) -> None:
         is_back = self.state.contact_since == self.state.now
         if beat.synchronous or beat.role is Role.ACTIVE:
-            self._forgotten = Position.BEHIND
+            self._forgotten_position = Position.BEHIND
         elif before and is_back and _has_forgotten_term(before, beat):
-            self._forgotten = Position.ALONE
+            self._forgotten_position = Position.ALONE
 
     def _track_clean_stop(self, beat: Heartbeat) -> None:
         is_shutdown_notice = beat.kind is MessageType.BYE and beat.motive is not HandoverReason.RESTART

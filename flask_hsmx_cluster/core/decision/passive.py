@@ -52,7 +52,7 @@ STALL_PROBE_INTERVAL_S = 0.2
 MIN_LAST_PROBE_TIMEOUT_S = 0.005
 MAX_LAST_PROBE_TIMEOUT_S = 0.1
 #: After this many leases of silence, maintenance or missing evidence no longer blocks a claim (hard case ``gates``).
-GATE_LEASES = 3
+MAX_DELAY_LEASES = 3
 #: Seconds to wait for the tie-break winner to become active; its kernel may refuse the addresses.
 TIE_TIMEOUT_S = 2.0
 #: A probe round evaluated this many seconds late is repeated, because our own port may have recovered meanwhile.
@@ -248,7 +248,7 @@ class Passive:
         A busy gateway may read the peer's last heartbeat after the loss of the carrier.
         """
         core = self.core
-        down_since = core.lan.direct_cables_down_since()
+        down_since = core.port_monitor.direct_cables_down_since()
         if down_since is None or core.peer_at is None:
             return False
         return core.peer_at < down_since + core.plan.timing.absent_s
@@ -256,8 +256,8 @@ class Passive:
     def on_direct_cable_down(self, port: str) -> None:
         """Probe at once, because the peer may have lost its power. It may have been busy, and silent, before that."""
         core = self.core
-        is_news = core.phase in (Phase.FOLLOWING, Phase.SUSPECTING) and not (self.probing and self.probing.sure)
-        if is_news or (core.phase is Phase.HOLDING and self._may_lease_holder_have_lost_power()):
+        needs_new_round = core.phase in (Phase.FOLLOWING, Phase.SUSPECTING) and not (self.probing and self.probing.sure)
+        if needs_new_round or (core.phase is Phase.HOLDING and self._may_lease_holder_have_lost_power()):
             early = self._early_round_at() < NEVER
             self.begin_probing(Sentence("%(port)s lost its carrier", port=port), sure=True, early=early)
 
@@ -268,7 +268,7 @@ class Passive:
         """
         core = self.core
         return (
-            core.lan.direct_cables_down_since() is not None
+            core.port_monitor.direct_cables_down_since() is not None
             and not core.peer_restart.is_under_way()
             and any(port.carrier and port.unanswered <= 1 for port in core.ports.values())
         )
@@ -341,7 +341,7 @@ class Passive:
         core = self.core
         if probing.waits or core.now < probing.next_at:
             return
-        questions = core.required_probes()
+        required = core.required_probes()
         timing = core.plan.timing
         stalled_until = (
             -NEVER
@@ -351,15 +351,15 @@ class Passive:
         if probing.early and probing.sent and core.stalls.alive_at >= probing.started:
             self.probing = None
             core.phase = Phase.FOLLOWING
-        elif probing.sent < questions or core.now < stalled_until:
+        elif probing.sent < required or core.now < stalled_until:
             probing.sent += 1
             core.send(MessageType.PROBE)
             core.probe_addresses()
-            last = probing.sent == questions
+            last = probing.sent == required
             spacing_s = timing.early_probe_spacing_s(core.arbiter.use) if probing.early else timing.probe_spacing_s
             probing.next_at = (
                 core.now + (self._last_probe_timeout_s() if last else spacing_s)
-                if probing.sent <= questions
+                if probing.sent <= required
                 else min(core.now + STALL_PROBE_INTERVAL_S, stalled_until)
             )
         elif core.now > probing.next_at + MAX_EVALUATION_DELAY_S and not probing.repeated:
@@ -393,23 +393,23 @@ class Passive:
         if core.phase is Phase.LISTENING:
             return
         readings = {
-            name: port.reading(probing.started, cold=not core.peer_was_active, peer_at=core.peer_at)
+            name: port.reading(probing.started, cold_start=not core.peer_was_active, peer_at=core.peer_at)
             for name, port in core.ports.items()
         }
         if probing.heard:
             self._claim_unless_starting_peer_holds_addresses(probing, readings)
             return
         clone = core.is_clone_alive()
-        gated = core.maintenance or Cause(CauseKind.NO_REFERENCE) in core.health.present()
+        postponed = core.maintenance or Cause(CauseKind.NO_REFERENCE) in core.health.present()
         silent_for = core.now - max(core.peer_at or core.began, core.began)
-        no_sign = (
-            silent_for > GATE_LEASES * timing.lease_s
+        overdue = (
+            silent_for > MAX_DELAY_LEASES * timing.lease_s
             and core.now > core.peer_restart.until + core.peer_restart.lease_expiry_margin_s()
             and any(port.carrier for port in core.ports.values())
             and (Reading.SILENT in readings.values() or not core.newest.is_standby_starting_alone())
         )
         verdict = (
-            tables.decide_action_on_peer_silence(readings.values(), gated, clone, no_sign)
+            tables.decide_action_on_peer_silence(readings.values(), postponed, clone, overdue)
             if core.plan.peer
             else Verdict.CLAIM
         )
@@ -487,7 +487,7 @@ class Passive:
         core = self.core
         core.phase = Phase.FOLLOWING
         if (
-            tables.decide_action_on_peer_silence(readings.values(), gated=False, clone=core.is_clone_alive())
+            tables.decide_action_on_peer_silence(readings.values(), postponed=False, clone=core.is_clone_alive())
             is Verdict.CLAIM
         ):
             evidence = tuple(
@@ -502,7 +502,7 @@ class Passive:
         self.adopting = None
         if (
             core.now < core.start.adopt_until
-            and core.arbiter.has_recent_proof()
+            and core.arbiter.is_role_confirmed()
             and not (
                 core.peer
                 and core.peer_at
@@ -534,7 +534,7 @@ class Passive:
     def _continue_waiting_for_peer_lease(self, hold: LeaseWait) -> None:
         core = self.core
         timing = core.plan.timing
-        questions = core.required_probes()
+        required = core.required_probes()
         if core.now < hold.next_probe:
             return
         if core.restart.has_peer_died():
@@ -552,7 +552,7 @@ class Passive:
             and self._are_arp_replies_suspect()
         )
         if alone and may_claim and core.arbiter.may_serve():
-            # ``out_of_hold`` is not set, because a guest could then undo every failover with forged ARP replies.
+            # ``after_lease_wait`` is not set, because a guest could then undo every failover with forged ARP replies.
             core.claim(
                 ONLY_ARP_REASON,
                 (
@@ -562,7 +562,7 @@ class Passive:
             )
             return
         # Probes are rare until the lease ends. A cable may have come back since the last of those.
-        silent = hold.probed_at >= hold.expiry and all(port.unanswered >= questions for port in readable)
+        silent = hold.probed_at >= hold.expiry and all(port.unanswered >= required for port in readable)
         # Silence proves that the lease has ended only on a port that had an answer during this wait.
         # That port must also have kept its carrier since the answer.
         answered = any(
@@ -585,24 +585,26 @@ class Passive:
                     ),
                     Sentence(
                         "%(questions)s probes of the virtual IP unanswered in the last %(ms)s ms",
-                        questions=questions,
+                        questions=required,
                         ms=f"{(core.now - since) * 1000:.0f}",
                     ),
                     *core.arbiter.describe_reply(),
                 ),
-                out_of_hold=True,
+                after_lease_wait=True,
             )
             return
-        doubt = any(0 < port.unanswered < questions for port in readable)
-        every_s = timing.probe_spacing_s if doubt else self._lease_wait_probe_interval_s(hold)
+        is_falling_silent = any(0 < port.unanswered < required for port in readable)
+        every_s = timing.probe_spacing_s if is_falling_silent else self._lease_wait_probe_interval_s(hold)
         if core.now < hold.probed_at + every_s:
             hold.next_probe = hold.probed_at + every_s
             return
         core.send(MessageType.PROBE)
         core.probe_addresses()
         hold.probed_at = core.now
-        last = all(port.unanswered >= questions for port in readable)
-        hold.next_probe = core.now + (timing.probe_spacing_s if doubt and not last else self._last_probe_timeout_s())
+        last = all(port.unanswered >= required for port in readable)
+        hold.next_probe = core.now + (
+            timing.probe_spacing_s if is_falling_silent and not last else self._last_probe_timeout_s()
+        )
         if core.now < hold.expiry:
             hold.next_probe = min(core.now + HOLD_PROBE_INTERVAL_S, max(hold.expiry, hold.next_probe))
 

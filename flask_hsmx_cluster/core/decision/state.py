@@ -67,7 +67,7 @@ class GatewayState:
 
     def has_served_guests(self) -> bool:
         return any(
-            port.stranger_at is not None and port.stranger_at >= self.served_since for port in self.ports.values()
+            port.other_host_at is not None and port.other_host_at >= self.served_since for port in self.ports.values()
         )
 
     # The peer -------------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@ from . import reasons
 from .evidence import Reading
 from .model import (
     DISK_FULL,
-    FACTS,
+    HARD_FAULTS,
     NOT_FORWARDING,
     REFUSED,
     UPLINK_DOWN,
@@ -58,18 +58,18 @@ SILENCE_TABLE: tuple[tuple[tuple[bool | None, bool | None, bool | None, bool | N
 
 def decide_action_on_peer_silence(
     readings: Collection[Reading],
-    gated: bool,
+    postponed: bool,
     clone: bool = False,
-    no_sign: bool = False,
+    overdue: bool = False,
 ) -> Verdict:
     """Return what to do when all heartbeats are gone and a full probe round stayed unanswered.
 
     :param readings: the probe result of each virtual-IP port.
-    :param gated: this gateway is in maintenance, or reaches none of the reference addresses.
+    :param postponed: this gateway is in maintenance, or reaches none of the reference addresses.
     :param clone: another machine with this gateway's identity is alive.
-    :param no_sign: the peer has been silent for so long that ``gated`` no longer blocks a claim.
+    :param overdue: the peer has been silent for so long that ``postponed`` no longer blocks a claim.
     """
-    observations = (Reading.ANSWERED in readings, clone, Reading.SILENT in readings, gated, no_sign)
+    observations = (Reading.ANSWERED in readings, clone, Reading.SILENT in readings, postponed, overdue)
     return next(
         verdict
         for pattern, verdict in SILENCE_TABLE
@@ -149,7 +149,7 @@ def should_claim_before_starting_peer(mine: TieBreakInfo, theirs: TieBreakInfo) 
     A starting peer cannot claim yet, so waiting prolongs the outage. This gateway waits only for a better suited peer.
     A standby that has every confirmed write lacks nothing that the peer has.
     """
-    if mine.position == Position.IN_STEP:
+    if mine.position == Position.IN_SYNC:
         mine = replace(mine, position=theirs.position)
     return _fitness_rank(mine) >= _fitness_rank(theirs)
 
@@ -234,11 +234,11 @@ def describe_handover_reason(grant: Heartbeat, plan: Plan, mine: Collection[Caus
     """Return why the peer handed its role over. The reason is shown long after the event, on both gateways."""
     if grant.motive is not HandoverReason.HEALTH or not grant.causes:
         return reasons.received(plan.peer_name)[grant.motive]
-    kinds = {cause.kind for cause in grant.causes if cause.kind not in FACTS or cause not in mine}
+    kinds = {cause.kind for cause in grant.causes if cause.kind not in HARD_FAULTS or cause not in mine}
     # The provider or a switch may be to blame for these, unless only the peer has failed guests.
     if (
         kinds & {CauseKind.UNSEEN, CauseKind.UNREACHABLE}
-        and not kinds & FACTS
+        and not kinds & HARD_FAULTS
         and (follows_trial or not grant.failed_takeover)
     ):
         return Sentence("the trial of the other gateway did not help") if grant.failed_takeover else reasons.TRIED

@@ -8,14 +8,14 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
-from .model import DOUBTS, FACTS, HandoverReason, Heartbeat, select
+from .model import HARD_FAULTS, SUSPECTED_FAULTS, HandoverReason, Heartbeat, select
 
 
 class Move(Enum):
     """The kinds of failover that a fault can cause."""
 
-    FACT = auto()  #: the fault is certain, such as a lost carrier or a dead peer
-    RETURN = auto()  #: the role goes back, because the last failover has not helped or has done harm
+    HARD_FAULT = auto()  #: the fault is certain, such as a lost carrier or a dead peer
+    ROLLBACK = auto()  #: the role goes back, because the last failover has not helped or has done harm
     TRIAL = auto()  #: the fault is only suspected, and the failover tests whether the peer does better
     CHECK = auto()  #: a health check fails
 
@@ -24,7 +24,7 @@ class TermOrigin(NamedTuple):
     """The circumstances in which this gateway last became active."""
 
     move: Move | None = None  #: None if no fault was the cause
-    may_return: bool = False  #: the role came from the peer, and not by a rollback
+    may_roll_back: bool = False  #: the role came from the peer, and not by a rollback
     unanswered_ports: frozenset[str] = frozenset()  #: the peer handed over because their guests got no answers
     #: this is the rollback of a trial failover for a site-wide outage, before which no connectivity test had failed
     ends_site_outage_trial: bool = False
@@ -32,13 +32,13 @@ class TermOrigin(NamedTuple):
     @property
     def is_trial_or_rollback(self) -> bool:
         """Whether the peer handed over because guests may have got nothing from it."""
-        return self.move in (Move.TRIAL, Move.RETURN)
+        return self.move in (Move.TRIAL, Move.ROLLBACK)
 
 
 def infer_move(grant: Heartbeat) -> Move | None:
     """Return the rule by which the peer handed over. A grant names only the peer's faults."""
     if grant.motive is not HandoverReason.HEALTH:
         return None
-    if select(grant.causes, DOUBTS):
-        return Move.RETURN if grant.failed_takeover else Move.TRIAL
-    return Move.FACT if select(grant.causes, FACTS) else Move.CHECK
+    if select(grant.causes, SUSPECTED_FAULTS):
+        return Move.ROLLBACK if grant.failed_takeover else Move.TRIAL
+    return Move.HARD_FAULT if select(grant.causes, HARD_FAULTS) else Move.CHECK

@@ -89,7 +89,7 @@ def _check_heartbeats_on_guest_networks(core: Core, now: float) -> Iterator[Proo
 
 
 def _build_confirmed_writes_readiness_check(core: Core, heard_at: float) -> Proof:
-    confirmed = core.data.synchronous if core.role is Role.ACTIVE else bool(core.peer_synchronous)
+    confirmed = core.commit_mode.synchronous if core.role is Role.ACTIVE else bool(core.peer_synchronous)
     if confirmed:
         text = Sentence("The active gateway reports that both gateways confirm each write.")
     else:

@@ -169,7 +169,7 @@ class NodeRuntime:
         self.with_carrier: set[str] = set()
         self.forwards = False  #: the kernel forwards, as :mod:`.reachability` found; sent in heartbeats
         #: The last handover delivered every row. The core forgets that as soon as the peer's commits wait.
-        self.released_in_step = False
+        self.released_in_sync = False
         self._renewal_error = ""
         self._reference_at = boot_time_s()  # references count as reached until they have been probed
         self.references_unprobed = False
@@ -422,7 +422,7 @@ class NodeRuntime:
                 case events.RecordFailedTakeover():
                     write = partial(self.writer.store.set_failed_takeover, effect.failed)
                     self.writer.submit_with_retry("failed_takeover", write)
-                case events.PromoteData():
+                case events.PromoteDatabase():
                     self.writer.quiet_period.begin()
                     if effect.synchronous:
                         self.writer.quiet_period.defer_jobs()
@@ -430,13 +430,13 @@ class NodeRuntime:
                         self.dispatch(
                             events.DatabasePromoted(effect.term, False, Sentence("the replicator is not running"))
                         )
-                case events.KeepData():
+                case events.ExtendWriteLease():
                     if not self.database.extend_lease(effect.term, effect.lease_s):
                         self.dispatch(events.WriteLeaseExtended(False))
-                case events.YieldData():
+                case events.StopWrites():
                     if not self.database.stop_writes(effect.bulk, effect.search):
                         self.dispatch(events.DatabaseWritesStopped(False, Sentence("the replicator is not running")))
-                case events.DemoteData():
+                case events.DemoteDatabase():
                     self.database.demote()
                 case events.SetSynchronous():
                     if not self.database.set_synchronous(effect.on):
@@ -449,13 +449,15 @@ class NodeRuntime:
                         self.dispatch(events.ServicesReady(term, True))
                 case events.StartServices() if self.holds_addresses():  # the kernel may have refused them
                     self.services.writes_wait = self.core.newest.writes_wait()
-                    self.services.commits_wait_until = self.core.data.first_commits_wait_until()
+                    self.services.commits_wait_until = self.core.commit_mode.first_commits_wait_until()
                     self.services.send_role_change_stage(ACTIVE, self.core.why, self.core.term, effect.released)
                     self.writer.quiet_period.end()
                 case events.AskArbiter():
                     cluster_id = self.membership.settings.cluster_id
-                    if not self.arbiter.ask(effect.turn, cluster_id, self.membership.node_id, self.core.plan.timing):
-                        self.dispatch(events.ArbiterAnswered(effect.turn, ArbiterReply.SILENT, boot_time_s()))
+                    if not self.arbiter.ask(
+                        effect.request_id, cluster_id, self.membership.node_id, self.core.plan.timing
+                    ):
+                        self.dispatch(events.ArbiterAnswered(effect.request_id, ArbiterReply.SILENT, boot_time_s()))
                 case events.GiveArbiterGrantBack():
                     self.arbiter.leave()
                 case events.Note():
@@ -538,7 +540,7 @@ class NodeRuntime:
             )
 
     def _release(self) -> None:
-        self.released_in_step = self.core.newest.served is Position.SERVED and self.core.newest.has_delivered
+        self.released_in_sync = self.core.newest.served is Position.SERVED and self.core.newest.has_delivered
         if self.database.reverses_streams:  # otherwise the first writes wait for the jobs that rejoin
             self.writer.quiet_period.defer_jobs()
         self.announcer.stop()
@@ -565,7 +567,7 @@ class NodeRuntime:
     def remember_term(self, term: Term) -> None:
         """Store the term before the addresses are claimed, so that a restarted agent knows which term holds them."""
         try:
-            requested = self.core.preference.asked
+            requested = self.core.failback.asked
             self.term_memory.remember(
                 ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, requested)
             )
@@ -605,7 +607,7 @@ class NodeRuntime:
         after = boot_time_s()
         if self.core.takeover.renews_write_lease():
             self.database.renew(self.core.term, self.core.plan.timing.lease_s)
-        self.services.writes_wait &= not self.core.data.writable
+        self.services.writes_wait &= not self.core.commit_mode.writable
         self.services.feed_watchdog(before, self.core.plan.timing.lease_s)
         self.renewal_slowest_s = max(self.renewal_slowest_s, after - before)
         self.dispatch(events.AddressLeaseRenewed(after))

@@ -413,7 +413,7 @@ def _may_serve_older_data(core: Core) -> bool:
 
 def degraded_since(core: Core) -> float | None:
     """Return the boot-clock time since which the active gateway's writes are unreplicated, or None."""
-    data = core.data
+    data = core.commit_mode
     is_synchronous_pair = core.plan.data and core.plan.synchronous and core.plan.peer
     if not (is_synchronous_pair and core.role is Role.ACTIVE and data.writable and not data.synchronous):
         return None
@@ -490,14 +490,14 @@ def snapshot(
             "ports": sorted(core.guest_ports.all()),
             "ever_served": sorted(core.guest_ports.ever_served()),
             "uplinks": sorted(core.uplinks),
-            "served_s": core.doubts.get_served_ages() if core.role is Role.ACTIVE else None,
+            "served_s": core.suspicions.get_served_ages() if core.role is Role.ACTIVE else None,
         },
-        "unanswered_s": core.doubts.get_unanswered_ages(),
-        "unanswered_by_peer": sorted(core.doubts.unanswered_by_peer),
+        "unanswered_s": core.suspicions.get_unanswered_ages(),
+        "unanswered_by_peer": sorted(core.suspicions.unanswered_by_peer),
         "unreached_by_peer": [
             port
             for port, report in zip(core.ports, core.peer_ports(), strict=False)
-            if report.unseen or (port in core.doubts.reached and not report.answered)
+            if report.unseen or (port in core.suspicions.reached and not report.answered)
         ],
         "alarms": registry.as_dicts(now),
         "pair_proofs": list(list_pair_readiness_checks(core, now)),
@@ -622,7 +622,7 @@ def _build_commit_status(runtime: NodeRuntime, now: float, freshness: DataFreshn
     core = runtime.core
     since = degraded_since(core)
     return {
-        "synchronous": core.data.synchronous,
+        "synchronous": core.commit_mode.synchronous,
         "wants_synchronous": core.plan.synchronous,
         "degraded_since_s": None if since is None else round(now - since, 1),
         "follower": runtime.database.follower if core.role is Role.ACTIVE else None,
@@ -666,18 +666,18 @@ def _describe_phase(core: Core) -> str:
 
 def _build_preference_status(core: Core) -> PreferenceStatus | None:
     """Return the preferred gateway and the time of the failback; None if no gateway is preferred."""
-    preference = core.preference
+    failback = core.failback
     plan = core.plan
     if not plan.preferred or not plan.peer:
         return None
-    left_s = preference.left_s()
+    left_s = failback.left_s()
     return {
         "node": plan.preferred,
         "name": plan.peer_name if plan.preferred == plan.peer else "",
         "delay_s": round(
-            preference.delay_s() if preference.is_active_although_peer_is_preferred() else plan.preferred_delay_s
+            failback.delay_s() if failback.is_active_although_peer_is_preferred() else plan.preferred_delay_s
         ),
-        "failed": preference.failed,
+        "failed": failback.failed,
         "left_s": None if left_s is None else round(left_s),
-        "why": preference.blocking_reason() if preference.is_active_although_peer_is_preferred() else "",
+        "why": failback.blocking_reason() if failback.is_active_although_peer_is_preferred() else "",
     }

@@ -113,9 +113,9 @@ DELAY_S = 600.0
 def decide_failback(asked: bool, upkeep: str, standing: str, failed: bool, well_s: float) -> str:
     core = create_active_core()
     core.replan(replace(core.plan, preferred=B, preferred_delay_s=DELAY_S, data=True, synchronous=False), core.now)
-    core.preference.asked = asked
-    core.preference.failed = int(failed)
-    core.data.caught_up = standing != "behind"
+    core.failback.asked = asked
+    core.failback.failed = int(failed)
+    core.commit_mode.caught_up = standing != "behind"
     core.maintenance = upkeep == "here"
     core.handle(events.FailbackBlocked("certificates are being renewed" if upkeep == "renewal" else ""), core.now)
     heartbeat = make_heartbeat(

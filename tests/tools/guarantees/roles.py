@@ -150,7 +150,7 @@ def decide_two_active(served: Any, terms: Any, data: Any, health: Any, nodes: An
         *(TieBreakInfo(served[at], Term(terms[at], nodes[at]), data[at], health[at], nodes[at]) for at in (0, 1))
     )
     core.claim("", (), core.term)
-    core.ports["lan0"].stranger_at = NOW if served[0] else None
+    core.ports["lan0"].other_host_at = NOW if served[0] else None
     effects = core.handle(events.HeartbeatReceived("sync", replace(heartbeat, role=Role.ACTIVE)), NOW + 1)
     return (
         "this gateway releases"
@@ -388,7 +388,7 @@ LEASE = Table(
 
 def decide_on_address_conflict(mac: bytes, role: str, later: bool) -> str:
     core = create_passive_core() if role == "passive" else create_active_core(hears_passive=role == "proof")
-    core.active.out_of_hold = role == "hold"
+    core.active.after_lease_wait = role == "hold"
     now = core.now + (0.5 if later else 0.0)
     core.since = core.now
     core.ports["lan0"].conflict_announced_at = float("-inf")

@@ -48,7 +48,7 @@ READINGS = {
 }
 
 
-def decide_port_reading(carrier: bool, answered: bool, asked: bool, proof: str, cold: bool, deaf: bool) -> str:
+def decide_port_reading(carrier: bool, answered: bool, asked: bool, proof: str, cold_start: bool, deaf: bool) -> str:
     port = PortEvidence("lan0", carrier=carrier, carrier_since=NOW)
     if proof != "none":
         setattr(port, f"{proof}_at", NOW + 1)
@@ -58,7 +58,7 @@ def decide_port_reading(carrier: bool, answered: bool, asked: bool, proof: str, 
         port.answered_at = NOW + 5
     if not asked:
         port.probe_unsent_at = NOW + 5
-    return READINGS[port.reading(NOW + 4, cold, NOW + (3.5 if deaf else 1))]
+    return READINGS[port.reading(NOW + 4, cold_start, NOW + (3.5 if deaf else 1))]
 
 
 PORT = Table(
@@ -74,7 +74,7 @@ PORT = Table(
             "seen there since",
             {
                 "the other gateway": ("answered", "both_ways"),
-                "guests only": ("stranger",),
+                "guests only": ("other_host",),
                 "nobody": ("none",),
             },
         ),
@@ -91,13 +91,13 @@ PORT = Table(
 
 
 def decide_on_silence(
-    readings: tuple[Reading, ...], clone: bool, gate: tuple[bool, bool], no_sign: bool, peer: bool
+    readings: tuple[Reading, ...], clone: bool, gate: tuple[bool, bool], overdue: bool, peer: bool
 ) -> str:
     core = create_passive_core(ports=2, peer=peer)
     core.health.causes.clear()
     core.peer_was_active = peer
     core.peer_at = NOW
-    after = NOW + (3 * TIMING.lease_s + 0.1 if no_sign else 0.2)
+    after = NOW + (3 * TIMING.lease_s + 0.1 if overdue else 0.2)
     for port, reading in zip(core.ports.values(), readings, strict=True):
         port.carrier = reading is not Reading.NO_CARRIER
         port.answered_at = {Reading.ANSWERED: after - 0.01, Reading.SILENT: NOW}.get(reading)
@@ -147,7 +147,7 @@ SILENCE = Table(
         ),
         Column("nothing heard for three leases", YES_NO),
     ),
-    lambda peer, readings, clone, gate, no_sign: decide_on_silence(readings, clone, gate, no_sign, peer),
+    lambda peer, readings, clone, gate, overdue: decide_on_silence(readings, clone, gate, overdue, peer),
     ("**takes over**", "**takes over** with what works", "**holding**", "**waits**, and asks again"),
 )
 
@@ -169,7 +169,7 @@ def decide_in_hold(clone: bool, forgeable: tuple[bool, bool], address: str, sinc
     core.wake(now)
     if core.role is Role.PASSIVE:
         return "keeps holding"
-    return "**takes over**, and yields to a late answer" if core.active.out_of_hold else "**takes over**"
+    return "**takes over**, and yields to a late answer" if core.active.after_lease_wait else "**takes over**"
 
 
 HOLD = Table(

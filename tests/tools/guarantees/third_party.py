@@ -26,7 +26,7 @@ def decide_with_arbiter(role: Role, word: ArbiterReply, required: bool) -> str:
         effects = core.wake(now)
         for effect in effects:
             if isinstance(effect, events.AskArbiter) and word is not ArbiterReply.SILENT:
-                core.handle(events.ArbiterAnswered(effect.turn, word, now), now)
+                core.handle(events.ArbiterAnswered(effect.request_id, word, now), now)
             elif isinstance(effect, events.Renew):
                 core.handle(events.AddressLeaseRenewed(now), now)
         if core.role is not role:

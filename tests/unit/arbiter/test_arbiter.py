@@ -494,12 +494,12 @@ def test_arbiters_answer_includes_the_time_at_which_it_was_requested(arbiter_cli
     assert arbiter.use is ArbiterUse.REQUIRED
     assert arbiter.ask(1, "c1", "a", timing)
     (first,) = receive_events(arbiter)
-    assert (first.turn, first.word) == (1, ArbiterReply.GRANTED)
+    assert (first.request_id, first.reply) == (1, ArbiterReply.GRANTED)
     assert model.ttl == "7"  # 4.25 s rounded up, plus 2 s
     model.owner = "Yg=="
     assert arbiter.ask(2, "c1", "a", timing)
     (second,) = receive_events(arbiter)
-    assert (second.turn, second.word) == (2, ArbiterReply.DENIED)
+    assert (second.request_id, second.reply) == (2, ArbiterReply.DENIED)
     assert first.at < second.at
     model.owner = "YQ=="
     model.lease = "7000"
@@ -521,7 +521,7 @@ def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) 
     server.answer = reply_with(build_ok_response([]))
     arbiter.ask(1, "c1", "a", Timing())
     (answer,) = receive_events(arbiter)
-    assert answer.word is ArbiterReply.SILENT
+    assert answer.reply is ArbiterReply.SILENT
     assert within(20, lambda: arbiter.receive() == [] and not arbiter.answers)
     assert "not from etcd" in manager.status({"arbiter": "silent"})["text"]
     (finding,) = manager.preflight()
@@ -550,7 +550,7 @@ def test_dead_worker_is_restarted(arbiter_client: Any) -> None:
     manager.set_up(20)
     assert arbiter.ask(2, "c1", "a", Timing())
     (answer,) = receive_events(arbiter)
-    assert answer.word is ArbiterReply.GRANTED
+    assert answer.reply is ArbiterReply.GRANTED
 
 
 def test_unusable_certificates_are_reported_at_set_up(authority: Authority, tmp_path: Path) -> None:

@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 
 from flask_hsmx_cluster.core.decision import events, model
-from flask_hsmx_cluster.core.decision.choice import RETRIAL_S, Stay
+from flask_hsmx_cluster.core.decision.choice import TRIAL_RETRY_S, Stay
 from flask_hsmx_cluster.core.decision.core import Core
-from flask_hsmx_cluster.core.decision.doubts import Doubt
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Path, PortReport, Role, Traffic
+from flask_hsmx_cluster.core.decision.suspicions import Suspicion
 from flask_hsmx_cluster.core.decision.term_origin import Move
 from tests.tools.guarantees.cores import MAC, NOW, make_heartbeat, make_plan
 
@@ -47,10 +47,10 @@ def begin_term(has: Situation) -> Core:
     core.peer_was_active = bool(granted_for) or has("requested")
     core.health.causes = set(list_faults(has, "old_"))
     core.origin = core.history.on_term_started(grant, resumed=False)
-    core.now += 1 if has("new") else 30 if has("settled") else RETRIAL_S if has("an_hour") else 16
-    for doubt in (Doubt.DARK, Doubt.OUTAGE):
-        core.doubts.current = {FAULTS["unanswered0"]: doubt}
-        for _ in range(2 * has(f"two_{doubt.name}_trials")):
+    core.now += 1 if has("new") else 30 if has("settled") else TRIAL_RETRY_S if has("an_hour") else 16
+    for suspicion in (Suspicion.SITE_OUTAGE, Suspicion.OUTAGE):
+        core.suspicions.current = {FAULTS["unanswered0"]: suspicion}
+        for _ in range(2 * has(f"two_{suspicion.name}_trials")):
             core.history.on_role_granted(Move.TRIAL, HandoverReason.HEALTH)
             core.history.trial_damping.release()
     for word, damping in (("trial_pause", core.history.trial_damping), ("check_pause", core.history.check_damping)):
@@ -62,22 +62,24 @@ def begin_term(has: Situation) -> Core:
 def create_gateway(has: Situation) -> Core:
     """Return an active gateway with two guest ports. Unless the words say otherwise, all is well."""
     core = begin_term(has)
-    core.doubts.current = {model.REFUSED: Doubt.OUTAGE} if has("refused") else {}
+    core.suspicions.current = {model.REFUSED: Suspicion.OUTAGE} if has("refused") else {}
     for word, ago_s in (("had_guests", 10), ("serves", 0)):
         core.now -= ago_s
         networks = tuple(Traffic(f"lan{n}", has(f"{word}{n}"), guests=9 if has(f"crowd{n}") else 1) for n in range(2))
         core.handle(events.TrafficObserved(networks), core.now)
         core.now += ago_s
     for n, port in enumerate(core.ports.values()):
-        core.doubts.current |= {FAULTS[f"unanswered{n}"]: doubt for doubt in Doubt if has(f"{doubt.name}{n}")}
+        core.suspicions.current |= {
+            FAULTS[f"unanswered{n}"]: suspicion for suspicion in Suspicion if has(f"{suspicion.name}{n}")
+        }
         core.guest_ports.on_served([port.port] * has(f"known{n}"))
         port.both_ways_at = NOW
-    core.health.causes |= list_faults(has) | core.doubts.current.keys()
-    core.doubts.reached = {"lan0"} if has("reached") else set()
+    core.health.causes |= list_faults(has) | core.suspicions.current.keys()
+    core.suspicions.reached = {"lan0"} if has("reached") else set()
     core.paths["sync"].heard_at = None if has("no_data_link") else core.now
-    core.data.writable = not has("read_only")
-    core.data.caught_up = not has("peer_behind")
-    core.data.has_always_waited = not (has("peer_behind") or has("peer_just_caught_up"))
+    core.commit_mode.writable = not has("read_only")
+    core.commit_mode.caught_up = not has("peer_behind")
+    core.commit_mode.has_always_waited = not (has("peer_behind") or has("peer_just_caught_up"))
     core.newest.writes_wait = lambda: has("writes_wait")
     core.is_peer_app_down = has("peer_app_down")
     core.peer = replace(
@@ -94,19 +96,19 @@ def create_gateway(has: Situation) -> Core:
 
 SITUATIONS = {
     # Facts
-    "cable0": Move.FACT,
-    "cable0 new peer_silent0": Move.FACT,
+    "cable0": Move.HARD_FAULT,
+    "cable0 new peer_silent0": Move.HARD_FAULT,
     "cable0 peer_cable0": Stay.NO_BETTER,
-    "database serves0 peer_cable1": Move.FACT,
+    "database serves0 peer_cable1": Move.HARD_FAULT,
     "database serves0 peer_cable1 new": Stay.UNCONFIRMED,
     "database serves0 peer_silent0": Stay.NO_BETTER,
     "database serves0 peer_unanswered0": Stay.NO_BETTER,
-    "database peer_behind": Move.FACT,
-    "cable0 serves0 peer_maintenance": Move.FACT,
+    "database peer_behind": Move.HARD_FAULT,
+    "cable0 serves0 peer_maintenance": Move.HARD_FAULT,
     "cable0 serves0 peer_cable0 peer_maintenance": Stay.MAINTENANCE,
     "cable0 peer_maintenance": Stay.MAINTENANCE,
     "cable1 serves0": Stay.UNCONFIRMED,
-    "cable1 serves0 lasting check peer_check": Move.FACT,
+    "cable1 serves0 lasting check peer_check": Move.HARD_FAULT,
     "cable0 serves0 peer_behind peer_cable0": Stay.NO_BETTER,
     "cable1 peer_app_down": Stay.APP_DOWN,
     "old_cable1 after_unanswered0": Stay.NO_BETTER,
@@ -130,10 +132,10 @@ SITUATIONS = {
     "reference after_unanswered0 returned": Stay.UNCONFIRMED,
     "reference after_unanswered0 returned had_guests0": Move.CHECK,
     # What a trial would gain
-    "DARK0": Move.TRIAL,
-    "DARK0 peer_cable0": Stay.NO_BETTER,
-    "DARK0 cable0 peer_cable0": Stay.NO_BETTER,
-    "DARK0 had_guests0 had_guests1 cable1 peer_cable1": Move.TRIAL,
+    "SITE_OUTAGE0": Move.TRIAL,
+    "SITE_OUTAGE0 peer_cable0": Stay.NO_BETTER,
+    "SITE_OUTAGE0 cable0 peer_cable0": Stay.NO_BETTER,
+    "SITE_OUTAGE0 had_guests0 had_guests1 cable1 peer_cable1": Move.TRIAL,
     "OUTAGE0 had_guests0 crowd0 had_guests1 peer_silent1": Move.TRIAL,
     "OUTAGE0 had_guests0 crowd0 serves1 peer_silent1": Stay.NO_BETTER,
     "GUESTS_VANISHED0 peer_silent0": Move.TRIAL,
@@ -151,38 +153,38 @@ SITUATIONS = {
     "OWN_FAULT0 peer_behind had_guests1 known0": Stay.LACKS_WRITES,
     "OWN_FAULT0 peer_behind had_guests0": Move.TRIAL,
     "OWN_FAULT0 peer_behind had_guests0 writes_never_wait": Stay.LACKS_WRITES,
-    "DARK0 peer_behind had_guests0": Stay.LACKS_WRITES,
-    "DARK0 peer_behind no_database": Move.TRIAL,
-    "DARK0 peer_behind writes_wait": Move.TRIAL,
-    "DARK0 peer_app_down": Stay.APP_DOWN,
+    "SITE_OUTAGE0 peer_behind had_guests0": Stay.LACKS_WRITES,
+    "SITE_OUTAGE0 peer_behind no_database": Move.TRIAL,
+    "SITE_OUTAGE0 peer_behind writes_wait": Move.TRIAL,
+    "SITE_OUTAGE0 peer_app_down": Stay.APP_DOWN,
     "COMMON_OUTAGE0 an_hour peer_app_down": Stay.APP_DOWN,
     "OUTAGE0 peer_app_down": Move.TRIAL,
     # Returns
-    "GUESTS_DROPPED0 requested": Move.RETURN,
-    "GUESTS_UNHEARD0 requested": Move.RETURN,
-    "ADDRESS_SILENT0 requested": Move.RETURN,
+    "GUESTS_DROPPED0 requested": Move.ROLLBACK,
+    "GUESTS_UNHEARD0 requested": Move.ROLLBACK,
+    "ADDRESS_SILENT0 requested": Move.ROLLBACK,
     "ADDRESS_SILENT0 requested settled": Move.TRIAL,
-    "DARK0 requested": Move.TRIAL,
+    "SITE_OUTAGE0 requested": Move.TRIAL,
     "GUESTS_VANISHED0 after_unanswered0": Move.TRIAL,
-    "COMMON_OUTAGE0 after_unanswered0 settled": Move.RETURN,
-    "COMMON_OUTAGE0 after_unanswered0 had_guests1": Move.RETURN,
+    "COMMON_OUTAGE0 after_unanswered0 settled": Move.ROLLBACK,
+    "COMMON_OUTAGE0 after_unanswered0 had_guests1": Move.ROLLBACK,
     "COMMON_OUTAGE0 after_unanswered0 had_guests1 settled": Stay.TRIED,
     "OUTAGE0 after_unanswered0 had_guests0": Move.TRIAL,
-    "OUTAGE1 after_unanswered0 had_guests0": Move.RETURN,
+    "OUTAGE1 after_unanswered0 had_guests0": Move.ROLLBACK,
     # Repeated trials
     "COMMON_OUTAGE0": Stay.TRIED,
     "COMMON_OUTAGE0 an_hour": Move.TRIAL,
     "COMMON_OUTAGE0 an_hour had_guests1": Stay.TRIED,
     "COMMON_OUTAGE0 OWN_FAULT1": Move.TRIAL,
-    "COMMON_OUTAGE0 GUESTS_DROPPED1 requested": Move.RETURN,
+    "COMMON_OUTAGE0 GUESTS_DROPPED1 requested": Move.ROLLBACK,
     "GUESTS_UNHEARD0 after_unanswered0 returned": Stay.TRIED,
     "GUESTS_UNHEARD0 after_unanswered0 returned reached": Move.TRIAL,
     "GUESTS_UNHEARD0 after_unanswered0 had_guests0": Move.TRIAL,
     "GUESTS_UNHEARD0 after_refused returned": Move.TRIAL,
-    "DARK0 two_DARK_trials": Stay.TOO_SOON,
-    "DARK0 two_OUTAGE_trials": Move.TRIAL,
+    "SITE_OUTAGE0 two_SITE_OUTAGE_trials": Stay.TOO_SOON,
+    "SITE_OUTAGE0 two_OUTAGE_trials": Move.TRIAL,
     "OUTAGE0 two_OUTAGE_trials": Stay.TOO_SOON,
-    "OUTAGE0 two_DARK_trials": Move.TRIAL,
+    "OUTAGE0 two_SITE_OUTAGE_trials": Move.TRIAL,
     "OWN_FAULT0 two_OUTAGE_trials": Move.TRIAL,
     "GUESTS_UNHEARD0 two_OUTAGE_trials": Move.TRIAL,
     "OWN_FAULT0 trial_pause": Stay.TOO_SOON,

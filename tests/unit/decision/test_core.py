@@ -85,7 +85,7 @@ def claim_says_peer_released(effects: list[events.Effect]) -> bool:
 
 
 def test_claim_reports_whether_the_peers_services_have_stopped() -> None:
-    for options, expected in (({}, False), ({"released": True}, True), ({"out_of_hold": True}, True)):
+    for options, expected in (({}, False), ({"released": True}, True), ({"after_lease_wait": True}, True)):
         core = Core(PLAN, Start(hold_s=3), NOW)
         core.claim("test", (), **options)
         assert claim_says_peer_released(core.wake(NOW)) is expected
@@ -125,12 +125,12 @@ def test_core_time_never_decreases() -> None:
 
 
 @pytest.mark.parametrize("readings", list(itertools.product(Reading, repeat=2)))
-@pytest.mark.parametrize("gated", [True, False])
-def test_peer_silence_decision_table_covers_every_case(readings: tuple[Reading, ...], gated: bool) -> None:
-    verdict = tables.decide_action_on_peer_silence(readings, gated)
+@pytest.mark.parametrize("postponed", [True, False])
+def test_peer_silence_decision_table_covers_every_case(readings: tuple[Reading, ...], postponed: bool) -> None:
+    verdict = tables.decide_action_on_peer_silence(readings, postponed)
     if Reading.ANSWERED in readings:
         assert verdict is Verdict.HOLD
-    elif Reading.SILENT in readings and not gated:
+    elif Reading.SILENT in readings and not postponed:
         assert verdict is Verdict.CLAIM
     else:
         assert verdict is Verdict.WAIT

@@ -29,7 +29,7 @@ from tests.tools.guarantees.cores import DATABASE, MAC, NOW, make_plan
 LAN0, LAN1 = (Cause(CauseKind.NO_CARRIER, index) for index in range(2))
 REFERENCE = Cause(CauseKind.NO_REFERENCE)
 DISK = Cause(CauseKind.DISK)
-DARK = Traffic("lan0", False, 3, 3, is_dark=True, is_offline=True)
+SITE_OUTAGE = Traffic("lan0", False, 3, 3, in_site_outage=True, is_offline=True)
 PASSIVE = Heartbeat(MessageType.BEAT, Role.PASSIVE, ports=(PortReport(MAC, carrier=True, answered=True),) * 2)
 
 
@@ -75,11 +75,13 @@ def test_fact_moves_the_role_unless_a_served_network_is_lost(mine, theirs, serve
     core = create_gateway()
     core.peer = replace(PASSIVE, causes=frozenset(theirs), failed_takeover=True)
     core.health.causes = mine
-    assert observe(core, *(Traffic(port, served=True) for port in served.split())) is (Move.FACT if moves else None)
+    assert observe(core, *(Traffic(port, served=True) for port in served.split())) is (
+        Move.HARD_FAULT if moves else None
+    )
 
 
 @pytest.mark.parametrize(
-    ("trying", "is_dark", "check", "move"),
+    ("trying", "in_site_outage", "check", "move"),
     [
         (9, False, CheckResult.PASSES, None),
         (3, True, CheckResult.PASSES, Move.TRIAL),
@@ -88,13 +90,18 @@ def test_fact_moves_the_role_unless_a_served_network_is_lost(mine, theirs, serve
         (9, True, CheckResult.FAILS_ON_BOTH, None),
     ],
 )
-def test_trial_needs_a_dark_site_or_one_guest_and_a_failed_test(trying, is_dark, check, move) -> None:
+def test_trial_needs_a_site_wide_outage_or_one_guest_and_a_failed_test(trying, in_site_outage, check, move) -> None:
     core = create_gateway()
     core.handle(events.GuestsChecked("test", check), core.now)
-    assert observe(core, Traffic("lan0", served=True), Traffic("lan1", False, trying, trying, is_dark=is_dark)) is move
+    assert (
+        observe(
+            core, Traffic("lan0", served=True), Traffic("lan1", False, trying, trying, in_site_outage=in_site_outage)
+        )
+        is move
+    )
 
 
-@pytest.mark.parametrize(("after_failover", "move"), [(False, Move.TRIAL), (True, Move.RETURN)])
+@pytest.mark.parametrize(("after_failover", "move"), [(False, Move.TRIAL), (True, Move.ROLLBACK)])
 def test_silent_address_on_a_port_without_heartbeats_moves_the_role(after_failover: bool, move: Move) -> None:
     assert observe(create_gateway(after_failover), Traffic("lan1", is_silent=True)) is move
 
@@ -115,7 +122,7 @@ def test_guests_whom_only_the_peer_hears_outweigh_its_unused_port() -> None:
     core = create_gateway()
     core.health.causes = {LAN0}
     report_ports(core, SILENT._replace(strangers=True, unseen=True), PortReport(MAC), causes=frozenset({LAN1}))
-    assert observe(core) is Move.FACT
+    assert observe(core) is Move.HARD_FAULT
 
 
 def test_idle_port_gets_no_trial_that_would_cut_a_served_one_off() -> None:
@@ -126,7 +133,7 @@ def test_idle_port_gets_no_trial_that_would_cut_a_served_one_off() -> None:
     assert observe(core, Traffic("lan0", served=True)) is Move.TRIAL
 
 
-@pytest.mark.parametrize(("hears_guests", "move"), [(True, Move.FACT), (False, None)])
+@pytest.mark.parametrize(("hears_guests", "move"), [(True, Move.HARD_FAULT), (False, None)])
 def test_dead_database_moves_the_role_to_an_isolated_peer_but_not_to_a_dead_port(hears_guests: bool, move) -> None:
     core = create_gateway()
     core.health.causes = {DATABASE}
@@ -134,7 +141,7 @@ def test_dead_database_moves_the_role_to_an_isolated_peer_but_not_to_a_dead_port
     assert observe(core, Traffic("lan0", served=True)) is move
 
 
-@pytest.mark.parametrize(("guests", "move"), [(1, Move.FACT), (40, None), (90, None)])
+@pytest.mark.parametrize(("guests", "move"), [(1, Move.HARD_FAULT), (40, None), (90, None)])
 def test_network_with_more_guests_wins_and_a_tie_moves_nothing(guests: int, move) -> None:
     core = create_gateway()
     core.peer = replace(PASSIVE, causes=frozenset({LAN1}))
@@ -147,7 +154,7 @@ def test_only_a_used_port_without_a_cable_bars_a_trial_or_a_failover_for_a_check
     core = create_gateway()
     core.peer = replace(PASSIVE, causes=frozenset({LAN1}))
     other = Traffic("lan1", served=is_used)
-    assert observe(core, DARK, other) is (None if is_used else Move.TRIAL)
+    assert observe(core, SITE_OUTAGE, other) is (None if is_used else Move.TRIAL)
     core.health.causes = {DISK}
     assert observe(core, Traffic("lan0", served=True), other) is (None if is_used else Move.CHECK)
 
@@ -161,7 +168,7 @@ def test_unused_port_without_a_cable_does_not_undo_a_trial_but_a_new_fact_does()
     )
     assert observe(core, Traffic("lan0", served=True)) is None
     core.health.causes.add(UPLINK_DOWN)
-    assert observe(core) is Move.FACT
+    assert observe(core) is Move.HARD_FAULT
 
 
 @pytest.mark.parametrize(("fault", "move"), [(DISK_FULL, Move.CHECK), (DISK, None), (Cause(CauseKind.SERVICE), None)])
@@ -174,12 +181,17 @@ def test_full_disk_does_not_wait_for_an_earlier_failover(fault: Cause, move) -> 
 
 @pytest.mark.parametrize(
     ("fault", "served", "move"),
-    [(LAN0, "lan0", Move.FACT), (LAN0, "lan0 lan1", None), (UPLINK_DOWN, "", Move.FACT), (DATABASE, "", None)],
+    [
+        (LAN0, "lan0", Move.HARD_FAULT),
+        (LAN0, "lan0 lan1", None),
+        (UPLINK_DOWN, "", Move.HARD_FAULT),
+        (DATABASE, "", None),
+    ],
 )
 def test_maintenance_yields_only_to_a_fact_that_cuts_all_guests_off(fault: Cause, served: str, move) -> None:
     core = create_gateway()
     core.peer = replace(PASSIVE, maintenance=True)
-    assert observe(core, DARK) is None
+    assert observe(core, SITE_OUTAGE) is None
     core.health.causes = {fault}
     assert observe(core, *(Traffic(port, served=True) for port in served.split())) is move
 
@@ -189,14 +201,14 @@ def test_peer_that_lacks_writes_gets_a_trial_only_if_it_passes_the_failed_test(c
     core = create_gateway(data=True)
     observe(core, Traffic("lan0", served=True))
     core.handle(events.GuestsChecked("test", check), core.now)
-    assert observe(core, DARK) is move
+    assert observe(core, SITE_OUTAGE) is move
 
 
 DROPPED = Traffic("lan0", False, 1, 1, 1)
 
 
 def test_one_formerly_served_guest_returns_the_role_but_a_new_one_does_not() -> None:
-    assert observe(create_gateway(after_failover=True), DROPPED) is Move.RETURN
+    assert observe(create_gateway(after_failover=True), DROPPED) is Move.ROLLBACK
     assert observe(create_gateway(after_failover=True), DROPPED._replace(formerly_served=0)) is None
 
 
@@ -207,8 +219,8 @@ def test_role_does_not_return_during_dialling() -> None:
 def test_role_does_not_return_to_a_peer_that_lacks_writes_as_after_a_migration() -> None:
     core = create_gateway(after_failover=True, data=True)
     assert observe(core, DROPPED) is None
-    core.data.caught_up = True
-    assert observe(core, DROPPED) is Move.RETURN
+    core.commit_mode.caught_up = True
+    assert observe(core, DROPPED) is Move.ROLLBACK
 
 
 def test_unreachable_reference_moves_the_role_only_while_nobody_is_served() -> None:
@@ -242,18 +254,18 @@ def begin_term_in_outage(core: Core, is_return: bool) -> None:
     core.history.trial_damping.release()
 
 
-@pytest.mark.parametrize(("is_return", "move"), [(False, Move.RETURN), (True, None)])
+@pytest.mark.parametrize(("is_return", "move"), [(False, Move.ROLLBACK), (True, None)])
 def test_dead_resolver_gets_one_trial_although_some_guests_need_no_names(is_return: bool, move) -> None:
     core = create_gateway(after_failover=True)
     begin_term_in_outage(core, is_return)
-    assert observe(core, DARK._replace(served=True)) is move
+    assert observe(core, SITE_OUTAGE._replace(served=True)) is move
 
 
 @pytest.mark.parametrize(("before", "move"), [(CheckResult.PASSES, Move.TRIAL), (CheckResult.FAILS_HERE, None)])
 def test_test_that_begins_to_fail_during_an_outage_gets_its_own_trial(before: CheckResult, move) -> None:
     core = create_gateway()
     core.handle(events.GuestsChecked("test", before), core.now)
-    core.history.on_role_granted(observe(core, DARK), HandoverReason.HEALTH)
+    core.history.on_role_granted(observe(core, SITE_OUTAGE), HandoverReason.HEALTH)
     begin_term_in_outage(core, is_return=True)
     core.handle(events.GuestsChecked("test", CheckResult.FAILS_HERE), core.now)
-    assert observe(core, DARK) is move
+    assert observe(core, SITE_OUTAGE) is move

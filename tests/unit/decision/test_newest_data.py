@@ -58,7 +58,7 @@ def write_message(words):
         find(Role, words, Role.PASSIVE),
         find(MessageType, words, MessageType.BEAT),
         motive=find(HandoverReason, words, HandoverReason.REQUEST),
-        position=find(Position, words, Position.IN_STEP),
+        position=find(Position, words, Position.IN_SYNC),
         causes=frozenset(Cause(kind) for kind in CauseKind if kind.name in words),
         **{name: name in words for name in ("synchronous", "listening", "maintenance", "failed_takeover")},
     )
@@ -94,7 +94,7 @@ def happen(core, verb, *words):
         case "follower":
             event = events.FollowerStateReported(True, "caught_up" in words)
         case "commits_wait":
-            core.data.has_always_waited = True
+            core.commit_mode.has_always_waited = True
         case "fault":
             core.health.causes.add(Cause(CauseKind[words[0]]))
         case "host_on":
@@ -144,10 +144,10 @@ def tell(story):
     }
 
 
-IN_STEP = "standby, hears ACTIVE SERVED synchronous"
+IN_SYNC = "standby, hears ACTIVE SERVED synchronous"
 BEHIND = "standby, hears ACTIVE ALONE"
 WAITING = f"{BEHIND}, silence 2, claims"
-SELLING = "ALONE, claims, hears BEHIND"
+WRITING = "ALONE, claims, hears BEHIND"
 
 STORIES = {
     # After a start
@@ -176,19 +176,19 @@ STORIES = {
     "lacks_copy, hears ACTIVE, is_granted REQUEST": "waits lacks_copy",
     "lacks_copy asynchronous, claims, hears": "hands_over",
     "lacks_copy, has_copied": "-lacks_copy",
-    f"{SELLING}, hears ALONE, has_copied": "-waits",
+    f"{WRITING}, hears ALONE, has_copied": "-waits",
     # A standby
     BEHIND: "behind BEHIND acknowledges",
     f"{BEHIND}, hears ACTIVE ALONE": "-acknowledges",
-    IN_STEP: "-behind IN_STEP -acknowledges -delivered -peer_can_serve",
+    IN_SYNC: "-behind IN_SYNC -acknowledges -delivered -peer_can_serve",
     "standby no_database, hears ACTIVE": "-behind",
-    "ALONE, hears ACTIVE synchronous": "IN_STEP",
+    "ALONE, hears ACTIVE synchronous": "IN_SYNC",
     "ALONE, hears ACTIVE": "ALONE",
-    f"{IN_STEP}, claims": "-waits",
-    f"{IN_STEP}, stalls, claims": "waits",
-    f"{IN_STEP}, is_cut_off, claims": "waits behind",
-    f"{SELLING}, commits_wait, stalls": "-waits",
-    f"{SELLING}, grants, is_cut_off": "-behind",
+    f"{IN_SYNC}, claims": "-waits",
+    f"{IN_SYNC}, stalls, claims": "waits",
+    f"{IN_SYNC}, is_cut_off, claims": "waits behind",
+    f"{WRITING}, commits_wait, stalls": "-waits",
+    f"{WRITING}, grants, is_cut_off": "-behind",
     "standby, is_cut_off": "-behind",
     "lacks_copy, stalls": "lacks_copy",
     "standby asynchronous reload, stalls, is_cut_off, claims": "-waits",
@@ -197,15 +197,15 @@ STORIES = {
     "standby asynchronous listening, hears ACTIVE ALONE, claims": "waits",
     "standby asynchronous, hears ACTIVE ALONE, is_granted HEALTH UNREACHABLE": "waits",
     "standby asynchronous, hears ACTIVE ALONE BYE": "-awaits_reboot",
-    f"{IN_STEP}, hears ACTIVE ALONE, claims": "waits",
+    f"{IN_SYNC}, hears ACTIVE ALONE, claims": "waits",
     "standby, hears synchronous, stalls, claims": "waits",
     # Handovers
     f"{BEHIND}, is_granted REQUEST": "-waits behind",
     f"{BEHIND}, is_granted DATA": "-waits -behind",
     f"{BEHIND}, is_granted HEALTH": "waits",
     f"{BEHIND}, hears SERVED synchronous, is_granted HEALTH": "-waits -behind",
-    f"{SELLING}, grants": "delivered SERVED",
-    f"{SELLING}, grants undelivered": "-delivered ALONE",
+    f"{WRITING}, grants": "delivered SERVED",
+    f"{WRITING}, grants undelivered": "-delivered ALONE",
     f"{WAITING}, grants": "-delivered BEHIND",
     "ALONE asynchronous, claims, grants": "-delivered ALONE",
     "ALONE no_database, claims, grants": "-delivered",
@@ -213,10 +213,10 @@ STORIES = {
     "ALONE, finds rows, hears ACTIVE": "NEWER -delivered -behind",
     "ALONE, finds files": "NEWER delivered",
     "ALONE asynchronous, finds files": "NEWER -delivered",
-    "ALONE, finds nothing": "IN_STEP delivered",
+    "ALONE, finds nothing": "IN_SYNC delivered",
     "ALONE, finds rows, finds no_result": "ALONE -delivered",
     "ALONE, finds files, finds no_result": "ALONE delivered",
-    f"{SELLING}, finds rows": "ALONE",
+    f"{WRITING}, finds rows": "ALONE",
     # The length of a wait
     WAITING: "waits awaits_peer -endless",
     f"{BEHIND}, contact 99, silence 2, claims": "waits",
@@ -231,19 +231,19 @@ STORIES = {
     f"{BEHIND}, hears ALONE BYE RESTART": "-awaits_reboot",
     f"{WAITING}, hears NEWER BYE synchronous": "-awaits_reboot",
     f"{BEHIND}, hears ALONE BYE, hears ALONE": "awaits_reboot",
-    f"{SELLING}, hears BYE": "-awaits_reboot",
+    f"{WRITING}, hears BYE": "-awaits_reboot",
     "awaits_reboot, silence 9, hears ALONE": "-awaits_reboot",
     "awaits_reboot, silence 9, hears ALONE listening": "awaits_reboot",
     "awaits_reboot, silence 9, hears ALONE DATABASE": "awaits_reboot",
     "awaits_reboot, claims, hears NEWER synchronous listening": "waits -awaits_reboot",
     # A peer whose disk has not kept its term
-    f"{WAITING}, hears IN_STEP": "waits",
-    f"{WAITING}, hears IN_STEP, hears IN_STEP synchronous": "-waits",
-    f"{WAITING}, hears ALONE, contact 1, hears IN_STEP": "-waits",
-    f"{IN_STEP}, stalls, silence 2, claims, hears IN_STEP": "-waits",
-    "standby, hears IN_STEP, silence 2, hears BEHIND, claims": "-waits",
+    f"{WAITING}, hears IN_SYNC": "waits",
+    f"{WAITING}, hears IN_SYNC, hears IN_SYNC synchronous": "-waits",
+    f"{WAITING}, hears ALONE, contact 1, hears IN_SYNC": "-waits",
+    f"{IN_SYNC}, stalls, silence 2, claims, hears IN_SYNC": "-waits",
+    "standby, hears IN_SYNC, silence 2, hears BEHIND, claims": "-waits",
     "ALONE, hears SERVED, silence 2, hears SERVED, claims": "-waits",
-    f"{BEHIND}, silence 2, hears IN_STEP, hears ACTIVE BEHIND, claims": "-waits",
+    f"{BEHIND}, silence 2, hears IN_SYNC, hears ACTIVE BEHIND, claims": "-waits",
     # Only files are left
     f"{WAITING}, hears NEWER synchronous": "waits -endless hands_over",
     f"{WAITING}, hears NEWER synchronous maintenance": "-waits",
@@ -251,7 +251,7 @@ STORIES = {
     f"{WAITING}, hears NEWER synchronous maintenance listening": "waits",
     "standby, claims, hears NEWER synchronous maintenance": "waits",
     "lacks_copy, hears ACTIVE ALONE, claims, hears NEWER synchronous maintenance": "waits",
-    f"{SELLING}, hears NEWER synchronous": "-hands_over",
+    f"{WRITING}, hears NEWER synchronous": "-hands_over",
     # The role goes to the newer rows, or they are fetched
     f"{WAITING}, hears NEWER": "hands_over -fetches",
     f"{WAITING}, hears NEWER, silence 2": "-peer_newer",
@@ -269,9 +269,9 @@ STORIES = {
     f"{WAITING}, hears ALONE, silence 2": "-hands_over",
     "SERVED, claims, hears SERVED, contact 35": "-hands_over",
     "standby no_data_link, claims, hears ALONE": "hands_over",
-    f"{SELLING}, hears NEWER": "hands_over -awaits_peer",
-    f"{SELLING}, hears NEWER maintenance": "-fetches",
-    f"{SELLING}, hears NEWER SERVICE, contact 5": "-hands_over",
+    f"{WRITING}, hears NEWER": "hands_over -awaits_peer",
+    f"{WRITING}, hears NEWER maintenance": "-fetches",
+    f"{WRITING}, hears NEWER SERVICE, contact 5": "-hands_over",
     "standby, hears NEWER, is_granted HEALTH UNREACHABLE": "-hands_over",
     "standby, hears NEWER, is_granted HEALTH SERVICE": "-hands_over",
     f"{WAITING}, met_peer_on lan0, hears NEWER unanswered": "-hands_over",
@@ -282,21 +282,21 @@ STORIES = {
     f"{WAITING}, host_on lan0, hears NEWER unanswered peer_seen": "hands_over",
     f"{WAITING}, host_on lan0, guests_on lan1, hears NEWER unanswered": "hands_over",
     # The active gateway's own position
-    SELLING: "ALONE delays_stop",
-    f"{SELLING}, commits_wait": "SERVED -delays_stop delays_stop_for_files",
+    WRITING: "ALONE delays_stop",
+    f"{WRITING}, commits_wait": "SERVED -delays_stop delays_stop_for_files",
     "ALONE asynchronous, claims, hears": "SERVED -delays_stop",
     "ALONE no_database, claims, hears": "SERVED",
     "ALONE behind, claims, follower caught_up": "ALONE",
     "ALONE behind, claims, follower lags": "OVERRULING",
-    f"{WAITING}, hears IN_STEP synchronous": "renews",
+    f"{WAITING}, hears IN_SYNC synchronous": "renews",
     "standby behind, hears ACTIVE BEHIND, claims": "-waits behind",
     "ALONE, hears ACTIVE BEHIND, claims": "-waits -behind",
     # A split-brain
-    f"{SELLING}, hears ACTIVE": "-behind",
+    f"{WRITING}, hears ACTIVE": "-behind",
     "SERVED, claims, hears ACTIVE SERVED SERVICE": "waits",
     # A clean stop
-    f"{SELLING}, fault DATABASE": "-delays_stop",
-    f"{SELLING}, silence 2": "-delays_stop",
+    f"{WRITING}, fault DATABASE": "-delays_stop",
+    f"{WRITING}, silence 2": "-delays_stop",
     "ALONE, hears": "-delays_stop",
 }
 

@@ -9,8 +9,8 @@ from pyroute2.netlink.rtnl import RTM_NEWLINK
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.evidence import FORMER_MAC_GRACE_S
-from flask_hsmx_cluster.core.decision.failure_detection import MAC_SIGNING_TIMEOUT_S, MAX_UNSIGNED
 from flask_hsmx_cluster.core.decision.model import HandoverReason, Heartbeat, MessageType, PortReport, Role, Term
+from flask_hsmx_cluster.core.decision.port_monitor import MAC_SIGNING_TIMEOUT_S, MAX_UNKNOWN_MACS
 from tests.unit.heartbeat.runtimes import PEER_MAC, core_at, make_link_message, runtime_of
 
 NEW = bytes.fromhex("020000001100")
@@ -93,7 +93,7 @@ def test_conflicting_guest_raises_an_alarm_during_a_mac_change(watcher: Watcher)
 def test_many_conflicting_macs_raise_one_alarm_and_only_a_few_are_remembered(watcher: Watcher) -> None:
     assert watcher.run(4, PEER_MAC, *(GUEST[:5] + bytes([last]) for last in range(50)))
     assert len(watcher.said) == 1
-    assert len(watcher.core.ports["lan0"].unsigned) <= MAX_UNSIGNED
+    assert len(watcher.core.ports["lan0"].unknown_macs) <= MAX_UNKNOWN_MACS
 
 
 def test_next_heartbeat_after_a_mac_change_carries_the_new_mac() -> None:

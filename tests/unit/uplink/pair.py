@@ -115,7 +115,7 @@ class Gateway:
             self.pair.reports += [
                 (self.verdict, network)
                 for network in event.networks
-                if network.trying or network.is_dark or network.formerly_served
+                if network.trying or network.in_site_outage or network.formerly_served
             ]
 
     def send(self, request):
@@ -180,7 +180,7 @@ class Pair:
         return self.a.alarms() + self.b.alarms()
 
     def was_dark(self):
-        return any(network.is_dark for _verdict, network in self.reports)
+        return any(network.in_site_outage for _verdict, network in self.reports)
 
     def verdicts(self):
         return {verdict for verdict, _network in self.reports}

@@ -86,7 +86,7 @@ def test_a_dark_site_is_critical_through_a_trial_and_its_return_until_it_ends(pa
             assert active.alarms().startswith("critical")
             pair.play(1, *during)
         traffic = active.observed.networks[0]
-        assert (traffic.is_dark, traffic.is_offline) == (True, True)
+        assert (traffic.in_site_outage, traffic.is_offline) == (True, True)
     pair.play(1, *before)
     assert (pair.alarms(), pair.a.state()) == ("", "served")
 
@@ -151,10 +151,10 @@ def test_a_dead_server_makes_an_empty_hotel_dark_only_once(pair, sign):
 
 def test_guests_who_try_once_a_minute_make_a_site_dark(pair):
     pair.play(5, BROWSING)
-    for is_dark in (False, True):
+    for in_site_outage in (False, True):
         pair.play(1, LEAVING[0])
         pair.play(59)
-        assert pair.was_dark() == is_dark
+        assert pair.was_dark() == in_site_outage
 
 
 def test_a_test_that_fails_on_both_gateways_bars_a_trial_through_the_guests_pauses(pair):
@@ -168,12 +168,12 @@ def test_a_test_that_fails_on_both_gateways_bars_a_trial_through_the_guests_paus
 
 
 @pytest.mark.parametrize(
-    ("served", "then", "is_dark"),
+    ("served", "then", "in_site_outage"),
     [(BANK, STOPPED, False), (BANK, LEAVING, True), (SITE, STOPPED, True)],
     ids=["login page outside", "just logged in", "served since"],
 )
 @pytest.mark.parametrize("fails_over", [False, True])
-def test_guests_who_have_met_the_portal_count_once_they_have_logged_in(pair, served, then, is_dark, fails_over):
+def test_guests_who_have_met_the_portal_count_once_they_have_logged_in(pair, served, then, in_site_outage, fails_over):
     pair.run(1, served=[9])
     pair.play(1, MEETING_PORTAL)
     pair.run(10, to=[served], served=GUESTS)
@@ -181,13 +181,13 @@ def test_guests_who_have_met_the_portal_count_once_they_have_logged_in(pair, ser
     if fails_over:
         pair.fail_over()
     pair.play(30, *then)
-    assert pair.was_dark() == is_dark
+    assert pair.was_dark() == in_site_outage
 
 
 @pytest.mark.parametrize(
-    ("guests", "addresses", "is_dark"), [([1, 2], 5, False), (GUESTS, 4, False), (GUESTS, 5, True)]
+    ("guests", "addresses", "in_site_outage"), [([1, 2], 5, False), (GUESTS, 4, False), (GUESTS, 5, True)]
 )
-def test_a_guest_or_server_with_both_ip_versions_counts_once(pair, guests, addresses, is_dark):
+def test_a_guest_or_server_with_both_ip_versions_counts_once(pair, guests, addresses, in_site_outage):
     pair.settings = replace(TWELVE, networks=(Network(ip_interface("fd00::1/64"), "lan0"),))
     flows = [
         (guests, number, one._replace(address=one.address * factor))
@@ -196,7 +196,7 @@ def test_a_guest_or_server_with_both_ip_versions_counts_once(pair, guests, addre
     ]
     pair.play(5, *(("served", *flow) for flow in flows))
     pair.play(30, CALL, *(("left", *flow) for flow in flows))
-    assert [network.is_dark for network in pair.a.observed.networks] == [is_dark] * 2
+    assert [network.in_site_outage for network in pair.a.observed.networks] == [in_site_outage] * 2
 
 
 @pytest.mark.parametrize("outage", DARK | AMBIGUOUS)

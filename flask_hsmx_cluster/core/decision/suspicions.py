@@ -25,10 +25,10 @@ FIRST_GUEST_S = 10.0
 PROBATION_S = 20.0
 
 
-class Doubt(Enum):
+class Suspicion(Enum):
     """Why the active gateway may not be serving a network."""
 
-    DARK = auto()  #: the site is dark, and no test fails
+    SITE_OUTAGE = auto()  #: the site is dark, and no test fails
     OUTAGE = auto()  #: a guest gets no answer, and a test fails that cannot be compared
     OWN_FAULT = auto()  #: a guest gets no answer, and a test fails that the peer passes
     COMMON_OUTAGE = auto()  #: the guests got no answer from the peer either, and none since
@@ -38,7 +38,7 @@ class Doubt(Enum):
     GUESTS_UNHEARD = auto()  #: the peer does not reach the virtual IP, and hears guests
 
 
-class Doubts:
+class Suspicions:
     """The observations of one term. Each doubt is also a health fault, so that the peer and the pages learn of it."""
 
     def __init__(self, state: GatewayState) -> None:
@@ -47,7 +47,7 @@ class Doubts:
 
     def reset(self) -> None:
         """Forget the observations of the last term."""
-        self.current: dict[Cause, Doubt] = {}
+        self.current: dict[Cause, Suspicion] = {}
         #: since when this gateway could have served: the start of its term, or the end of the dialling
         self.serving_since = self.state.now
         self._traffic: tuple[Traffic, ...] = ()
@@ -55,7 +55,7 @@ class Doubts:
         self._served_at: dict[str, float] = {}
         self.recovered: dict[int, str] = {}  #: the networks that were served while not offline, each with its port
         self.guests: dict[str, int] = {}  #: how many guests each port had when it was last served
-        self._last_doubted: set[str] = set()  #: the ports in doubt when this gateway was last active
+        self._last_suspected: set[str] = set()  #: the ports in doubt when this gateway was last active
         self._checks: dict[str, CheckResult] = {}
         self.reached: set[str] = set()  #: the ports on which the peer has reached the virtual IP
         self._unplugged: set[str] = set()  #: the ports on which either gateway has lost its carrier
@@ -68,7 +68,7 @@ class Doubts:
 
     def is_on_probation(self) -> bool:
         """Return whether this gateway has just taken the role from its peer, and may still roll that back."""
-        return self.state.origin.may_return and self.state.now - self.serving_since < PROBATION_S
+        return self.state.origin.may_roll_back and self.state.now - self.serving_since < PROBATION_S
 
     def on_traffic(self, event: TrafficObserved) -> None:
         now = self._observed_at = self.state.now
@@ -96,7 +96,7 @@ class Doubts:
 
     def get_unanswered_ages(self) -> dict[str, float]:
         """Return the seconds for which the guests of each doubted port have had no answer in this term."""
-        return {port: self.state.now - self._served_at.get(port, self.serving_since) for port in self._last_doubted}
+        return {port: self.state.now - self._served_at.get(port, self.serving_since) for port in self._last_suspected}
 
     def update(self, is_handing_over: bool) -> dict[Cause, bool]:
         """Find the present doubts. A gateway that has handed over keeps them until its peer has read the grant."""
@@ -105,23 +105,25 @@ class Doubts:
             return {}
         # Guests have confirmed a failed test, so the fault lasts until that test passes.
         is_faulty = state.role is Role.PASSIVE and CheckResult.PASSES_ON_PEER in self._checks.values()
-        found = {cause: Doubt.OWN_FAULT for cause in self.current if is_faulty and cause.kind is CauseKind.UNREACHABLE}
+        found = {
+            cause: Suspicion.OWN_FAULT for cause in self.current if is_faulty and cause.kind is CauseKind.UNREACHABLE
+        }
         if state.role is Role.ACTIVE and state.renewed_at is not None:
             uplink_is_silent = False
-            for index, doubt in self._find_silent_addresses():
+            for index, suspicion in self._find_silent_addresses():
                 if state.plan.ports[index] in state.uplinks:  # a provider may isolate its ports
                     uplink_is_silent = True
                 else:
-                    found[Cause(CauseKind.UNSEEN, index)] = doubt
+                    found[Cause(CauseKind.UNSEEN, index)] = suspicion
             found.update(self._find_unanswered_guests(uplink_is_silent))
-            self._last_doubted = {state.plan.port_name(cause.port) for cause in found}
+            self._last_suspected = {state.plan.port_name(cause.port) for cause in found}
             if REFUSED in state.health.causes and REFUSED in state.health.lasting(state.now):
-                found[REFUSED] = Doubt.OUTAGE
+                found[REFUSED] = Suspicion.OUTAGE
         reports = {cause: cause in found for cause in (found.keys() | self.current.keys()) - {REFUSED}}
         self.current = found
         return reports
 
-    def _find_silent_addresses(self) -> Iterator[tuple[int, Doubt]]:
+    def _find_silent_addresses(self) -> Iterator[tuple[int, Suspicion]]:
         """Yield the ports on which the peer does not reach the virtual IP while no guest is served."""
         state = self.state
         if state.peer is None or state.peer.listening or not state.is_peer_shown_as_reachable():
@@ -133,10 +135,10 @@ class Doubts:
             elif not (port.carrier and report.carrier):  # spanning tree may block the port when the carrier is back
                 self.reached.discard(port.port)
                 self._unplugged.add(port.port)
-            elif doubt := self._judge_silent_address(port, report):
-                yield index, doubt
+            elif suspicion := self._judge_silent_address(port, report):
+                yield index, suspicion
 
-    def _judge_silent_address(self, port: PortEvidence, report: PortReport) -> Doubt | None:
+    def _judge_silent_address(self, port: PortEvidence, report: PortReport) -> Suspicion | None:
         state = self.state
         served_at = max(self.serving_since, state.contact_since, self._served_at.get(port.port, -NEVER))
         quiet_s = state.now - max(served_at, port.guest_at)
@@ -146,7 +148,7 @@ class Doubts:
             last_sign_at = max(served_at - OBSERVATION_S, port.guest_at)
             is_cut_off = quiet_s >= QUIET_S or last_sign_at < (port.peer_heard_at or -NEVER) + SAME_MOMENT_S
         if report.unseen and is_cut_off:
-            return Doubt.GUESTS_UNHEARD
+            return Suspicion.GUESTS_UNHEARD
         if port.port in self.reached:
             # The kernel asks a guest for its MAC about twice a minute. New guests ask first, which the peer hears.
             was_served = port.port in self.served_ports(MAX_HOST_AGE_S)
@@ -154,43 +156,45 @@ class Doubts:
             # The hosts that are heard may be those of another VLAN, unless they try to use this gateway.
             is_tried = any(network.trying for network in self._traffic if network.port == port.port)
             is_unused = not is_tried and state.now - max(served_at, port.peer_heard_at or -NEVER) >= FIRST_GUEST_S
-            return Doubt.GUESTS_VANISHED if has_fallen_quiet or (was_served and is_unused) else None
+            return Suspicion.GUESTS_VANISHED if has_fallen_quiet or (was_served and is_unused) else None
         if port.port in self._unplugged:  # that explains the silence
             return None
         # A switch may isolate the gateways from each other. Each of them then hears the guests' broadcasts.
         should_answer = port.answered_at is not None or (report.strangers and port.guest_at == -NEVER)
-        is_new = should_answer and self.is_on_probation() and state.origin.move is not Move.FACT
-        return Doubt.ADDRESS_SILENT if is_new and quiet_s >= FIRST_GUEST_S else None
+        is_new = should_answer and self.is_on_probation() and state.origin.move is not Move.HARD_FAULT
+        return Suspicion.ADDRESS_SILENT if is_new and quiet_s >= FIRST_GUEST_S else None
 
-    def _find_unanswered_guests(self, uplink_is_silent: bool) -> Iterator[tuple[Cause, Doubt]]:
+    def _find_unanswered_guests(self, uplink_is_silent: bool) -> Iterator[tuple[Cause, Suspicion]]:
         state = self.state
         if state.now - self._observed_at > MAX_TRAFFIC_AGE_S or self.serving_since >= self._observed_at:
             return
         ports = state.plan.ports + state.plan.further_ports
         # The last network of a port counts.
         for number, network in sorted(enumerate(self._traffic), key=lambda each: each[1].formerly_served):
-            if network.port in ports and (doubt := self._judge_traffic(network, uplink_is_silent)):
+            if network.port in ports and (suspicion := self._judge_traffic(network, uplink_is_silent)):
                 if self.unanswered_by_peer and not self.recovered:  # an outage reaches one network after the other
                     self._outage_spread_to.add(network.port)
                 has_outlasted_failover = network.port in self.unanswered_by_peer and number not in self.recovered
-                is_common = has_outlasted_failover and not self._is_new_evidence(doubt)
+                is_common = has_outlasted_failover and not self._is_new_evidence(suspicion)
                 cause = Cause(CauseKind.UNREACHABLE, min(ports.index(network.port), MAX_PORT_INDEX))
-                yield cause, Doubt.COMMON_OUTAGE if is_common else doubt
+                yield cause, Suspicion.COMMON_OUTAGE if is_common else suspicion
 
-    def _is_new_evidence(self, doubt: Doubt) -> bool:
+    def _is_new_evidence(self, suspicion: Suspicion) -> bool:
         """Return whether a failed test says more than the outage that the peer has had too."""
-        return doubt is Doubt.OWN_FAULT or (doubt is Doubt.OUTAGE and self.state.origin.ends_site_outage_trial)
+        return suspicion is Suspicion.OWN_FAULT or (
+            suspicion is Suspicion.OUTAGE and self.state.origin.ends_site_outage_trial
+        )
 
-    def _judge_traffic(self, network: Traffic, uplink_is_silent: bool) -> Doubt | None:
+    def _judge_traffic(self, network: Traffic, uplink_is_silent: bool) -> Suspicion | None:
         results = self._checks.values()
         if network.formerly_served and self.is_on_probation():
-            return Doubt.GUESTS_DROPPED
+            return Suspicion.GUESTS_DROPPED
         if network.is_silent:
-            return Doubt.ADDRESS_SILENT
-        if CheckResult.FAILS_ON_BOTH in results or not (network.trying or network.is_dark):
+            return Suspicion.ADDRESS_SILENT
+        if CheckResult.FAILS_ON_BOTH in results or not (network.trying or network.in_site_outage):
             return None
         if CheckResult.PASSES_ON_PEER in results:
-            return Doubt.OWN_FAULT
+            return Suspicion.OWN_FAULT
         if CheckResult.FAILS_HERE in results or uplink_is_silent:
-            return Doubt.OUTAGE
-        return Doubt.DARK if network.is_dark else None
+            return Suspicion.OUTAGE
+        return Suspicion.SITE_OUTAGE if network.in_site_outage else None

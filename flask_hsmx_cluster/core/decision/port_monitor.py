@@ -13,7 +13,7 @@ CONFLICT_ANNOUNCE_INTERVAL_S = 10.0
 #: A peer of version 0.1 may use a new MAC for this many seconds before its heartbeats report that MAC.
 MAC_SIGNING_TIMEOUT_S = 3.0
 #: Unknown MACs remembered per port; the number is limited, because a guest can forge any number.
-MAX_UNSIGNED = 8
+MAX_UNKNOWN_MACS = 8
 
 
 class PortMonitor:
@@ -65,8 +65,8 @@ class PortMonitor:
         if not port.is_former_peer_mac(event.mac, state.now):
             if event.mac == port.conflict_mac and port.conflict(state.now):
                 port.conflict_at = state.now
-            elif len(port.unsigned) < MAX_UNSIGNED:
-                port.unsigned.setdefault(event.mac, (state.now, event.address))
+            elif len(port.unknown_macs) < MAX_UNKNOWN_MACS:
+                port.unknown_macs.setdefault(event.mac, (state.now, event.address))
             self._report_conflicts(port)
             if state.role is Role.ACTIVE and state.now - port.conflict_announced_at >= CONFLICT_ANNOUNCE_INTERVAL_S:
                 port.conflict_announced_at = state.now
@@ -76,18 +76,18 @@ class PortMonitor:
         """Record the MACs that the peer reports in its latest signed heartbeat."""
         for port, report in zip(self.state.ports.values(), self.state.peer_ports(), strict=False):
             # The same MAC again changes nothing, unless it may clear a conflict.
-            if (report.mac != port.signed_mac or port.unsigned or port.conflict_mac) and any(report.mac):
+            if (report.mac != port.signed_mac or port.unknown_macs or port.conflict_mac) and any(report.mac):
                 port.record_signed_mac(report.mac, self.state.now)
 
     def _report_conflicts(self, port: PortEvidence) -> None:
         """Raise a conflict alarm for an unknown MAC, once the peer has had time to report that MAC as its own."""
         state = self.state
-        for mac, (seen_at, address) in list(port.unsigned.items()):
+        for mac, (seen_at, address) in list(port.unknown_macs.items()):
             if state.now - seen_at < MAC_SIGNING_TIMEOUT_S and (
                 state.is_peer_fresh() or state.phase is Phase.LISTENING
             ):
                 continue
-            del port.unsigned[mac]
+            del port.unknown_macs[mac]
             if not port.conflict(state.now):
                 state.log_event(
                     "conflict",

@@ -6,14 +6,14 @@ by what they cost guests on each gateway. For suspected faults, the question is 
 
 from __future__ import annotations
 
-from .choice import Costs, Stay, Trial, View, choose
+from .choice import Costs, Situation, Stay, TrialConditions, choose
 from .comparison import Comparison
-from .doubts import Doubts
 from .evidence import QUIET_S
 from .failover_history import FailoverHistory
-from .model import DATABASE_DOWN, DISK_FULL, FACTS, NEVER, REFUSED, Cause, CauseKind, Heartbeat, select
+from .model import DATABASE_DOWN, DISK_FULL, HARD_FAULTS, NEVER, REFUSED, Cause, CauseKind, Heartbeat, select
 from .newest_data import NewestData
 from .state import GatewayState
+from .suspicions import Suspicions
 from .term_origin import Move
 
 #: A switch that is turned off or on changes the two gateways' carriers within this many seconds.
@@ -24,13 +24,18 @@ class FaultRules:
     """Says whether the active gateway should hand over for a fault."""
 
     def __init__(
-        self, state: GatewayState, comparison: Comparison, history: FailoverHistory, newest: NewestData, doubts: Doubts
+        self,
+        state: GatewayState,
+        comparison: Comparison,
+        history: FailoverHistory,
+        newest: NewestData,
+        suspicions: Suspicions,
     ) -> None:
         self.state = state
         self.comparison = comparison
         self.history = history
         self.newest = newest
-        self.doubts = doubts
+        self.suspicions = suspicions
         self._own_faults: dict[Cause, float] = {}  #: since when only this gateway has each fault
 
     def step(self) -> None:
@@ -48,14 +53,14 @@ class FaultRules:
         lasting = state.health.lasting(state.now) - self.history.tolerated
         dead_here = self.comparison.find_dead_ports(lasting)
         return choose(
-            View(
+            Situation(
                 self._weigh_faults(peer, lasting - self._list_faults_in_grace(), dead_here),
                 self._weigh_trial(peer, dead_here),
                 began_by=state.origin.move,
                 term_s=state.now - state.since,
                 peer_in_maintenance=peer.maintenance,
                 is_peer_app_down=state.is_peer_app_down,
-                checks_wait=not self.history.check_damping.allows(state.now),
+                are_checks_rate_limited=not self.history.check_damping.allows(state.now),
             )
         )
 
@@ -71,7 +76,7 @@ class FaultRules:
         return Costs(
             peer=weigh(theirs, lost_by_failover),
             peer_as_reported=weigh(peer.causes, lost_by_failover),
-            facts=weigh(select(mine, FACTS) | (mine & theirs)),
+            hard_faults=weigh(select(mine, HARD_FAULTS) | (mine & theirs)),
             urgent=weigh(confirmed & (theirs | {DISK_FULL})),
             confirmed=weigh(confirmed),
             has_unconfirmed=bool(state.health.causes - self.history.tolerated - confirmed),
@@ -89,10 +94,10 @@ class FaultRules:
     def _do_references_count(self, peer: Heartbeat) -> bool:
         """Return whether unreachable reference addresses may move the role. They only hint that guests are offline."""
         state = self.state
-        has_outage_outlasted_rollback = state.origin.move is Move.RETURN and not self.doubts.served_ports(NEVER)
+        has_outage_outlasted_rollback = state.origin.move is Move.ROLLBACK and not self.suspicions.served_ports(NEVER)
         was_peer_tried = peer.failed_takeover or has_outage_outlasted_rollback
         is_term_new = state.now - state.since < QUIET_S
-        are_guests_served = bool(self.doubts.served_ports())
+        are_guests_served = bool(self.suspicions.served_ports())
         return not (was_peer_tried or is_term_new or are_guests_served)
 
     def _list_faults_in_grace(self) -> set[Cause]:
@@ -112,32 +117,36 @@ class FaultRules:
 
     # Suspected faults -----------------------------------------------------------------------------------
 
-    def _weigh_trial(self, peer: Heartbeat, dead_here: set[str]) -> Trial:
+    def _weigh_trial(self, peer: Heartbeat, dead_here: set[str]) -> TrialConditions:
         state, count_guests = self.state, self.comparison.count_guests
-        doubts = {cause: doubt for cause, doubt in self.doubts.current.items() if cause not in self.history.tolerated}
-        suspected = state.plan.suspected_ports(doubts) - dead_here
-        served_in_term = set(self.doubts.recovered.values())
+        suspicions = {
+            cause: suspicion
+            for cause, suspicion in self.suspicions.current.items()
+            if cause not in self.history.tolerated
+        }
+        suspected = state.plan.suspected_ports(suspicions) - dead_here
+        served_in_term = set(self.suspicions.recovered.values())
         lost_by_failover = self._find_ports_lost_by_trial(peer, suspected) - dead_here
-        is_address_refused = REFUSED in doubts  # this fault names no port, and counts as one guest
+        is_address_refused = REFUSED in suspicions  # this fault names no port, and counts as one guest
         helps_more_than_it_harms = count_guests(suspected) + is_address_refused > count_guests(lost_by_failover)
-        spares_served_guests = lost_by_failover.isdisjoint(self.doubts.served_ports())
+        spares_served_guests = lost_by_failover.isdisjoint(self.suspicions.served_ports())
         concerns_only_idle_ports = self.comparison.are_idle(suspected) and not is_address_refused
-        has_peer_failed_guests = state.origin.move is Move.RETURN and bool(self.doubts.unanswered_by_peer)
-        return Trial(
-            doubts=tuple(doubts.values()),
-            used_up=frozenset(filter(self.history.is_rate_limited, doubts.values())),
+        has_peer_failed_guests = state.origin.move is Move.ROLLBACK and bool(self.suspicions.unanswered_by_peer)
+        return TrialConditions(
+            suspicions=tuple(suspicions.values()),
+            rate_limited=frozenset(filter(self.history.is_rate_limited, suspicions.values())),
             gains_guests=helps_more_than_it_harms and spares_served_guests,
-            risks_sales_for_idle_ports=concerns_only_idle_ports and not self._would_peer_accept_writes(peer),
+            risks_writes_for_idle_ports=concerns_only_idle_ports and not self._would_peer_accept_writes(peer),
             peer_lacks_writes=self.newest.is_peer_lagging(),
-            is_worth_a_wait=state.plan.is_lossless and bool(suspected & served_in_term),
-            may_return=self._may_roll_back(suspected, served_in_term),
+            is_worth_read_only=state.plan.is_lossless and bool(suspected & served_in_term),
+            may_roll_back=self._may_roll_back(suspected, served_in_term),
             has_served=bool(served_in_term),
-            peer_failed_unheard=has_peer_failed_guests and not self.doubts.reached,
+            peer_failed_and_is_cut_off=has_peer_failed_guests and not self.suspicions.reached,
         )
 
     def _find_ports_lost_by_trial(self, peer: Heartbeat, suspected: set[str]) -> set[str]:
         """Return the ports that the peer might not serve. On suspected ports, only its own report counts."""
-        failed_before = self.doubts.unanswered_by_peer if peer.failed_takeover else set()
+        failed_before = self.suspicions.unanswered_by_peer if peer.failed_takeover else set()
         unproven = self.state.ports_without_peer() | failed_before
         return self.comparison.find_ports_lost_with(peer) | (unproven - suspected)
 
@@ -147,7 +156,7 @@ class FaultRules:
 
     def _may_roll_back(self, suspected: set[str], served_in_term: set[str]) -> bool:
         """Return whether the failover to this gateway has yet to prove itself."""
-        failed_on_peer = self.doubts.unanswered_by_peer
-        awaits_first_guest = self.state.origin.may_return and bool(failed_on_peer) and not served_in_term
+        failed_on_peer = self.suspicions.unanswered_by_peer
+        awaits_first_guest = self.state.origin.may_roll_back and bool(failed_on_peer) and not served_in_term
         has_done_only_good = bool(served_in_term & failed_on_peer) and suspected <= failed_on_peer
-        return (self.doubts.is_on_probation() or awaits_first_guest) and not has_done_only_good
+        return (self.suspicions.is_on_probation() or awaits_first_guest) and not has_done_only_good
