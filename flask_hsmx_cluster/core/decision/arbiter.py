@@ -1,6 +1,11 @@
-"""The optional arbiter: a gateway that does not hear its peer asks it for permission to serve.
+"""The optional arbiter (witness): a gateway that does not hear its peer asks it for permission to serve.
 
-Gateways that hear each other never ask. :mod:`.tables` interprets the replies; ``README.md`` has the limits.
+The permission, or *grant*, is a leased key in etcd that only one gateway can hold. Gateways that hear each other never
+ask: each heartbeat echoes the last one received, which confirms the active role just as well. If the arbiter is
+*required*, an active gateway that gets neither confirmation must step down.
+
+This part only says when to ask and what follows from a reply. A worker process talks to etcd, and :mod:`.active` and
+:mod:`.passive` act on the results. ``README.md`` explains why the timing is safe.
 """
 
 from __future__ import annotations
@@ -17,7 +22,7 @@ from .state import GatewayState
 #: Timeout for the arbiter's reply, in seconds.
 REPLY_TIMEOUT_S = 1.0
 #: The active gateway asks the arbiter if the peer is silent for this many seconds after a direct cable went down.
-#: The passive gateway probes first, so it asks later.
+#: The passive gateway probes before it asks, so a live active gateway gets the grant first.
 CARRIER_LOSS_DELAY_S = 0.015
 #: A probe from the peer after a pause of this many seconds starts a new probe round.
 #: A round that lasts ``UNANSWERED_ROUND_S`` shows that the peer does not receive our answers.
@@ -96,7 +101,7 @@ class Arbiter:
         return max(given_up, self.peer_restart.until + self.peer_restart.lease_expiry_margin_s())
 
     def is_isolated(self) -> bool:
-        """Return whether two-way contact with the peer is in doubt."""
+        """Return whether this gateway no longer hears the peer, or the peer seems not to hear this gateway."""
         state = self.state
         timing = self.state.plan.timing
         if state.peer_at is None or state.now - state.peer_at >= timing.suspect_s:
@@ -167,7 +172,7 @@ class Arbiter:
         self.echoed_at = self.state.now
 
     def on_carrier_lost(self) -> None:
-        """Record that a direct cable lost its carrier, which starts the peer's probe round."""
+        """Record that a cable between the gateways lost its carrier. The peer sees that too, and may soon claim."""
         self._carrier_at = self.state.now
 
     # Timers -------------------------------------------------------------------------------------------------

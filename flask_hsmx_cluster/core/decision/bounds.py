@@ -1,8 +1,11 @@
-"""The bounds: for how long a fault can leave two gateways on one address, or none, computed from the timing.
+"""Computes the guaranteed worst cases: how long a fault can leave an address on both gateways, or on neither.
 
-Each bound is a sum of named steps, the ones that the code takes. It holds for a *settled cluster*: one gateway active,
-the peer passive and past its start-up delay, not in maintenance, with the virtual IP seen on its ports, nothing else
-broken, no frame lost by chance, and machines that react within :attr:`Site.late_s`. All times are seconds.
+No decision depends on this file. The status pages and the manual show its results, and the simulation checks them.
+
+Each bound is a sum of named steps, the ones that the code takes. It holds for a *settled cluster*: one gateway is
+active, and its passive peer is past the start-up delay, is not in maintenance, and has seen the virtual IP on its
+ports. Nothing else is broken, no frame is lost by chance, and the machines react within :attr:`Site.late_s`. All times
+are seconds.
 """
 
 from __future__ import annotations
@@ -97,8 +100,8 @@ class Bound:
     """The worst case of a fault: the steps during which both gateways hold an address, and those while neither does."""
 
     fault: Fault
-    two: tuple[Step, ...]
-    none: tuple[Step, ...]
+    two: tuple[Step, ...]  #: split-brain: two gateways hold the address
+    none: tuple[Step, ...]  #: outage: no gateway holds it
 
     @property
     def two_s(self) -> float:
@@ -197,7 +200,8 @@ def _list_outages(site: Site) -> dict[Fault, tuple[Step, ...]]:
     # A handover whose outage begins with the fault has three messages: offer, answer, grant.
     handover = (message_transit_delay(site, 3), _REPEATED_OFFER_AND_GRANT, *release, *claim)
     # Otherwise the active gateway serves until it releases.
-    # A drain, which is one of the services, silences the addresses before the last writes are confirmed.
+    # But connection draining, which runs as a service, silences the addresses first. The wait for the last writes then
+    # counts as part of the outage.
     waits_in_silence = site.services and site.data
     grant = (message, _REPEATED_GRANT, *claim)
     planned = (_PLANNED_LAST_WRITES,) * waits_in_silence + grant

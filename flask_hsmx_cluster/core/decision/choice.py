@@ -1,6 +1,9 @@
-"""Whether a fault moves the role, and why: a pure function of what the active gateway sees.
+"""The tables that decide whether a fault of the active gateway moves the role to its peer, and why.
 
-Facts come first, then doubts, then failed checks. In each table, the first row that holds decides.
+Hard faults come first: they are certain, such as a lost carrier. Suspected faults come next: guests seem to get no
+answers, which only a trial failover can pin on this gateway. Failed health checks come last.
+
+In each table, the first row that holds decides. :mod:`.fault_rules` works out the conditions.
 """
 
 from __future__ import annotations
@@ -13,7 +16,8 @@ from .evidence import QUIET_S
 from .suspicions import Suspicion
 from .term_origin import Move
 
-#: The line may come back for the peer only. So an outage gets another trial after this many seconds.
+#: An outage that both gateways had gets another trial failover after this many seconds, because the uplink may have
+#: come back for the peer only.
 TRIAL_RETRY_S = 3600.0
 
 
@@ -22,43 +26,43 @@ class Stay(Enum):
 
     NO_BETTER = auto()  #: the peer would serve no more guests
     MAINTENANCE = auto()  #: the peer is in maintenance
-    LACKS_WRITES = auto()  #: the peer may lack writes, so it could not sell
+    LACKS_WRITES = auto()  #: the peer may lack writes, so its database would stay read-only
     APP_DOWN = auto()  #: the peer's web app does not answer
     TRIED = auto()  #: guests got nothing from the peer either
-    TOO_SOON = auto()  #: the wait or the limit after earlier failovers
+    TOO_SOON = auto()  #: the rate limit after earlier failovers applies
     UNCONFIRMED = auto()  #: the fault is too new, has just ended, or is refuted by served guests
 
 
 class Costs(NamedTuple):
-    """What the faults of each gateway cost guests."""
+    """What the faults of each gateway cost guests. The smaller :class:`.Loss` is the better one."""
 
-    peer: Loss
-    peer_as_reported: Loss  #: without the writes that it lacks, and without its dead web app
-    hard_faults: Loss  #: this gateway's facts, and the faults that both have
-    urgent: Loss  #: its full disk, and the faults that both have
-    confirmed: Loss  #: all its faults that count by now
-    has_unconfirmed: bool
-    cuts_all_off: bool
+    peer: Loss  #: the peer's faults; missing writes or a dead web app count as a database that is down
+    peer_as_reported: Loss  #: the peer's faults without those two
+    hard_faults: Loss  #: this gateway's hard faults, and the faults that both have
+    urgent: Loss  #: this gateway's full disk, which no rate limit delays, and the faults that both have
+    confirmed: Loss  #: all faults of this gateway that have lasted long enough to count
+    has_unconfirmed: bool  #: this gateway has further faults that do not count yet, or no longer
+    cuts_all_off: bool  #: this gateway's faults leave no guest online
     peer_misses_port: bool  #: the peer might not serve a port that works here
-    may_lose_writes: bool  #: this gateway sells, and the peer has not confirmed each sale
+    may_lose_writes: bool  #: this gateway accepts writes, and the peer has not confirmed all of them
 
 
 class TrialConditions(NamedTuple):
-    """What speaks for and against trying the peer."""
+    """What speaks for and against a trial failover, or the rollback of the last failover."""
 
     suspicions: tuple[Suspicion, ...]
-    rate_limited: frozenset[Suspicion]  #: these have had their trials for now
-    gains_guests: bool  #: more guests are in doubt than the peer would lose, and it would lose none who is served
-    risks_writes_for_idle_ports: bool
+    rate_limited: frozenset[Suspicion]  #: it is too soon for another trial failover on these
+    gains_guests: bool  #: the peer could help more guests than it would lose, and would lose none who is served
+    risks_writes_for_idle_ports: bool  #: only ports without guests are suspected, and the peer would refuse writes
     peer_lacks_writes: bool
-    is_worth_read_only: bool  #: the ports in doubt were served, and the peer would wait for the writes that it lacks
-    may_roll_back: bool
-    has_served: bool
-    peer_failed_and_is_cut_off: bool  #: it has returned the role, and has not reached a virtual IP since
+    is_worth_read_only: bool  #: a suspected port had guests, and a peer that lacks writes would wait for them
+    may_roll_back: bool  #: the failover to this gateway has not proved itself yet
+    has_served: bool  #: a guest was served in this term
+    peer_failed_and_is_cut_off: bool  #: the peer has rolled a failover back, and has not reached a virtual IP since
 
 
 class Situation(NamedTuple):
-    """All that decides. ``began_by`` and ``term_s`` say how and how long ago this gateway got the role."""
+    """The input of the tables. ``began_by`` and ``term_s`` say how and how long ago this gateway got the role."""
 
     costs: Costs
     trial: TrialConditions
@@ -74,7 +78,7 @@ def choose(situation: Situation) -> Move | Stay:
     costs = situation.costs
     on_suspicion = [_choose_on_suspicion(situation, suspicion) for suspicion in situation.trial.suspicions]
     return _find_first(
-        # A new gateway has not seen yet which networks are in use.
+        # A gateway that has just become active has not seen yet which networks are in use.
         (situation.term_s < QUIET_S and costs.peer_misses_port, Stay.UNCONFIRMED),
         (costs.peer < costs.hard_faults and costs.cuts_all_off, Move.HARD_FAULT),
         (situation.peer_in_maintenance, Stay.MAINTENANCE),
@@ -82,7 +86,7 @@ def choose(situation: Situation) -> Move | Stay:
         (Move.ROLLBACK in on_suspicion, Move.ROLLBACK),
         (Move.TRIAL in on_suspicion, Move.TRIAL),
         (costs.peer < costs.urgent, Move.CHECK),
-        # A check may follow the role, and a peer that has just caught up may fall behind again.
+        # A check may fail on whichever gateway is active, and a peer that has just caught up may fall behind again.
         (costs.peer < costs.confirmed and situation.are_checks_rate_limited, Stay.TOO_SOON),
         (costs.peer < costs.confirmed and not costs.may_lose_writes, Move.CHECK),
         # The role stays. The other rows only say why.
@@ -94,6 +98,7 @@ def choose(situation: Situation) -> Move | Stay:
 
 
 def _choose_on_suspicion(situation: Situation, suspicion: Suspicion) -> Move | Stay:
+    """Return what one suspected fault calls for: a trial failover, a rollback, or neither."""
     trial = situation.trial
     is_certain = suspicion is Suspicion.GUESTS_UNHEARD or (
         suspicion is Suspicion.OWN_FAULT and trial.is_worth_read_only

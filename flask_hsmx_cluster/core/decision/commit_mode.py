@@ -1,4 +1,11 @@
-"""Decides whether commits wait for the peer: only while it is heard and its database keeps up."""
+"""Switches the active gateway's PostgreSQL between synchronous and asynchronous commits.
+
+Commits wait for the peer while it is heard and its database, the *follower*, keeps up. Otherwise the pair becomes
+*degraded*: this gateway first tells the peer that it is behind, and then commits alone. The mode counts as synchronous
+again only after a test commit was seen waiting.
+
+:mod:`.core` passes the replication worker's reports here. :mod:`.newest_data` and :mod:`.takeover` read the result.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +25,15 @@ SILENCE_MARGIN_S = 0.2
 ACKNOWLEDGE_TIMEOUT_S = 0.2
 #: A request that is unanswered after this many seconds counts as lost, because the worker has ended.
 REPLY_TIMEOUT_S = 2.0
-#: After a planned handover, commits wait up to this many seconds for the peer. The release starts sooner.
+#: After a planned handover, commits wait up to this many seconds for the former active gateway to replicate.
 MAX_FIRST_WAIT_S = 2.0
+#: The switch to asynchronous commits starts after this many seconds, so that it is complete by then.
 FOLLOW_TIMEOUT_S = 1.7
 _PLANNED = (HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED)
 
 
 class CommitMode:
-    """The core's view of the shared database, and the choice of its commit mode."""
+    """Whether the database is writable, which commit mode it is in, and which one it should be in."""
 
     def __init__(self, state: GatewayState, arbiter: Arbiter, peer_restart: PeerRestart) -> None:
         self.state = state
@@ -40,13 +48,15 @@ class CommitMode:
         self._may_wait = False  #: the database was told to make commits wait
         self.degraded_since = degraded_since  #: when commits stopped waiting for the peer, or None
         self.caught_up = False  #: the peer had all writes a moment ago
-        self._lost_since: float | None = None
+        self._lost_since: float | None = None  #: since when the follower has not been caught up
+        #: the pending request: True for synchronous commits, None if there is none
         self._requested_mode: bool | None = None
         self._requested_at = NEVER
-        self._refused = self._released = False
-        self._acknowledge_by = NEVER
+        self._refused = False  #: the database has refused that request
+        self._released = False  #: the database has confirmed that commits do not wait
+        self._acknowledge_by = NEVER  #: until when the peer may acknowledge that it is behind
         self._follow_by = NEVER  #: until when the first commits of a term wait for the peer to follow
-        self.has_always_waited = False  #: in this term, although no test commit has ended yet
+        self.has_always_waited = False  #: every commit of this term has waited, although no test commit has ended yet
 
     def deadline(self) -> float:
         """Return the boot-clock time at which commits stop waiting for the peer."""
@@ -64,6 +74,7 @@ class CommitMode:
         return self.peer_restart.is_under_way() and self.caught_up
 
     def step(self) -> None:
+        """Enter degraded mode if the peer is silent, or has not begun to replicate in time."""
         state = self.state
         silent = self._may_wait and state.peer_at is not None and state.now - state.peer_at >= self._silence_timeout_s()
         if silent and not self._is_peer_restarting():
@@ -75,7 +86,7 @@ class CommitMode:
         self.switch_to_async_if_due()
 
     def on_claim(self, grant: Heartbeat | None, has_newest_data: bool) -> None:
-        """Expect the peer to follow at once after a planned handover."""
+        """Start a term. After a planned handover the peer replicates at once, so even the first commits can wait."""
         state = self.state
         is_planned = grant is not None and grant.motive in _PLANNED and DATABASE_DOWN not in grant.causes
         if is_planned and state.plan.is_lossless and has_newest_data:
@@ -135,6 +146,7 @@ class CommitMode:
             self.synchronous = self.has_always_waited = False
 
     def on_following(self) -> None:
+        """End degraded mode, because this gateway is passive and hears an active peer."""
         self.degraded_since = None
 
     def on_first_commits_waiting(self) -> None:
@@ -181,7 +193,7 @@ class CommitMode:
             seconds = f"{state.now - since:.0f}"
             details = (Sentence("writes were confirmed by this gateway only for %(seconds)s s", seconds=seconds),)
         state.log_event("synchronous", "info", Sentence("Every write is confirmed by both gateways"), details)
-        state.send(MessageType.BEAT)  # until the peer knows, it would let writes wait after a takeover
+        state.send(MessageType.BEAT)  # until the peer knows that it is in sync, a takeover would leave it read-only
 
     def _enter_degraded_mode(self, why: str) -> None:
         if self._requested_mode is False:

@@ -1,4 +1,9 @@
-"""Who would serve more guests? What each gateway's faults cost them, as far as the active gateway knows."""
+"""Compares the two gateways by what their faults would cost guests, as far as the active gateway knows.
+
+A fixed priority per fault would not do: a dead port matters only as much as the guests behind it. So a set of faults
+becomes a :class:`Loss`, and the gateway with the smaller one is the better. :mod:`.fault_rules` and :mod:`.handback`
+use that to decide on a failover.
+"""
 
 from __future__ import annotations
 
@@ -26,23 +31,27 @@ from .tables import total_weight
 
 #: A network counts as in use if a guest was served there within this many seconds.
 IN_USE_S = 60.0
+#: The faults with which a port certainly serves nobody.
 DEAD_PORT = (CauseKind.NO_CARRIER, CauseKind.ENSLAVED)
 
 
 class Loss(NamedTuple):
-    """What a gateway's faults cost, the worst first. One order for both gateways lets the role come to rest."""
+    """What a gateway's faults cost. Losses compare as tuples, so each field outweighs all later ones.
 
-    guests: int
-    all_ports: bool
-    forwarding: bool
-    ports_with_guests: int
-    database: bool
-    disk_full: bool
-    web_app: bool
-    ports_with_hosts: int
-    checks: int
-    ports: int
-    hard_faults: int
+    Both gateways use the same order. Otherwise each could find the other one better, and the role would flap.
+    """
+
+    guests: int  #: the present guests behind dead ports
+    all_ports: bool  #: every guest port is dead
+    forwarding: bool  #: IP forwarding is off
+    ports_with_guests: int  #: the dead ports that have ever had guests
+    database: bool  #: the database is down
+    disk_full: bool  #: the database has no room for writes
+    web_app: bool  #: the web app does not answer
+    ports_with_hosts: int  #: the dead ports on which either gateway hears any host
+    checks: int  #: the total weight of the failed health checks
+    ports: int  #: all dead ports
+    hard_faults: int  #: the total weight of the hard faults
 
 
 class Comparison:
@@ -63,7 +72,7 @@ class Comparison:
             if report.strangers or port.hears_other_hosts(self.state.now)
         }
         with_guests = self.guest_ports.with_guests()
-        if self.state.is_peer_app_down:  # a port without any sign of life is not worth the portal
+        if self.state.is_peer_app_down:  # a port without any sign of life must not outweigh the guests' login portal
             with_guests = self.guest_ports.ever_served() or with_hosts
         return Loss(
             guests=self.count_guests(dead & in_use),
@@ -80,23 +89,24 @@ class Comparison:
         )
 
     def count_guests(self, ports: set[str]) -> int:
-        """Return the guests of these ports. A port in doubt has at least one."""
+        """Return how many guests these ports have. A port with a suspected fault has at least one."""
         suspicions = self.suspicions
         in_use = (
             suspicions.served_ports(IN_USE_S)
             | self.state.plan.suspected_ports(suspicions.current)
-            | self.suspicions.unanswered_by_peer
+            | suspicions.unanswered_by_peer
         )
         return sum(suspicions.guests.get(port) or 1 for port in ports & in_use)
 
     def cuts_all_guests_off(self, causes: frozenset[Cause]) -> bool:
+        """Return whether these faults of this gateway leave no guest online."""
         if NOT_FORWARDING in causes and not self.suspicions.served_ports():  # forwarding may be off only in part
             return True
         dead = self.find_dead_ports(causes)
         return bool(dead) and dead >= (self.suspicions.served_ports(IN_USE_S) or self.guest_ports.with_guests())
 
     def is_peer_better_than_read_only(self, peer: Heartbeat) -> bool:
-        """Return whether guests are better off with the peer than with this gateway, whose writes wait."""
+        """Return whether guests are better off with the peer than with this gateway while it is read-only."""
         mine = frozenset(self.state.health.causes)
         if (peer.causes - mine) & {REFUSED, Cause(CauseKind.NO_REFERENCE)} or peer.causes & {DATABASE_DOWN, DISK_FULL}:
             return False
@@ -106,6 +116,7 @@ class Comparison:
         return self.weigh(peer.causes, lost) < self.weigh(mine | {DATABASE_DOWN})
 
     def find_dead_ports(self, causes: Collection[Cause]) -> set[str]:
+        """Return the guest ports that these faults put out of service. Without an uplink, that is all of them."""
         ports = self.guest_ports.all()
         return ports if UPLINK_DOWN in causes else ports & self.state.plan.faulty_ports(causes, DEAD_PORT)
 

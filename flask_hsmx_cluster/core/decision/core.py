@@ -1,7 +1,11 @@
 """The decision core of one gateway: events in, effects out.
 
-``handle()`` and ``wake()`` return effects, to be performed in order. ``deadline()`` says when to wake the core next.
-The roles are in :mod:`.active` and :mod:`.passive`, their decision tables in :mod:`.tables`.
+The agent's heartbeat loop calls ``handle()`` with each event, and ``wake()`` at the time that ``deadline()`` names.
+Both return effects, which the loop performs in order. The core itself does no input or output, so a simulation can run
+it.
+
+This file wires the parts together, and has the two changes of role: ``claim()`` and ``step_down()``. :mod:`.active` and
+:mod:`.passive` decide when to call them. ``README.md`` has a map of all parts.
 """
 
 from __future__ import annotations
@@ -51,7 +55,8 @@ from .terms import Terms
 #: With at least this many working paths, each heartbeat uses only half of them, alternately.
 #: That saves a third of the agent's processor time, and each heartbeat still takes two independent paths.
 SPREAD_PATHS = 4
-#: A clone blocks claims for this many seconds after its last proof of life (hard case ``clones``).
+#: A clone is another machine with this gateway's identity, such as a copied virtual machine.
+#: It blocks claims for this many seconds after its last proof of life (hard case ``clones``).
 CLONE_TIMEOUT_S = 5.0
 #: Retry interval of a claim when the term counter is exhausted, in seconds.
 CLAIM_RETRY_INTERVAL_S = 60.0
@@ -403,7 +408,10 @@ class Core(GatewayState):
             self.passive.on_heartbeat(beat)
 
     def _excuse_silence(self) -> None:
-        """Count no loss for a silence on all paths. A busy agent skips quick heartbeats, and no cable is to blame."""
+        """Keep a silence on all paths out of the estimate of packet loss.
+
+        At short heartbeat intervals a busy agent skips some heartbeats, and no cable is to blame for that.
+        """
         timing = self.plan.timing
         if timing.is_quick and self.peer_at is not None and self.now - self.peer_at > timing.suspect_s:
             for path in self.paths.values():
@@ -493,6 +501,10 @@ class Core(GatewayState):
         self.active.stop_renewing()  # renewals start only when the addresses are claimed
 
     def step_down(self, why: str, phase: Phase, evidence: tuple[str, ...] = (), keep_handover: bool = False) -> None:
+        """Release the addresses and become passive. ``why`` and ``evidence`` go to the event log.
+
+        :param keep_handover: this is a step of a handover, which goes on with the grant.
+        """
         self.takeover.release()
         self.arbiter.leave()
         self._enter_role(Role.PASSIVE, phase, why)
@@ -524,10 +536,12 @@ class Core(GatewayState):
         released: bool = False,
         grant: Heartbeat | None = None,
     ) -> None:
-        """Become active.
+        """Become active. ``why`` and ``evidence`` go to the event log.
 
-        :param grant: the message with which the peer has handed the role over, if it has.
+        :param term: the term to resume after a restart of the agent; None starts a new one.
+        :param after_lease_wait: this gateway has waited for the silent peer's address lease to end.
         :param released: the peer stopped its active-only services before it handed over.
+        :param grant: the message with which the peer has handed the role over, if it has.
         """
         if term is None and self.terms.is_exhausted():
             self._refuse_claim()
@@ -613,6 +627,7 @@ class Core(GatewayState):
         return tuple(self.paths)[self._beats % 2 :: 2]
 
     def probe_addresses(self) -> None:
+        """Ask on each port who has the virtual IP. A probe counts as unanswered until its answer arrives."""
         for port in self.ports.values():
             if port.carrier:
                 port.unanswered += 1

@@ -52,8 +52,8 @@ class Trigger(Enum):
 
     # A passive gateway reads a heartbeat
     PEER_COMMITS_WAIT = auto()  #: the active peer replicates synchronously
-    PEER_WRITES_ALONE = auto()  #: it does not
-    PEER_HAS_NO_NEWS = auto()  #: it does not, but its data is the older one, or no database is shared
+    PEER_WRITES_ALONE = auto()  #: the active peer confirms writes without this gateway
+    PEER_IS_OLDER = auto()  #: the active peer is not in sync, but has the older data, or no database is shared
     PEER_DELIVERED = auto()  #: the peer has stepped down, and its last writes have arrived
 
     # A passive gateway has compared its data with the peer's
@@ -112,7 +112,7 @@ STALENESS = Transitions[Staleness](
     (Trigger.PEER_WRITES_ALONE, {Staleness.CURRENT},                  Staleness.STALE,   Mode.LOSSLESS),
     (Trigger.PEER_HEARD,        {Staleness.UNKNOWN},                  Staleness.STALE,   Mode.ALWAYS),
     (Trigger.COPY_COMPLETED,    {Staleness.NO_COPY},                  Staleness.STALE,   Mode.ALWAYS),
-    (Trigger.PEER_HAS_NO_NEWS,  {Staleness.STALE},                    Staleness.CURRENT, Mode.LOSSLESS),
+    (Trigger.PEER_IS_OLDER,     {Staleness.STALE},                    Staleness.CURRENT, Mode.LOSSLESS),
     (Trigger.PEER_DELIVERED,    {Staleness.STALE},                    Staleness.CURRENT, Mode.LOSSLESS),
     (Trigger.CHOSEN,            {Staleness.UNKNOWN, Staleness.STALE}, Staleness.CURRENT, Mode.ALWAYS),
     (Trigger.CHOSEN_AS_NEWER,   {Staleness.UNKNOWN, Staleness.STALE}, Staleness.CURRENT, Mode.ALWAYS),
@@ -152,7 +152,7 @@ BEHIND = Transitions[bool](
     (Trigger.STANDBY_CUT_OFF,   ANY, True,  Mode.LOSSLESS),
     (Trigger.PEER_OVERRULED,    ANY, True,  Mode.ALWAYS),
     (Trigger.PEER_COMMITS_WAIT, ANY, False, Mode.ALWAYS),
-    (Trigger.PEER_HAS_NO_NEWS,  ANY, False, Mode.ALWAYS),
+    (Trigger.PEER_IS_OLDER,     ANY, False, Mode.ALWAYS),
     (Trigger.PEER_DELIVERED,    ANY, False, Mode.LOSSLESS),
     (Trigger.CHOSEN_AS_NEWER,   ANY, False, Mode.ALWAYS),
     (Trigger.PEER_NOT_NEWER,    ANY, False, Mode.ALWAYS),

@@ -1,4 +1,8 @@
-"""The decision core's inputs (events) and outputs (effects). They are not frozen only because that is slow."""
+"""The inputs (events) and outputs (effects) of :class:`.core.Core`.
+
+The agent's heartbeat loop turns packets, kernel notices and its worker processes' replies into events. It performs each
+effect, and reports the result as another event. Nobody modifies these values; frozen dataclasses would only be slower.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +78,7 @@ class ProbeNotSent:
 class HealthReport:
     """The current result of a health check. It replaces the previous result.
 
-    :param age_s: how long the check has waited. A grace begins with that wait.
+    :param age_s: how long the check has waited for an answer. That time counts towards the fault's grace period.
     """
 
     cause: Cause
@@ -109,7 +113,10 @@ class TrafficObserved:
 
 @dataclass(slots=True)
 class GuestsChecked:
-    """The result of the test packets or of a guest check. It holds until the next of its name, or the next role."""
+    """The result of a connectivity test: the test packets, or one of the host app's guest checks.
+
+    It holds until the next result with that name, or until the next term.
+    """
 
     name: str
     result: CheckResult
@@ -240,7 +247,7 @@ class DataCompared:
     """The passive gateway has compared its rows and files with the active gateway's.
 
     :param newer: only this gateway has writes that the other lacks; None if that is no longer known.
-    :param delivered: the active gateway lacks at most files and rows of bulk tables.
+    :param delivered: the active gateway lacks at most files, and rows of the asynchronously replicated bulk tables.
     """
 
     newer: bool | None
@@ -352,7 +359,7 @@ class Claim:
 
 @dataclass(slots=True)
 class Release:
-    """Delete the addresses: at once, or after the drain if they are silenced."""
+    """Delete the addresses: at once, or after connection draining if :class:`RetireServices` has started that."""
 
 
 @dataclass(slots=True)
@@ -394,7 +401,7 @@ class RecordPortsWithGuests:
 
 @dataclass(slots=True)
 class RecordFailedTakeover:
-    """Store whether this gateway has returned the role, for :attr:`Start.failed_takeover`."""
+    """Store whether this gateway had to roll a failover back, for :attr:`Start.failed_takeover`."""
 
     failed: bool
 
@@ -454,7 +461,8 @@ class RetireServices:
     """Stop the active-only services before a handover; answered by :class:`ServicesReady`.
 
     :param why: what the handover is for, in words.
-    :param drains: this gateway still carries traffic, so it should silence its addresses instead of removing them.
+    :param drains: this gateway still carries traffic, so it should drain its connections: keep the addresses for a
+        moment, but no longer answer ARP for them.
     """
 
     why: str

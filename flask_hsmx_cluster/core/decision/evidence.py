@@ -1,4 +1,9 @@
-"""Evidence: what was heard on each path and port."""
+"""Records what was heard on each path (a link for heartbeats) and each port (an interface with a virtual IP).
+
+The passive gateway *probes* the virtual IP by ARP or neighbour discovery. The peer's kernel answers even if its agent
+hangs. But a missing answer proves something only on a port that is known to work, and these records tell the cases
+apart. :mod:`.port_monitor` and :mod:`.core` fill them in, and :mod:`.passive` reads them before it takes over.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +13,8 @@ from enum import Enum
 
 from .model import NEVER, Path
 
-#: The hosts remembered per port. They get announcements by unicast too, and ARP inspection counts those.
+#: How many hosts are remembered per port. Each gets address announcements by unicast too.
+#: The number is small, because a switch with ARP inspection limits the rate of such frames.
 MAX_NEIGHBOURS = 6
 #: A network is quiet after this many seconds in which no guest was served or heard.
 QUIET_S = 5.0
@@ -37,8 +43,8 @@ class Reading(Enum):
 
     NO_CARRIER = "no_carrier"
     ANSWERED = "answered"
-    SILENT = "silent"
-    BLIND = "blind"
+    SILENT = "silent"  #: no answer, on a port that is known to work
+    BLIND = "blind"  #: no answer, but this gateway's own port may be to blame
 
 
 @dataclass(slots=True)
@@ -49,8 +55,8 @@ class PathEvidence:
     added_at: float
     heard_at: float | None = None
     rtts: deque[float] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
-    excused_s: float = 0.0  #: the time in which missing heartbeats were no loss
-    #: Arrival times of recent heartbeats, less that time, each with the running count of heartbeat intervals.
+    excused_s: float = 0.0  #: the total time in which the peer's agent was too busy to send heartbeats
+    #: Arrival times of recent heartbeats, minus ``excused_s``, each with the running count of heartbeat intervals.
     beats: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
 
     def record_message(self, now: float, rtt_s: float | None, every: int) -> None:
@@ -98,16 +104,16 @@ class PortEvidence:
     both_ways_at: float | None = None
     #: when any message of the peer arrived on this port, by Ethernet or UDP
     peer_heard_at: float | None = None
-    other_host_at: float | None = None
+    other_host_at: float | None = None  #: when any host besides the two gateways was last heard
     guest_at: float = -NEVER  #: when a host of a shared network was last heard
     neighbours: deque[bytes] = field(default_factory=lambda: deque(maxlen=MAX_NEIGHBOURS))
-    #: the peer's last signed MAC, its previous MAC, and the time of the change
+    #: the MAC that the peer last named in a signed heartbeat, its previous MAC, and the time of the change
     signed_mac: bytes = b""
     former_mac: bytes = b""
     mac_changed_at: float = float("-inf")
     #: Unknown MACs that used a shared address and may turn out to be the peer's: first time seen and address, by MAC.
     unknown_macs: dict[bytes, tuple[float, str]] = field(default_factory=dict)
-    conflict_at: float | None = None
+    conflict_at: float | None = None  #: when a foreign device last used the virtual IP
     conflict_mac: bytes = b""
     conflict_announced_at: float = float("-inf")
     #: probes sent since the peer last answered
@@ -188,9 +194,10 @@ class PortEvidence:
         return self.unanswered > (UNSEEN_PROBES_ALIVE if hears_peer else UNSEEN_PROBES)
 
     def hears_guests_since_silence(self, now: float) -> bool:
-        """Return whether a guest was heard a moment ago, and the silent virtual IP was probed again since the first.
+        """Return whether guests are heard here although the virtual IP is silent, which points to the peer's port.
 
-        The moment is shorter than :data:`QUIET_S`, so that a broadcast which both gateways hear raises no doubt.
+        The virtual IP must have been probed again since this port was seen to receive. The last guest must be more
+        recent than :data:`QUIET_S`, so that a broadcast which both gateways hear raises no suspicion.
         """
         since = self.heard_since
         return since is not None and now - since >= REPROBE_DELAY_S and self.guest_at >= max(since, now - QUIET_S + 1)

@@ -1,8 +1,9 @@
-"""Failback: the role returns to the preferred gateway once that has been healthy for a delay.
+"""Failback (preemption): the role returns to the preferred gateway once that has been healthy for a delay.
 
-The active gateway runs the timer. Throughout the delay the peer must be heard, healthy, out of maintenance and have
-every write. A failback that fails or lasts less than a day doubles the delay (hard case ``reboots``). An operator's
-failover suspends failback until the role moves again or the setting changes.
+The active gateway runs this timer, and :mod:`.active` hands over when it ends. Throughout the delay the peer must be
+heard, healthy, out of maintenance and have every write. A failback that fails or lasts less than a day doubles the
+delay (hard case ``reboots``). An operator's failover suspends failback until the role moves again or the setting
+changes.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class Failback:
         self.state = state
         self.guest_ports = guest_ports
         self.commit_mode = commit_mode
-        #: why failovers are blocked; "" if they are not
+        #: why the agent blocks a failback, such as a renewal of certificates; "" if it does not
         self.blocked = ""
         self.reset(state.start.asked)
 

@@ -4,6 +4,9 @@ The active gateway asks first. If the peer agrees, or there is no peer, it exten
 lease, and sends a shutdown notice with the duration. If the peer is silent, one ordinary lease must suffice. The new
 process continues the term (hard case ``agent_restart``); meanwhile the kernel answers for the addresses. The peer takes
 over if the new process is late or the machine dies.
+
+The *address lease* is the addresses' lifetime in the kernel. The *write lease* is the time for which the database
+accepts writes without a renewal by the agent. :mod:`.peer_restart` tracks how long a restarting peer may be away.
 """
 
 from __future__ import annotations
@@ -24,12 +27,12 @@ EXTEND_TIMEOUT_S = 0.3
 ROLE_UNCONFIRMED = Sentence("The arbiter has not recently confirmed that this gateway may serve")
 #: The shutdown notice is sent this many times over every path.
 SHUTDOWN_NOTICES = 3
-#: A new agent has started its workers and renewed its proofs this many seconds after its start-up delay.
+#: A new agent has started its workers and passed its readiness checks this many seconds after its start-up delay.
 SETTLE_S = 30.0
 
 
 class Restart:
-    """Tracks a planned restart of this gateway's agent, and of the peer's agent."""
+    """Prepares a planned restart of this gateway's agent, and reacts to one of the peer's agent."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
@@ -53,9 +56,11 @@ class Restart:
     # This gateway ---------------------------------------------------------------------------------------
 
     def on_back_in_time(self) -> None:
+        """Note that this process is the new agent of a planned restart, and needs a while to settle."""
         self._settled_at = self.core.now + self.core.start.hold_s + SETTLE_S
 
     def begin(self, event: RestartRequested) -> None:
+        """Prepare for the restart. :class:`.HandoverEnded` tells the agent whether it may exit."""
         core = self.core
         if core.role is not Role.ACTIVE:
             self.within_s = event.within_s

@@ -1,6 +1,7 @@
-"""Which ports have guests. A port has them once either gateway has served one there, so a quiet night changes nothing.
+"""Remembers which network interfaces have guests, so that :mod:`.comparison` can weigh a fault on each.
 
-The other ports are *idle*, such as an office with a printer. While no port has guests, none is idle.
+A port has guests once either gateway has served one there, so a quiet night changes nothing. The other ports are
+*idle*, such as an office with a printer. Until the first guest is served, every port is assumed to have guests.
 """
 
 from __future__ import annotations
@@ -38,11 +39,11 @@ class GuestPorts:
             self.state.emit(RecordPortsWithGuests(self._served))
 
     def list_common_faults(self) -> set[Cause]:
-        """Return the carriers that both gateways lack, as in a closed wing. They speak for neither gateway."""
+        """Return the lost carriers that both gateways have, as when a switch is off. A failover would not cure them."""
         state = self.state
         if state.peer is None or not any(
             port.carrier for port in state.ports.values()
-        ):  # then neither accepts the role
+        ):  # A gateway without any carrier refuses the role, so that fault is never ignored.
             return set()
         return {
             cause

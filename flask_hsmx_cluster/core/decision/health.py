@@ -1,4 +1,8 @@
-"""Health: this gateway's faults, and the damping of failovers for a fault that may follow the role."""
+"""This gateway's health faults, with their grace and recovery periods, and a back-off for repeated failovers.
+
+:mod:`.core` records each check's result here. Heartbeats carry the faults to the peer, and :mod:`.fault_rules` decides
+whether they move the role.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,8 @@ from .model import NEVER, Cause, CauseKind
 RECOVERY_PERIOD_S = 5.0
 #: Every upgrade restarts PostgreSQL, so only an outage of this many seconds causes a failover.
 DATABASE_GRACE_S = 10.0
-#: Each gateway probes the reference addresses once a second, so one notices a common fault earlier than the other.
+#: Reference addresses are hosts that the operator has named, and that a connected gateway should reach.
+#: Each gateway probes them once a second, so one notices a common fault earlier than the other.
 REFERENCE_GRACE_S = 3.0
 _GRACE_S = {CauseKind.DATABASE: DATABASE_GRACE_S, CauseKind.NO_REFERENCE: REFERENCE_GRACE_S}
 #: The faults that repeated checks find. The kernel reports the others, and their end counts at once.
@@ -43,11 +48,11 @@ class Health:
                 del self._good_since[cause]
 
     def present(self) -> set[Cause]:
-        """Return the faults without those that have ended, and count only for their recovery period."""
+        """Return the faults that exist right now. ``causes`` also has those that are in their recovery period."""
         return self.causes - self._good_since.keys()
 
     def lasting(self, now: float) -> frozenset[Cause]:
-        """Return the faults that may cause a failover: they are there now, and their grace is over."""
+        """Return the faults that may cause a failover: they are there now, and their grace period is over."""
         return frozenset(
             cause
             for cause in self.present()
@@ -76,6 +81,7 @@ class FailoverDamping:
         self.not_before = now + self.wait_s
 
     def release(self) -> None:
+        """Allow the next failover at once, and start the back-off afresh."""
         self.not_before = -NEVER
 
     def allows(self, now: float) -> bool:

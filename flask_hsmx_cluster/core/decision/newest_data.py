@@ -17,9 +17,9 @@ from .events import DataCompared
 from .model import DATABASE_DOWN, NEVER, URGENT, HandoverReason, Heartbeat, MessageType, Phase, Position, Role
 from .state import GatewayState
 
-#: A stopping agent waits this many seconds for the peer to catch up. Its unit allows 10 s for the whole stop.
+#: A stopping agent waits this many seconds for the peer to catch up. Its systemd unit allows 10 s for the whole stop.
 DELIVERY_TIMEOUT_S = 5.0
-#: After the peer's clean stop, writes wait so many times as long, to outlast its reboot.
+#: After the peer's clean stop, the timeout for its data is multiplied by this, to outlast its reboot.
 REBOOT_FACTOR = 10
 
 
@@ -64,11 +64,13 @@ class NewestData:
 
     @property
     def position(self) -> Position:
+        """The rank that this gateway's heartbeats report for its data."""
         if self._lead in (Lead.ROWS, Lead.FILES):
             return Position.NEWER
         return self.served or (Position.BEHIND if self.behind else Position.IN_SYNC)
 
     def _peer_position(self, peer: Heartbeat) -> int:
+        """Return the peer's position, raised if it has forgotten its last term or this gateway has no copy yet."""
         return max(peer.position, Position.ALONE if self.lacks_copy else self._forgotten_position)
 
     def is_peer_lagging(self) -> bool:
@@ -95,11 +97,11 @@ class NewestData:
     # The wait -------------------------------------------------------------------------------------------
 
     def writes_wait(self) -> bool:
-        """Return whether this gateway is active, but keeps its database read-only for a peer that may know more."""
+        """Return whether this gateway is active, but keeps its database read-only because the peer may be newer."""
         return self._staleness is not Staleness.CURRENT and self.state.role is Role.ACTIVE
 
     def wait_ends_at(self) -> float:
-        """Return when this gateway overrules the peer, in seconds on the boot clock."""
+        """Return when this gateway gives up waiting and accepts writes, in seconds on the boot clock."""
         wait_s = self.state.plan.timing.stale_wait_s
         if self.lacks_copy or (wait_s and self.can_peer_deliver()):
             return NEVER
@@ -111,7 +113,10 @@ class NewestData:
         return self._staleness is not Staleness.CURRENT and self._peer_stopped_at > -NEVER
 
     def is_standby_starting_alone(self) -> bool:
-        """Return whether this former standby needs proof that its ports pass frames before it claims."""
+        """Return whether this former standby has just started, and has not heard the peer yet.
+
+        Its switch ports may still be blocked while the peer serves. So it needs proof that they work before it claims.
+        """
         state = self.state
         is_early = state.now < state.boot_until + state.plan.timing.stale_wait_s
         return self._staleness is not Staleness.CURRENT and self.served is None and state.peer is None and is_early
@@ -132,6 +137,7 @@ class NewestData:
         )
 
     def _may_peer_be_newer(self) -> bool:
+        """Return whether the positions leave it possible that the peer has writes worth waiting for."""
         state = self.state
         peer = state.peer
         if not state.plan.data or not state.plan.peer:
@@ -141,6 +147,8 @@ class NewestData:
         is_unfit = peer.maintenance or peer.causes - state.health.causes - {DATABASE_DOWN}
         if peer.synchronous and is_unfit and self._has_followed and not (peer.listening or self.lacks_copy):
             return False  # only files or bulk rows are left, and the role cannot go back for them
+        # A peer that was only a standby has no writes of its own. One that served alone always may have some.
+        # One that served beside its standby may have some, unless this gateway has served alone.
         return self._peer_position(peer) >= min(max(self.position, Position.SERVED), Position.ALONE)
 
     def _end_wait_if_due(self) -> None:
@@ -202,7 +210,7 @@ class NewestData:
             self._fire(Trigger.RESULT_EXPIRED)
             self._fire(Trigger.PEER_COMMITS_WAIT)
         elif not state.plan.data or self.position is Position.NEWER:
-            self._fire(Trigger.PEER_HAS_NO_NEWS)
+            self._fire(Trigger.PEER_IS_OLDER)
         else:
             if not self.behind:
                 state.send(MessageType.BEAT)  # the peer's commits wait until this gateway reports that it is behind
@@ -288,6 +296,6 @@ def _has_started(peer: Heartbeat) -> bool:
 
 
 def _has_forgotten_term(before: Heartbeat, after: Heartbeat) -> bool:
-    """Return whether the peer served without this gateway, and no longer says so after its absence."""
+    """Return whether the peer served alone, and no longer says so: a full disk may not have stored that."""
     has_served = before.position >= Position.SERVED and not before.synchronous
     return has_served and after.position < min(before.position, Position.ALONE)

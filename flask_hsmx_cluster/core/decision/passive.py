@@ -1,4 +1,15 @@
-"""The passive role: listen, suspect, confirm by a probe round, hold, wait, claim."""
+"""What the passive gateway does: watch the active one, and claim the role when that is gone or hands over.
+
+Missing heartbeats alone cause no takeover. They start a *probe round*, which asks the peer's agent on every link, and
+its kernel by ARP or neighbour discovery for the virtual IPs. :mod:`.tables` turns the answers into one of three
+results:
+
+* Claim: nothing answers, on a port that is known to work.
+* Hold: the peer's kernel still answers. Its addresses expire unless its agent renews them, so wait for that *lease*.
+* Wait: the silence proves nothing, or something postpones the claim. Probe again later.
+
+:mod:`.core` calls this part with events and timers. :mod:`.active` is its counterpart.
+"""
 
 from __future__ import annotations
 
@@ -85,7 +96,7 @@ class LeaseWait:
     """The wait for the peer's lease to end: its heartbeats have stopped, but its kernel still answers ARP."""
 
     since: float
-    expiry: float
+    expiry: float  #: when the lease ends, according to the peer's last heartbeat
     next_probe: float
     probed_at: float = -NEVER
 
@@ -107,8 +118,10 @@ class Passive:
         self.peer_lease_until = core.began
         #: since when both are passive and past their start-up delay, in seconds on the boot clock
         self.peer_passive_since: float | None = None
-        self.granted: Heartbeat | None = None
-        self.yield_until = self.ready_until = self.wait_until = -NEVER
+        self.granted: Heartbeat | None = None  #: the peer's grant of the role, until it is used
+        self.yield_until = -NEVER  #: until when the peer may claim first if both are passive
+        self.ready_until = -NEVER  #: until when a grant is accepted, after this gateway has answered an offer
+        self.wait_until = -NEVER  #: when the phase ``WAITING`` starts its next probe round
         self.probe_listener_at = -NEVER  #: when to probe the kernel of a peer in its start-up delay again
         self.wait_logged = False  #: the current wait is in the event log
 
@@ -188,7 +201,7 @@ class Passive:
         if beat.motive is HandoverReason.RESTART:  # a restart offer asks this gateway to wait, not to take over
             core.emit(Send(MessageType.READY, motive=HandoverReason.RESTART))
             return
-        # For its health, the peer asks a gateway in maintenance only if a fact cuts all guests off.
+        # Maintenance gives way to an emergency: a faulty peer asks only if a hard fault cuts all guests off.
         steps_in = beat.motive is HandoverReason.HEALTH and core.app_works and DATABASE_DOWN not in core.health.causes
         reason = tables.find_handover_obstacle(
             beat.motive,
@@ -208,6 +221,7 @@ class Passive:
         core.emit(Send(MessageType.NOT_READY if reason else MessageType.READY, motive=beat.motive))
 
     def step(self) -> None:
+        """Run the timers: use a grant, go on with a probe round or a wait, or start a round if the peer is silent."""
         core = self.core
         if self.granted:
             self._accept_grant(self.granted)
@@ -288,6 +302,7 @@ class Passive:
         )
 
     def _break_tie(self) -> None:
+        """Decide which of two passive gateways claims. The loser claims too if the winner fails to."""
         core = self.core
         assert core.peer is not None
         causes = frozenset(core.health.causes)
@@ -330,6 +345,7 @@ class Passive:
     def begin_probing(
         self, reason: str, sure: bool = False, heard: bool = False, repeated: bool = False, early: bool = False
     ) -> None:
+        """Start a probe round. :class:`ProbeRound` explains the arguments."""
         core = self.core
         self.hold = None
         self.probing = ProbeRound(reason, core.now, sure, heard, early, repeated, next_at=core.now)
@@ -338,6 +354,7 @@ class Passive:
         self._step_probe_round(self.probing)
 
     def _step_probe_round(self, probing: ProbeRound) -> None:
+        """Send the round's next probe. After the last one, evaluate the round, or repeat it if it is unreliable."""
         core = self.core
         if probing.waits or core.now < probing.next_at:
             return
@@ -385,6 +402,7 @@ class Passive:
         return min(max(2 * slowest, MIN_LAST_PROBE_TIMEOUT_S), MAX_LAST_PROBE_TIMEOUT_S)
 
     def _evaluate_probes(self, probing: ProbeRound) -> None:
+        """Claim, hold or wait, according to the answers of a finished probe round."""
         core = self.core
         timing = self.core.plan.timing
         if self.adopting is not None:
@@ -498,6 +516,7 @@ class Passive:
             self.probe_listener_at = core.now + TIE_TIMEOUT_S
 
     def _resume_active_role_after_restart(self, probing: ProbeRound, term: Term) -> None:
+        """Continue the previous agent's term if its lease still runs and the peer has not taken over."""
         core = self.core
         self.adopting = None
         if (
@@ -532,6 +551,7 @@ class Passive:
         self.hold = LeaseWait(core.now, max(self.peer_lease_until, core.peer_restart.until, core.now), core.now)
 
     def _continue_waiting_for_peer_lease(self, hold: LeaseWait) -> None:
+        """Keep probing the virtual IPs, and claim once the peer's lease has ended and they have fallen silent."""
         core = self.core
         timing = core.plan.timing
         required = core.required_probes()
@@ -688,6 +708,7 @@ class Passive:
         self.wait_logged = False
 
     def observe_peer_anew(self) -> None:
+        """Probe at once, and forget for how long the peer has been passive."""
         self.peer_passive_since = None
         self.next_probe = self.core.now
 

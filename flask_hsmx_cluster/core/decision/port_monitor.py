@@ -1,4 +1,8 @@
-"""Failure detection: whether silence means a dead gateway, a broken guests' network, or a stall."""
+"""Watches this gateway's network interfaces: their carriers, who is heard on them, and address conflicts.
+
+:mod:`.core` passes the events of each port here. They are recorded in the port's :class:`.PortEvidence`, by which a
+passive gateway tells a dead peer from a broken network. A *direct* cable joins the two gateways without a switch.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ MAX_UNKNOWN_MACS = 8
 
 
 class PortMonitor:
-    """Turns what is seen on the ports into evidence (:mod:`.evidence`) and health."""
+    """Records what is seen on the ports, and defends the virtual IPs against foreign devices."""
 
     def __init__(self, state: GatewayState) -> None:
         self.state = state
@@ -115,6 +119,6 @@ class PortMonitor:
             port.record_other_host(event.mac, event.is_guest, self.state.now)
 
     def step(self) -> None:
-        """Report the address conflicts that the peer has had time to explain."""
+        """Report the unknown MACs that the peer has not named as its own in time."""
         for port in self.state.ports.values():
             self._report_conflicts(port)

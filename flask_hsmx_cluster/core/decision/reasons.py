@@ -1,6 +1,7 @@
-"""The reasons for a change of role on which log, history and rehearsals depend. Each is known by its code.
+"""The texts that say why a role changed. The event log, the history and the failover rehearsals recognise them.
 
-Reasons are shown long after the event, so they are in the past tense.
+A planned reason carries a stable code, so that nobody has to match translated text. Reasons are shown long after the
+event, so they are in the past tense.
 """
 
 from __future__ import annotations

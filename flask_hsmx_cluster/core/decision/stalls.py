@@ -27,7 +27,7 @@ class StallTracker:
 
     def __init__(self, state: GatewayState) -> None:
         self.state = state
-        self.longest_s = 0.0
+        self.longest_s = 0.0  #: the longest recent stall of the peer
         self.at = -NEVER  #: when the last stall was seen, in seconds on the boot clock
         self._expects_settings_until = -NEVER
         self.alive_at = -NEVER  #: when the peer's agent or kernel was last heard

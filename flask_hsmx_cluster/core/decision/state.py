@@ -66,6 +66,7 @@ class GatewayState:
         return self.renewed_at is not None and at - self.renewed_at > self.leased_s
 
     def has_served_guests(self) -> bool:
+        """Return whether any host besides the peer was heard since ``served_since``."""
         return any(
             port.other_host_at is not None and port.other_host_at >= self.served_since for port in self.ports.values()
         )
@@ -99,9 +100,10 @@ class GatewayState:
         return self.peer.ports if self.peer and self.peer.revision in self.compatible_revisions else ()
 
     def ports_without_peer(self) -> set[str]:
-        """Return the guest ports on which the peer used to be heard, and now does not reach the virtual IP.
+        """Return the guest ports that the peer seems to have lost: it was heard there, and now misses the virtual IP.
 
-        A peer that still hears guests, but not this gateway, is only isolated from it.
+        A peer that still hears guests there, but not this gateway, has not lost the port. The switch only isolates the
+        two gateways from each other.
         """
         return {
             name

@@ -1,6 +1,10 @@
-"""What guests get from the active gateway, and its doubts whether it serves them.
+"""Finds *suspected faults*: signs that guests get no answers although the active gateway sees nothing broken.
 
-Good news is reliable: nothing about a network is in doubt while its guests are served. Bad news is a guess.
+There are three sources: the guests' traffic, connectivity tests (test packets and the host app's guest checks), and the
+passive peer's probes of the virtual IP. A guest is *served* when the internet answers its new connection.
+
+A served guest proves that its network works. Silence proves nothing, because the provider may be down or the guests
+asleep. So a suspicion leads at most to a trial failover or a rollback, as :mod:`.choice` decides.
 """
 
 from __future__ import annotations
@@ -14,8 +18,9 @@ from .model import MAX_PORT_INDEX, NEVER, REFUSED, Cause, CauseKind, CheckResult
 from .state import GatewayState
 from .term_origin import Move
 
-#: The traffic is observed at this interval, and an observation counts for a while, in seconds.
+#: The traffic is observed at this interval, in seconds.
 OBSERVATION_S = 1.0
+#: An observation counts for this many seconds.
 MAX_TRAFFIC_AGE_S = 5.0
 #: A port that loses its guests and the peer within this many seconds has been cut off from both.
 SAME_MOMENT_S = 0.4
@@ -28,18 +33,18 @@ PROBATION_S = 20.0
 class Suspicion(Enum):
     """Why the active gateway may not be serving a network."""
 
-    SITE_OUTAGE = auto()  #: the site is dark, and no test fails
-    OUTAGE = auto()  #: a guest gets no answer, and a test fails that cannot be compared
+    SITE_OUTAGE = auto()  #: several guests keep trying and nobody gets through, although no test fails
+    OUTAGE = auto()  #: a guest gets no answer, and a test fails whose result on the peer is unknown
     OWN_FAULT = auto()  #: a guest gets no answer, and a test fails that the peer passes
     COMMON_OUTAGE = auto()  #: the guests got no answer from the peer either, and none since
     GUESTS_DROPPED = auto()  #: a guest whom the peer served gets no answer since the failover
     ADDRESS_SILENT = auto()  #: the peer has not reached the virtual IP in this term, and no guest is heard
     GUESTS_VANISHED = auto()  #: the peer no longer reaches the virtual IP, and the guests are gone too
-    GUESTS_UNHEARD = auto()  #: the peer does not reach the virtual IP, and hears guests
+    GUESTS_UNHEARD = auto()  #: the peer does not reach the virtual IP, and hears guests whom this gateway misses
 
 
 class Suspicions:
-    """The observations of one term. Each doubt is also a health fault, so that the peer and the pages learn of it."""
+    """What guests have got from this gateway in its current term, and the suspicions that follow from it."""
 
     def __init__(self, state: GatewayState) -> None:
         self.state = state
@@ -47,15 +52,15 @@ class Suspicions:
 
     def reset(self) -> None:
         """Forget the observations of the last term."""
-        self.current: dict[Cause, Suspicion] = {}
-        #: since when this gateway could have served: the start of its term, or the end of the dialling
+        self.current: dict[Cause, Suspicion] = {}  #: each suspected fault, with the reason for suspecting it
+        #: since when this gateway could have served: the start of its term, or when its uplink got its session or lease
         self.serving_since = self.state.now
         self._traffic: tuple[Traffic, ...] = ()
         self._observed_at = -NEVER
         self._served_at: dict[str, float] = {}
-        self.recovered: dict[int, str] = {}  #: the networks that were served while not offline, each with its port
+        self.recovered: dict[int, str] = {}  #: the port of each network that has been online in this term, by its index
         self.guests: dict[str, int] = {}  #: how many guests each port had when it was last served
-        self._last_suspected: set[str] = set()  #: the ports in doubt when this gateway was last active
+        self._last_suspected: set[str] = set()  #: the suspected ports when this gateway was last active
         self._checks: dict[str, CheckResult] = {}
         self.reached: set[str] = set()  #: the ports on which the peer has reached the virtual IP
         self._unplugged: set[str] = set()  #: the ports on which either gateway has lost its carrier
@@ -95,15 +100,19 @@ class Suspicions:
         return {port: round(self.state.now - at, 1) for port, at in self._served_at.items()}
 
     def get_unanswered_ages(self) -> dict[str, float]:
-        """Return the seconds for which the guests of each doubted port have had no answer in this term."""
+        """Return the seconds for which the guests of each suspected port have had no answer in this term."""
         return {port: self.state.now - self._served_at.get(port, self.serving_since) for port in self._last_suspected}
 
     def update(self, is_handing_over: bool) -> dict[Cause, bool]:
-        """Find the present doubts. A gateway that has handed over keeps them until its peer has read the grant."""
+        """Find the present suspicions. Return each fault that is or was suspected, and whether it still is.
+
+        A gateway that is handing over keeps its suspicions, because its grant must tell the peer of them.
+        """
         state = self.state
         if state.role is Role.PASSIVE and (is_handing_over or not self.current):
             return {}
-        # Guests have confirmed a failed test, so the fault lasts until that test passes.
+        # A gateway that has stepped down sees no guests any more. If it fails a test that the peer passes, it keeps its
+        # fault until it passes too.
         is_faulty = state.role is Role.PASSIVE and CheckResult.PASSES_ON_PEER in self._checks.values()
         found = {
             cause: Suspicion.OWN_FAULT for cause in self.current if is_faulty and cause.kind is CauseKind.UNREACHABLE
@@ -111,7 +120,7 @@ class Suspicions:
         if state.role is Role.ACTIVE and state.renewed_at is not None:
             uplink_is_silent = False
             for index, suspicion in self._find_silent_addresses():
-                if state.plan.ports[index] in state.uplinks:  # a provider may isolate its ports
+                if state.plan.ports[index] in state.uplinks:  # weak evidence: a provider may isolate its ports
                     uplink_is_silent = True
                 else:
                     found[Cause(CauseKind.UNSEEN, index)] = suspicion
@@ -139,10 +148,12 @@ class Suspicions:
                 yield index, suspicion
 
     def _judge_silent_address(self, port: PortEvidence, report: PortReport) -> Suspicion | None:
+        """Return what to suspect on a port where the peer's probes of the virtual IP get no answer, if anything."""
         state = self.state
         served_at = max(self.serving_since, state.contact_since, self._served_at.get(port.port, -NEVER))
         quiet_s = state.now - max(served_at, port.guest_at)
-        if port.hears_peer(state.now, state.plan.timing.path_down_s):  # so hearing guests does not show that it sends
+        # The port receives, so only a served guest shows that it can also send.
+        if port.hears_peer(state.now, state.plan.timing.path_down_s):
             is_cut_off = state.now - served_at >= QUIET_S
         else:
             last_sign_at = max(served_at - OBSERVATION_S, port.guest_at)
@@ -150,7 +161,8 @@ class Suspicions:
         if report.unseen and is_cut_off:
             return Suspicion.GUESTS_UNHEARD
         if port.port in self.reached:
-            # The kernel asks a guest for its MAC about twice a minute. New guests ask first, which the peer hears.
+            # The virtual IP was reachable earlier in this term. A present guest would be heard, because the kernel asks
+            # for its MAC about twice a minute. A new guest broadcasts first, which the peer would have reported.
             was_served = port.port in self.served_ports(MAX_HOST_AGE_S)
             has_fallen_quiet = (was_served or state.now - port.guest_at < MAX_HOST_AGE_S) and quiet_s >= QUIET_S
             # The hosts that are heard may be those of another VLAN, unless they try to use this gateway.
@@ -159,17 +171,19 @@ class Suspicions:
             return Suspicion.GUESTS_VANISHED if has_fallen_quiet or (was_served and is_unused) else None
         if port.port in self._unplugged:  # that explains the silence
             return None
-        # A switch may isolate the gateways from each other. Each of them then hears the guests' broadcasts.
+        # The peer has not reached the virtual IP in this term. That is normal if the switch isolates the gateways from
+        # each other. But then no probe was ever answered here, and both gateways hear the guests' broadcasts.
         should_answer = port.answered_at is not None or (report.strangers and port.guest_at == -NEVER)
         is_new = should_answer and self.is_on_probation() and state.origin.move is not Move.HARD_FAULT
         return Suspicion.ADDRESS_SILENT if is_new and quiet_s >= FIRST_GUEST_S else None
 
     def _find_unanswered_guests(self, uplink_is_silent: bool) -> Iterator[tuple[Cause, Suspicion]]:
+        """Yield a fault and its reason for each network whose traffic shows that guests get no answers."""
         state = self.state
         if state.now - self._observed_at > MAX_TRAFFIC_AGE_S or self.serving_since >= self._observed_at:
             return
         ports = state.plan.ports + state.plan.further_ports
-        # The last network of a port counts.
+        # A port may have several networks, and the last one yielded wins. That is the one that lost the most guests.
         for number, network in sorted(enumerate(self._traffic), key=lambda each: each[1].formerly_served):
             if network.port in ports and (suspicion := self._judge_traffic(network, uplink_is_silent)):
                 if self.unanswered_by_peer and not self.recovered:  # an outage reaches one network after the other
@@ -186,6 +200,7 @@ class Suspicions:
         )
 
     def _judge_traffic(self, network: Traffic, uplink_is_silent: bool) -> Suspicion | None:
+        """Return what to suspect from one network's traffic and the connectivity tests, if anything."""
         results = self._checks.values()
         if network.formerly_served and self.is_on_probation():
             return Suspicion.GUESTS_DROPPED

@@ -1,4 +1,8 @@
-"""The decision tables: pure functions that choose between the two gateways."""
+"""Pure functions that choose between the two gateways, and put the reasons into words.
+
+:mod:`.passive` and :mod:`.active` ask here what to do about a silent peer, who wins if both gateways have the same
+role, and whether a handover can be accepted. The tables for a fault of a running gateway are in :mod:`.choice`.
+"""
 
 from __future__ import annotations
 
@@ -32,9 +36,9 @@ from .model import (
 class Verdict(Enum):
     """The outcome of an unanswered probe round."""
 
-    CLAIM = "claim"
-    HOLD = "hold"
-    WAIT = "wait"
+    CLAIM = "claim"  #: become active
+    HOLD = "hold"  #: the peer's kernel still has the addresses, so wait for their lease to end
+    WAIT = "wait"  #: stay passive for now, and probe again
     CLAIM_UNCONFIRMED = "claim_unconfirmed"  #: claim without proof, because the peer has been silent for too long
 
 
@@ -181,7 +185,8 @@ def find_handover_obstacle(
         return Sentence("it is in maintenance")
     if listening:
         return Sentence("it is still in its start-up delay")
-    # The active gateway compares the health for its own failovers, and a guess bars no forced failover.
+    # Uncertain faults must not block an operator's failover. For a fault or for newer data, the active gateway has
+    # compared the health already.
     mine = frozenset(cause for cause in mine if cause.kind not in (CauseKind.NO_REFERENCE, CauseKind.UNREACHABLE))
     if motive not in (HandoverReason.HEALTH, HandoverReason.DATA) and is_healthier(mine, theirs):
         return Sentence("it is less healthy: %(causes)s", causes=describe_health_faults(mine - theirs))
@@ -235,7 +240,8 @@ def describe_handover_reason(grant: Heartbeat, plan: Plan, mine: Collection[Caus
     if grant.motive is not HandoverReason.HEALTH or not grant.causes:
         return reasons.received(plan.peer_name)[grant.motive]
     kinds = {cause.kind for cause in grant.causes if cause.kind not in HARD_FAULTS or cause not in mine}
-    # The provider or a switch may be to blame for these, unless only the peer has failed guests.
+    # The provider or a switch may have caused a suspected fault. So the text blames the peer only if it also has a hard
+    # fault, or has rolled back a failover that was no trial.
     if (
         kinds & {CauseKind.UNSEEN, CauseKind.UNREACHABLE}
         and not kinds & HARD_FAULTS
