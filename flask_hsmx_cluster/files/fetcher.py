@@ -88,16 +88,25 @@ class FetchPass(SyncPass):
             try:
                 for path in leaving:
                     with self._change(path):
-                        _delete(self._tree.path, path, holding, base, there)
+                        if not self._is_foreign_and_open(path):
+                            _delete(self._tree.path, path, holding, base, there)
                 for path in arrived:
                     with self._change(path):
-                        is_current = _install(self._tree.path, path, holding, base, there)
+                        is_open = self._is_foreign_and_open(path)
+                        is_current = not is_open and _install(self._tree.path, path, holding, base, there)
                         self._result.in_use |= not is_current
             finally:
                 flush_file_system(os.fsencode(self._tree.path))  # the peer gives its originals up next
                 base.store()
         shutil.rmtree(inbox)
         self._state.approved = None
+
+    def _is_foreign_and_open(self, path: bytes) -> bool:
+        """Return whether another user's file seems to be open. :func:`_is_idle` can test only the agent's own files."""
+        with suppress(OSError):
+            owner = os.lstat(os.path.join(os.fsencode(self._tree.path), path)).st_uid
+            return owner != os.geteuid() and self._state.is_in_use(path)
+        return False
 
     def _download(self, inbox: Tree, coming: list[dry_run.RsyncItem]) -> dict[bytes, int]:
         """Copy files into the private directory, and return the size of each that has arrived."""

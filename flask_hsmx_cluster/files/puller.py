@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from typing import TypeVar
 
 from ..core.i18n.sentence import Sentence, join_sentences
@@ -39,6 +40,7 @@ class Puller:
 
     :param count_files: returns the number of local files in a tree; blocks until its first scan.
     :param on_done: called with a tree's name after each pass.
+    :param is_in_use: given a tree's name and a path, returns whether a program still works with that file.
     """
 
     RUNS_WHILE_PASSIVE = True
@@ -49,10 +51,12 @@ class Puller:
         state: StateFiles,
         count_files: Callable[[str], int],
         on_done: Callable[[str], None] = lambda _: None,
+        is_in_use: Callable[[str, bytes], bool] = lambda _name, _path: False,
     ) -> None:
         self._files = state
         self._file_count = count_files
         self._on_done = on_done
+        self._is_in_use = is_in_use
         self._lock = threading.Condition()
         self._rsync = RsyncRunner(rsync, self._lock)
         self._states: dict[str, TreeState] = {}
@@ -71,7 +75,7 @@ class Puller:
         with self._lock:
             self._trees = {tree.name: tree for tree in trees}
             for name in self._trees:
-                self._states.setdefault(name, TreeState(name, self._files, self._lock))
+                self._states.setdefault(name, TreeState(name, self._files, self._lock, partial(self._is_in_use, name)))
             if may_run and not self._rsync.may_run:
                 for name, state in self._states.items():
                     state.reset(is_fresh=name in self._trees)

@@ -142,6 +142,7 @@ class Tracker:
         self._on_change = on_change
         self._manifest = Manifest(tree)
         self._watch = Inotify(os.fsencode(tree.path), self._manifest.is_excluded)
+        self.opens = self._watch.opens
         self._open = OpenFiles(self._manifest)
         self._lock = threading.Lock()
         self._read_at = self._polled_at = float("-inf")
@@ -194,6 +195,11 @@ class Tracker:
             self.checked_at = now
             return changes != Changes()
 
+    def is_open(self, path: bytes) -> bool:
+        """Return whether another program seems to have a file open."""
+        with self._lock:  # A scan opens files too.
+            return self.opens.is_open(path)
+
     def get_file_stamps_if_digest_matches(self, digest: str) -> dict[bytes, FileVersionStamp]:
         """Return the size and timestamps of each file, provided the tree has this digest. Never waits for a scan."""
         if not self._lock.acquire(blocking=False):
@@ -244,7 +250,7 @@ class Tracker:
         suspects: set[bytes] = set()
         if self.polls and now - self._polled_at >= BATCH_INTERVAL_S:
             self._polled_at = now
-            suspects = self._open.list_possibly_changed_files(self._watch.take_opened_files(), now) - candidates
+            suspects = self._open.list_possibly_changed_files(self.opens.take_opened_files(), now) - candidates
         modes = manifest.modes(candidates | suspects)
         left_out = dict(manifest.left_out) if candidates else manifest.left_out
         # A file rewritten with the same content counts as changed, as the peer may have copied it half-written.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from ..core.linux.clock import boot_time_s
 from . import dry_run
@@ -18,12 +18,16 @@ class TreeState:
     """The state of one tree. Times are seconds on the boot clock.
 
     :param lock: the lock of the queue, which guards this state too.
+    :param is_in_use: returns whether a program still works with the file at a path.
     """
 
-    def __init__(self, name: str, files: StateFiles, lock: threading.Condition) -> None:
+    def __init__(
+        self, name: str, files: StateFiles, lock: threading.Condition, is_in_use: Callable[[bytes], bool]
+    ) -> None:
         self._name = name
         self._files = files
         self.lock = lock
+        self.is_in_use = is_in_use
         self.needs_repair = False  #: the next full pass compares contents
         self.approved: int | None = None  #: the number of deletions that the operator has approved
         self.reset(is_fresh=False)

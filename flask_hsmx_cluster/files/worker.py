@@ -126,7 +126,9 @@ class FilesWorker:
         key, secret = self._state.make_keys()
         self._state.write(declared.trees, request.peer, declared.ssh_port, request.way == "ssh", rsync)
         if self._puller is None or self._fetcher is None:
-            self._fetcher = Fetcher(rsync, self._state, self._count_files, self._report_finished_sync_pass)
+            self._fetcher = Fetcher(
+                rsync, self._state, self._count_files, self._report_finished_sync_pass, self._is_open
+            )
             threading.Thread(target=self._fetcher.run, name="fetch", daemon=True).start()
             self._puller = Puller(rsync, self._state, self._count_files, self._report_finished_sync_pass)
             for _ in range(MAX_CONCURRENT_PASSES):
@@ -136,7 +138,8 @@ class FilesWorker:
         if role != self._role:
             self._confirmed.clear()
         if (self._role, role) == ("active", "passive"):  # the agent waits for digests that cover the whole term
-            for name in self._trackers:
+            for name, tracker in self._trackers.items():
+                tracker.opens.reset_counts()
                 threading.Thread(target=self._report_finished_sync_pass, args=(name,), name="scan", daemon=True).start()
         self._transport = request.way
         self._role = role
@@ -250,6 +253,9 @@ class FilesWorker:
         tracker = self._trackers[tree]
         tracker.known.wait()
         return tracker.summary.files
+
+    def _is_open(self, tree: str, path: bytes) -> bool:
+        return self._trackers[tree].is_open(path)
 
     def _report_finished_sync_pass(self, tree: str) -> None:
         if tracker := self._trackers.get(tree):  # update the digest before reporting

@@ -5,12 +5,15 @@ from __future__ import annotations
 import os
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
-from flask_hsmx_cluster.files import moves
+from flask_hsmx_cluster.files import fetcher, moves
 from flask_hsmx_cluster.files.fetcher import Fetcher
+from flask_hsmx_cluster.files.inotify import Inotify
 from flask_hsmx_cluster.files.manifest import Manifest, make_file_stamp
 from flask_hsmx_cluster.files.merge_base import Copies
 
@@ -181,6 +184,23 @@ def test_open_file_keeps_its_later_writes_and_is_reported(active: Active) -> Non
         assert active.pull().in_use
         file.write(", ours")
     assert read(active.here)["page"] == "old, ours"
+
+
+@pytest.mark.parametrize("theirs", ["theirs", None])
+def test_file_of_another_user_stays_while_it_is_open(
+    active: Active, monkeypatch: pytest.MonkeyPatch, theirs: str | None
+) -> None:
+    monkeypatch.setattr(fetcher, "os", SimpleNamespace(**vars(os) | {"geteuid": lambda: -1}))
+    monkeypatch.setattr(fetcher, "fcntl", mock.Mock(fcntl=mock.Mock(side_effect=PermissionError)))
+    watch = Inotify(bytes(active.here), lambda _name: False)
+    watch.add(b"")
+    active.is_in_use = watch.opens.is_open
+    change(active.there, {"page": theirs})
+    with (active.here / "page").open("a"):
+        for _ in range(2):  # a reader that comes and goes changes nothing
+            active.pull()
+            assert read(active.here) == COMMON
+    assert active.fetch() == read(active.there)
 
 
 def test_mass_deletion_awaits_approval_while_new_files_arrive(active: Active) -> None:
