@@ -67,12 +67,11 @@ class Archive:
         """Record that a file was copied from the peer.
 
         rsync also lists failed transfers, so a file that is older than the transfer is not recorded. Nor is one that a
-        program has saved since: it has another owner, or its times are equal.
+        program has saved since.
         """
         with suppress(OSError):
             status = os.lstat(_full_path(root, path))
-            is_from_rsync = status.st_uid == os.geteuid() and status.st_mtime_ns != status.st_ctime_ns
-            if is_from_rsync and status.st_ctime_ns >= since_ns:
+            if is_from_rsync(status) and status.st_ctime_ns >= since_ns:
                 self._replicas[path] = make_file_stamp(status)
 
     def list_copies(self) -> dict[bytes, FileVersionStamp | None]:
@@ -147,6 +146,11 @@ class Archive:
             log.debug("%r cannot be moved to the archive: %s", path, error)
             return str(Path(root, HOLDING))
         return str(self._set)
+
+
+def is_from_rsync(status: os.stat_result) -> bool:
+    """Return whether rsync wrote a file last. Its copies belong to the agent's user, and have a backdated ``mtime``."""
+    return status.st_uid == os.geteuid() and status.st_mtime_ns != status.st_ctime_ns
 
 
 def create_private_directory(path: Path) -> Path:

@@ -17,15 +17,18 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
+from urllib.parse import unquote_to_bytes
 
 from ..core.i18n.sentence import Sentence
 from ..errors import ClusterError, cause_of
 from . import dry_run, moves
 from .archive import create_private_directory
-from .config import FETCHED, TEMPORARY, Tree
+from .config import FETCHED, TEMPORARY, Tree, is_safe_relative_path
+from .late_files import read_portable_version
 from .manifest import flush_file_system
 from .merge_base import Copies, MergeBase, read_version
-from .modes import apply_file_permissions, compute_permissions_of_copy, open_subdirectory
+from .modes import apply_file_permissions, compute_permissions_of_copy, pin
+from .peer_api import SUPERSEDED
 from .puller import Puller
 from .rsync import Source, pull
 from .sync_pass import SyncPass, require_free_disk_space
@@ -45,20 +48,46 @@ class Fetcher(Puller):
         """Record the files with which a term began: see :class:`.RecordMergeBases`."""
         with _recording, suppress(OSError, ClusterError):  # a fetch tries again, and reports the error
             file = self._files.get_merge_base_path(tree.name)
-            MergeBase(file, self._files.locate(tree), since_ns, common_ns, copies, tombstones)
+            self._states[tree.name].base = MergeBase(
+                file, self._files.locate(tree), since_ns, common_ns, copies, tombstones
+            )
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
         result.of = self._file_count(tree.name)
         common_ns = self.common_ns.get(tree.name, 0)
         with _recording:  # Without a record, every file since the last common one is this gateway's own.
             base = MergeBase(self._files.get_merge_base_path(tree.name), tree, common_ns + 1, common_ns, {}, {})
+        self._states[tree.name].base = base
         self._begin(FetchPass, tree, source, result).merge(base, repair)
+
+    def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
+        """Fetch the late files at these percent-encoded paths."""
+        result.of = self._file_count(tree.name)
+        if base := self._states[tree.name].base:
+            self._begin(FetchPass, tree, source, result).merge(
+                base, repair=False, only=set(map(unquote_to_bytes, paths))
+            )
+
+    def list_receipts(self, tree: Tree, offered: Iterable[str]) -> dict[str, str]:
+        """Return the receipt for each late file that the peer offers. There are none while a fetch is pending."""
+        with self._lock:
+            if self.busy or not (base := self._states[tree.name].base):
+                return {}
+            receipts = {}
+            for encoded in offered:
+                with suppress(OSError, ValueError):
+                    path = unquote_to_bytes(encoded)
+                    if is_safe_relative_path(path.decode(errors="replace")):
+                        is_wanted = base.may_replace(path)
+                        receipts[encoded] = read_portable_version(tree.path, path) if is_wanted else SUPERSEDED
+            return receipts
 
 
 class FetchPass(SyncPass):
     """Takes the peer's state of each path that still matches the merge base."""
 
-    def merge(self, base: MergeBase, repair: bool) -> None:
+    def merge(self, base: MergeBase, repair: bool, only: set[bytes] | None = None) -> None:
+        """Merge the whole tree, or ``only`` some late files. With ``repair``, contents are compared too."""
         rules = self._get_rule_files()
         dry = pull(
             self._rsync.program,
@@ -71,6 +100,8 @@ class FetchPass(SyncPass):
             exact=True,
         )
         changes = list(dry_run.items(self._rsync.run(dry, b"", self._result)))
+        there = {item.path: item for item in changes}
+        changes = [item for item in changes if only is None or item.path in only]
         coming = [item for item in changes if _is_wanted(self._tree, base, item)]
         gone = (item.path for item in changes if item.is_deleted or item.is_directory)
         leaving = moves.read_sizes(self._tree.path, filter(base.is_unchanged, gone))
@@ -82,7 +113,6 @@ class FetchPass(SyncPass):
             self._result.asks = len(deleted)
             self._result.examples = tuple(map(dry_run.printable_path, deleted[: dry_run.EXAMPLES]))
             leaving = dict.fromkeys(leaving.keys() - deleted, 0)
-        there = {item.path: item for item in changes}
         with self._archive_replaced_and_deleted_files() as (directory, _):
             holding = os.fsencode(os.path.relpath(directory, self._tree.path))
             try:
@@ -95,9 +125,12 @@ class FetchPass(SyncPass):
                         is_open = self._is_foreign_and_open(path)
                         is_current = not is_open and _install(self._tree.path, path, holding, base, there)
                         self._result.in_use |= not is_current
+                        if only and not is_current:
+                            base.keep(path)
             finally:
                 flush_file_system(os.fsencode(self._tree.path))  # the peer gives its originals up next
-                base.store()
+                if only is None:
+                    base.store()
         shutil.rmtree(inbox)
         self._state.approved = None
 
@@ -157,7 +190,7 @@ def _is_wanted(tree: Tree, base: MergeBase, item: dry_run.RsyncItem) -> bool:
             return True  # the deletions may clear its place
         if not item.is_received and compute_permissions_of_copy(mode) == compute_permissions_of_copy(item.mode):
             return False
-    return base.is_unchanged(item.path) or base.is_from_earlier_term(item.path) or base.has_tombstone(item.path)
+    return base.may_replace(item.path)
 
 
 def _is_idle(path: bytes, version: str) -> bool:
@@ -175,21 +208,13 @@ def _is_idle(path: bytes, version: str) -> bool:
     return read_version(path) == version
 
 
-@contextmanager
-def _pin(root: str, path: bytes, create: bool = False) -> Iterator[bytes]:
-    """Yield a name for a path that follows no link, even if the web app replaces a directory with one."""
-    *parents, name = path.split(b"/")
-    with open_subdirectory(root, parents, create=create) as parent:
-        yield b"/proc/self/fd/%d/%b" % (parent, name)
-
-
 def _list_parents(path: bytes) -> Iterator[bytes]:
     while path := os.path.dirname(path):
         yield path
 
 
 def _delete(root: str, path: bytes, holding: bytes, base: MergeBase, there: Mapping[bytes, dry_run.RsyncItem]) -> None:
-    with _pin(root, path) as place, _pin(root, os.path.join(holding, path), create=True) as held:
+    with pin(root, path) as place, pin(root, os.path.join(holding, path), create=True) as held:
         if not _is_idle(place, base.versions[path]):
             return
         os.rename(place, held)
@@ -199,13 +224,13 @@ def _delete(root: str, path: bytes, holding: bytes, base: MergeBase, there: Mapp
     del base.versions[path]
     for parent in _list_parents(path):
         if parent in there and not stat.S_ISDIR(there[parent].mode):
-            with suppress(OSError), _pin(root, parent) as place:  # it stays unless it is empty
+            with suppress(OSError), pin(root, parent) as place:  # it stays unless it is empty
                 os.rmdir(place)
 
 
 def _install(root: str, path: bytes, holding: bytes, base: MergeBase, there: Mapping[bytes, dry_run.RsyncItem]) -> bool:
     """Move a fetched file into its place. Return False if the outdated file stays there."""
-    with _pin(root, path, create=True) as place, _pin(root, os.path.join(FETCHED.encode(), path)) as fetched:
+    with pin(root, path, create=True) as place, pin(root, os.path.join(FETCHED.encode(), path)) as fetched:
         for parent in _list_parents(path):
             if parent in there and there[parent].update == "c":
                 apply_file_permissions(root, parent, there[parent].mode)
@@ -214,7 +239,7 @@ def _install(root: str, path: bytes, holding: bytes, base: MergeBase, there: Map
         if path not in base.versions:
             moves.rename(fetched, place, moves.NO_REPLACE)
         elif _is_idle(place, base.versions[path]):
-            with _pin(root, os.path.join(holding, path), create=True) as held:
+            with pin(root, os.path.join(holding, path), create=True) as held:
                 os.rename(fetched, held)
                 moves.rename(held, place, moves.EXCHANGE)
                 if not _is_idle(held, base.versions[path]):  # a program came in between

@@ -76,6 +76,10 @@ class MergeBase:
         """Return whether this gateway has neither saved nor deleted a file at this path."""
         return self.versions.get(path) == read_version(os.path.join(self._root, path))
 
+    def may_replace(self, path: bytes) -> bool:
+        """Return whether the peer's file at this path can win, because this gateway has left it alone in this term."""
+        return self.is_unchanged(path) or self.is_from_earlier_term(path) or self.has_tombstone(path)
+
     def is_from_earlier_term(self, path: bytes) -> bool:
         return self.versions.get(path) == f"{_EARLIER}{read_version(os.path.join(self._root, path))}"
 
@@ -88,6 +92,10 @@ class MergeBase:
             self.versions[path] = self.versions[path].removeprefix(_EARLIER)
         elif self.has_tombstone(path) and self.versions[path] != f"{_DELETED}{saved_ns}":
             del self.versions[path]
+
+    def keep(self, path: bytes) -> None:
+        """Count a file as this gateway's own change from now on."""
+        self.versions[path] = _OWN
 
     def store(self) -> None:
         file_io.write(self._file, json.dumps({path.hex(): version for path, version in self.versions.items()}))

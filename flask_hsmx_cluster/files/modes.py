@@ -121,3 +121,11 @@ def open_subdirectory(root: str, names: list[bytes], *, create: bool = False) ->
         yield descriptor
     finally:
         os.close(descriptor)
+
+
+@contextmanager
+def pin(root: str, path: bytes, create: bool = False) -> Iterator[bytes]:
+    """Yield a name for a path that follows no link, even if the web app replaces a directory with one."""
+    *parents, name = path.split(b"/")
+    with open_subdirectory(root, parents, create=create) as parent:
+        yield b"/proc/self/fd/%d/%b" % (parent, name)

@@ -4,6 +4,8 @@
 2. Once its rows are in service, it offers the changed directories with each exchange of digests.
 3. The active gateway fetches them (:mod:`.fetcher`), and says so in its reply.
 4. The former one releases the offer, and pulls again.
+
+Files that the app saves even later are offered one by one (:mod:`.late_offers`).
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from ..core.node.peer import Recipient
 from ..errors import ClusterError, PeerUnavailable
 from .config import DIGESTS_FILE
 from .jobs import FULL_PASS_JOB
+from .late_offers import LateOffers
 from .own_changes import OwnChanges
 from .peer_api import (
     DigestsReply,
@@ -52,6 +55,7 @@ class Offers(AgentPart):
         self._client = client
         self._state = state
         self._may_follow = may_follow
+        self.late = LateOffers(client, state)
         self._own_changes = OwnChanges(Path(core.config.state_dir, "files", DIGESTS_FILE))
         self.is_term_open = False  #: this gateway has been active, and has not recorded the end of that term
 
@@ -65,7 +69,16 @@ class Offers(AgentPart):
         else:
             trees = {name: trees[name] for name in self._admit_pull(trees)}
         common_ns = self._own_changes.list_common_times()
-        self._client.worker.send(Pull(routes=routes, trees=trees, repair=repair, common_ns=common_ns, fetches=fetches))
+        self._client.worker.send(
+            Pull(
+                routes=routes,
+                trees=trees,
+                repair=repair,
+                common_ns=common_ns,
+                fetches=fetches,
+                late_since_ns=self.late.since_ns,
+            )
+        )
 
     def _admit_pull(self, names: Iterable[str]) -> list[str]:
         """Return those directories that the active gateway's files may replace now, and record that they do."""
@@ -86,8 +99,11 @@ class Offers(AgentPart):
 
     def open_term(self) -> None:
         self.is_term_open = True
+        self.late.close_window()
 
     def close_term(self, standing: Standing, is_alone: bool) -> None:
+        if standing.is_strict and standing.served_in_sync:
+            self.late.open_window()
         # Where writes never wait, nothing is fetched, and a last file would only force the role back.
         if is_alone or standing.is_strict:
             self._record_end_of_term(standing.served_in_sync)
@@ -107,6 +123,7 @@ class Offers(AgentPart):
 
     def forget_peer(self) -> None:
         self.is_term_open = False
+        self.late.close_window()
         self._own_changes.record_no_peer(self._state.names if self._cluster.role() == "active" else ())
 
     # -- on the former active gateway -------------------------------------------------------------------------
@@ -130,6 +147,8 @@ class Offers(AgentPart):
 
     def release(self, request: ExchangeDigests, reply: DigestsReply) -> None:
         """Let the active gateway's files replace the own changes that it has, or will never fetch."""
+        if self.late.record_receipts(request.late, reply.late):
+            self._wake(FULL_PASS_JOB)
         for name in self._own_changes.list_changed(request.trees):
             if delivery := self._find_delivery(name, request, reply):
                 if self._own_changes.release(name):

@@ -20,7 +20,8 @@ class PullPass(SyncPass):
     """Replaces this gateway's files with the peer's, and archives those that only this gateway had."""
 
     def pull_paths(self, paths: set[str]) -> None:
-        names = sorted(map(os.fsencode, paths))
+        reported = set(map(os.fsencode, paths))
+        names = sorted(reported - self._state.late.hold(self._tree.path, reported))
         if not names:
             require_free_disk_space(self._tree, 0)
         self._state.record_new_files(self._tree, names)
@@ -53,6 +54,8 @@ class PullPass(SyncPass):
             checksum=repair,
         )
         changes = run_dry(dry)
+        held = self._state.late.hold(self._tree.path, (item.path for item in changes))
+        changes = [item for item in changes if item.path not in held]
         self._files.forget_merge_base(self._tree.name)
         # Set the permissions first, so that no new content lands in a file that too many users may read.
         mode_problem = self._apply_file_permissions(self._tree, changes)
@@ -127,12 +130,15 @@ class PullPass(SyncPass):
         self._prepare_archive(displaced)
         with self._archive_replaced_and_deleted_files() as (holding, received):
             if any(item.update != "." for item in changes):
-                rules = self._get_rule_files()
+                rules, protected = self._get_rule_files()
+                if held := self._state.late.hold(self._tree.path, displaced):
+                    rules = str(self._files.write_exclude_file_with_paths(self._tree, held))
                 argv = pull(
                     self._rsync.program,
                     self._source,
                     self._tree,
-                    *rules,
+                    rules,
+                    protected,
                     max_deletions=deletions,
                     backup_dir=holding,
                     checksum=repair,

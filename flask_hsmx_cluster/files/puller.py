@@ -16,6 +16,7 @@ from ..core.linux.clock import boot_time_s
 from ..errors import ClusterError, cause_of
 from . import dry_run
 from .config import Tree
+from .late_files import LateFiles
 from .manifest import FileVersionStamp
 from .pull_pass import PullPass
 from .rsync import Source
@@ -136,6 +137,15 @@ class Puller:
             self._lock.wait_for(lambda: name not in self._running, ABORT_TIMEOUT_S)
             return self._states[name].archive.list_copies()
 
+    def hold_late_files(self, name: str, changed: set[bytes]) -> None:
+        """Look for late files among those that have changed here, so that their offer need not wait for a full pass."""
+        with self._lock:
+            if tree := self._trees.get(name):
+                self._states[name].late.hold(tree.path, changed)
+
+    def get_late_files(self, name: str) -> LateFiles:
+        return self._states[name].late
+
     @property
     def busy(self) -> bool:
         """Whether a pass is running or queued."""
@@ -190,7 +200,7 @@ class Puller:
             name = due[0][0]
             paths = self._queued.pop(due[0])
             state = self._states[name]
-            if state.is_fresh:
+            if state.is_fresh and self.RUNS_WHILE_PASSIVE:
                 paths = None
             if repair := paths is None and state.needs_repair:
                 state.needs_repair = False
@@ -222,7 +232,7 @@ class Puller:
                 if paths is None:
                     self._pull_tree(tree, source, repair, result)
                 else:
-                    self._begin(PullPass, tree, source, result).pull_paths(paths)
+                    self._pull_paths(tree, source, paths, result)
                 return
             except SourceUnreachable as error:  # The transfer is resumed over the next network link.
                 failures.append(join_sentences([source.host, error.message], ": "))
@@ -234,6 +244,9 @@ class Puller:
 
     def _begin(self, kind: type[_Pass], tree: Tree, source: Source, result: PullResult) -> _Pass:
         return kind(self._rsync, self._files, tree, self._states[tree.name], source, self._running[tree.name], result)
+
+    def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
+        self._begin(PullPass, tree, source, result).pull_paths(paths)
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
         self._begin(PullPass, tree, source, result).pull_tree(

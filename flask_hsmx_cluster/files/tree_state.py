@@ -10,7 +10,9 @@ from ..core.linux.clock import boot_time_s
 from . import dry_run
 from .archive import Archive
 from .config import Tree
+from .late_files import LateFiles
 from .manifest import FileVersionStamp
+from .merge_base import MergeBase
 from .state_files import StateFiles
 
 
@@ -38,6 +40,9 @@ class TreeState:
         self.is_complete = False  #: the last full pass copied everything, and none has failed since
         self.pulled_at: float | None = None  #: when the last successful pass began
         self.archive = Archive(self._name, self._files)
+        self.late = LateFiles(self.is_in_use)
+        #: The merge base of this term. It outlasts its file on the disk, because late files are merged against it.
+        self.base: MergeBase | None = None
         self.deleted: list[tuple[float, int]] = []  #: the time and the size of each recent batch of deletions
         self.new: dict[bytes, float] = {}  #: recently created files, with their times
         self.arrived: set[bytes] = set()  #: received files that may turn out to be the new names of others

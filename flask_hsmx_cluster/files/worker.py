@@ -39,6 +39,7 @@ from .worker_api import (
     AllowDeletions,
     ChangedEvent,
     Configure,
+    ExchangeLateFiles,
     GetReport,
     OwnKeys,
     Pull,
@@ -130,7 +131,9 @@ class FilesWorker:
                 rsync, self._state, self._count_files, self._report_finished_sync_pass, self._is_open
             )
             threading.Thread(target=self._fetcher.run, name="fetch", daemon=True).start()
-            self._puller = Puller(rsync, self._state, self._count_files, self._report_finished_sync_pass)
+            self._puller = Puller(
+                rsync, self._state, self._count_files, self._report_finished_sync_pass, self._is_being_written
+            )
             for _ in range(MAX_CONCURRENT_PASSES):
                 threading.Thread(target=self._puller.run, name="pull", daemon=True).start()
             offered = {b"before_active": self._puller.stop, b"before_passive": self._wait_until_peer_has_last_writes}
@@ -163,6 +166,8 @@ class FilesWorker:
         if self._files and self._puller and self._fetcher:
             for tree in self._files.trees:
                 common_ns = request.common_ns.get(tree.name, float("inf"))
+                if (late_ns := self._puller.get_late_files(tree.name).since_ns) is not None:
+                    common_ns = min(common_ns, late_ns)  # The role may have returned before a late file was fetched.
                 tombstones = self._trackers[tree.name].tombstones
                 if tree.name not in request.common_ns:
                     tombstones.clear()
@@ -230,7 +235,22 @@ class FilesWorker:
                 for local, host in request.routes
             ]
         puller.common_ns = request.common_ns
+        for name in self._trackers.keys() & request.trees:
+            puller.get_late_files(name).since_ns = request.late_since_ns.get(name)
         puller.queue_sync_passes(sources, request.trees, request.repair)
+
+    @handles(ExchangeLateFiles)
+    def exchange_late_files(self, request: ExchangeLateFiles) -> dict[str, dict[str, str]]:
+        answers = {}
+        for tree in self._files.trees if self._files else ():
+            versions = request.versions.get(tree.name, {})
+            if request.fetches and self._fetcher:
+                answers[tree.name] = self._fetcher.list_receipts(tree, versions)
+            elif self._puller:
+                late = self._puller.get_late_files(tree.name)
+                late.record_receipts(versions)
+                answers[tree.name] = late.list_offers(tree.path)
+        return {name: versions for name, versions in answers.items() if versions}
 
     @handles(AllowDeletions)
     def allow_deletions(self, request: AllowDeletions) -> None:
@@ -253,6 +273,9 @@ class FilesWorker:
         tracker = self._trackers[tree]
         tracker.known.wait()
         return tracker.summary.files
+
+    def _is_being_written(self, tree: str, path: bytes) -> bool:
+        return self._trackers[tree].opens.is_being_written(path)
 
     def _is_open(self, tree: str, path: bytes) -> bool:
         return self._trackers[tree].is_open(path)
@@ -278,6 +301,8 @@ class FilesWorker:
                 log.info("The failover continues before the last writes to %s are confirmed", ", ".join(late))
 
     def _report_change(self, tree: str, paths: set[bytes] | None) -> None:
+        if paths and self._role == "passive" and self._puller:
+            self._puller.hold_late_files(tree, paths)
         with self._lock:
             self._revision += 1
             if self._role == "active":

@@ -59,6 +59,15 @@ class Pull(WorkerRequest[None], name="pull"):
     #: For each tree, the latest ``ctime`` of the files that both gateways are known to have had.
     common_ns: Mapping[str, int] = MappingProxyType({})
     fetches: bool = False  #: the passes are meant for the active role: see :mod:`.fetcher`
+    #: For each tree in which late files are expected, the ``ctime`` after which a file is late: see :mod:`.late_files`.
+    late_since_ns: Mapping[str, int] = MappingProxyType({})
+
+
+class ExchangeLateFiles(WorkerRequest[dict[str, dict[str, str]]], name="late", timeout_s=5.0):
+    """Take the peer's receipts for late files, and return the open offers. With ``fetches``, do the reverse."""
+
+    versions: Mapping[str, Mapping[str, str]] = MappingProxyType({})
+    fetches: bool = False
 
 
 class RecordMergeBases(WorkerRequest[None], name="base"):

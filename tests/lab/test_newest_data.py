@@ -223,6 +223,20 @@ def test_confirmed_uploads_survive_a_handover(lab: Lab, event: str) -> None:
         shutil.rmtree(former.state / "files" / "aside")
 
 
+def test_upload_that_is_saved_after_a_failover_is_delivered(lab: Lab) -> None:
+    former = wait_until_ready(lab)
+    new = lab.other(former)
+    former.cli("failover")
+    wait_until(lambda: new.role() == "active")
+    assert wait_until_ready(lab) is new
+    put(former.files / "portal" / "late.jpg", b"late")
+    served = new.files / "portal" / "late.jpg"
+    wait_until(lambda: served.exists() and served.read_bytes() == b"late")
+    served.unlink()
+    wait_until(lambda: not (former.files / "portal" / "late.jpg").exists())
+    assert "files_unfetched_portal" not in list_alarms(former)
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize("moment", ["before its copy", "during its copy"])
 def test_gateway_that_takes_over_just_after_its_join_does_not_replace_the_hotels_data(moment: str) -> None:

@@ -1,0 +1,83 @@
+"""The agent's part in delivering late files, which the app saves just after a handover (see :mod:`.late_files`).
+
+The former active gateway offers them with each exchange of digests, for a limited time. One that is undelivered by then
+is archived, and raises an alarm.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+
+from ..core.linux.clock import boot_time_s
+from .peer_api import SUPERSEDED, LateVersions
+from .sync_state import Delivery, SyncState
+from .worker_api import ExchangeLateFiles, Pull
+from .worker_client import WorkerClient
+
+#: Files count as late for this many seconds after a handover. Web servers usually end a request within half of that.
+LATE_WINDOW_S = 120.0
+#: The clock that stamps files can be this far behind the wall clock.
+_FILE_CLOCK_LAG_NS = 10_000_000
+
+
+class LateOffers:
+    """Passes offers and receipts between the files worker and the peer."""
+
+    def __init__(self, client: WorkerClient, state: SyncState) -> None:
+        self._client = client
+        self._state = state
+        self._handed_over_at = float("-inf")
+        self._offered_whole: set[str] = set()
+        #: For each tree in which late files are expected, the ``ctime`` after which a file is late.
+        self.since_ns: dict[str, int] = {}
+
+    def open_window(self) -> None:
+        self._handed_over_at = boot_time_s()
+        self._offered_whole = set()
+        self.since_ns = dict.fromkeys(self._state.names, time.time_ns() - _FILE_CLOCK_LAG_NS)
+
+    def close_window(self) -> None:
+        self.since_ns = {}
+
+    def list_offers(self, whole: Iterable[str]) -> LateVersions:
+        """Return the late files to offer now. ``whole`` names the trees that the same request offers as a whole."""
+        since_ns = self.since_ns
+        for name in (since_ns.keys() & whole) - self._offered_whole:  # That fetch covers whatever was saved until now.
+            self._offered_whole.add(name)
+            since_ns[name] = time.time_ns() - _FILE_CLOCK_LAG_NS
+        return self._client.worker.send(ExchangeLateFiles()) if since_ns else {}
+
+    def record_receipts(self, offers: LateVersions, receipts: LateVersions | None) -> bool:
+        """Process the peer's answer, None if its version takes no late files. Return whether a pull is due."""
+        is_refused = bool(offers) and receipts is None
+        receipts = receipts or {}
+        if self.since_ns and (is_refused or boot_time_s() - self._handed_over_at > LATE_WINDOW_S):
+            for name in _list_undelivered(offers, receipts):
+                self._state.delivered[name] = Delivery.REFUSED if is_refused else Delivery.TOO_LATE
+            self.close_window()
+            return True
+        if receipts:
+            self._client.worker.send(ExchangeLateFiles(versions=receipts))
+        return any(SUPERSEDED in versions.values() for versions in receipts.values())
+
+    def fetch(self, offers: LateVersions) -> LateVersions:
+        """On the active gateway: start fetching the offered files that it lacks, and return the receipts."""
+        if not offers or self._state.offered_at:  # The fetch of a whole tree comes first.
+            return {}
+        receipts = self._client.worker.send(ExchangeLateFiles(versions=offers, fetches=True))
+        if names := receipts.keys() & _list_undelivered(offers, receipts):
+            routes = self._client.list_addresses()
+            self._client.worker.send(
+                Pull(routes=routes, trees={name: list(offers[name]) for name in names}, fetches=True)
+            )
+        return receipts
+
+
+def _list_undelivered(offers: LateVersions, receipts: LateVersions) -> list[str]:
+    """Return the trees with an offered file that the active gateway has neither fetched nor superseded."""
+    return [
+        name
+        for name, versions in offers.items()
+        if any(receipts.get(name, {}).get(path) not in (version, SUPERSEDED) for path, version in versions.items())
+    ]

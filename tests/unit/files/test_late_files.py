@@ -1,0 +1,86 @@
+"""Files that the app saves on the former active gateway after a handover, with a real rsync."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from types import SimpleNamespace
+from unittest import mock
+
+import pytest
+
+from flask_hsmx_cluster.files import late_files, late_offers
+from flask_hsmx_cluster.files.late_files import LateFiles
+from flask_hsmx_cluster.files.late_offers import LateOffers
+from flask_hsmx_cluster.files.peer_api import SUPERSEDED, LateVersions
+from flask_hsmx_cluster.files.sync_state import Delivery, SyncState
+
+from .gateway import NAME, RSYNC, Gateway
+
+pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")
+
+
+@pytest.fixture
+def former(tmp_path: Path) -> Gateway:
+    gateway = Gateway(tmp_path)
+    for name in ("page", "gone"):
+        (gateway.active_root / name).write_text("old")
+        os.utime(gateway.active_root / name, (1000, 1000))
+    gateway.pull()
+    gateway.puller.get_late_files(NAME).since_ns = 0
+    return gateway
+
+
+@pytest.mark.parametrize("name", ["new", "page"])
+def test_pull_leaves_a_late_file_alone_until_it_is_superseded(former: Gateway, name: str) -> None:
+    late = former.puller.get_late_files(NAME)
+    (former.passive_root / name).write_text("late")
+    (former.active_root / "gone").unlink()
+    former.pull()
+    former.pull(name)
+    assert (former.passive_root / name).read_text() == "late"
+    assert not (former.passive_root / "gone").exists()
+    offers = late.list_offers(former.tree.path)
+    assert list(offers) == [name]
+    late.record_receipts(offers)
+    assert late.list_offers(former.tree.path) == {}
+    late.record_receipts({name: SUPERSEDED})
+    former.pull()
+    assert former.archives() == [{name: "late"}]
+
+
+@pytest.mark.parametrize("is_being_written", [True, False])
+def test_older_file_is_late_only_while_its_upload_goes_on(tmp_path: Path, is_being_written: bool) -> None:
+    (tmp_path / "upload").write_text("half")
+    late = LateFiles(lambda _path: is_being_written)
+    late.since_ns = 2**63
+    assert bool(late.hold(str(tmp_path), [b"upload"])) is is_being_written
+
+
+def test_late_file_that_rsync_has_deleted_is_restored(former: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(late_files, "os", SimpleNamespace(**vars(os) | {"geteuid": lambda: -1}))
+    monkeypatch.setattr(LateFiles, "hold", lambda *_: set())  # as if it was saved after the dry run
+    (former.passive_root / "new").write_text("late")
+    former.pull()
+    assert (former.passive_root / "new").read_text() == "late"
+
+
+@pytest.mark.parametrize(
+    ("receipts", "after_s", "delivery"),
+    [
+        pytest.param({}, 5, None, id="under way"),
+        pytest.param({NAME: {"new": "4 1"}}, 500, None, id="fetched"),
+        pytest.param({NAME: {"new": SUPERSEDED}}, 500, None, id="superseded"),
+        pytest.param({NAME: {"new": ""}}, 500, Delivery.TOO_LATE, id="not fetched in time"),
+        pytest.param(None, 5, Delivery.REFUSED, id="the peer has an older version"),
+    ],
+)
+def test_only_an_undelivered_late_file_is_reported(
+    monkeypatch: pytest.MonkeyPatch, receipts: LateVersions | None, after_s: int, delivery: Delivery | None
+) -> None:
+    monkeypatch.setattr(late_offers, "boot_time_s", mock.Mock(side_effect=[0, after_s]))
+    state = SyncState(names=(NAME,))
+    offers = LateOffers(mock.Mock(), state)
+    offers.open_window()
+    offers.record_receipts({NAME: {"new": "4 1"}}, receipts)
+    assert state.delivered.get(NAME) is delivery
