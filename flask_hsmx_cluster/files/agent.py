@@ -1,4 +1,7 @@
-"""Registers file synchronisation in the agent."""
+"""Adds file replication to the agent at its start.
+
+It connects :mod:`.manager` to the part that decides whose data is newest, and to the steps of a role change.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The alarms of file replication as a whole. Those of a single directory are in :mod:`.tree_alarms`."""
+"""Builds the alarms about files for the agent's status.
+
+Those about file replication as a whole are here. Most of those about a single directory come from :mod:`.tree_alarms`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The operator's requests about file synchronisation, and its section of the status."""
+"""What pages, commands and REST may ask the agent about files: the requests, the status and the kinds of alarm."""
 
 from __future__ import annotations
 

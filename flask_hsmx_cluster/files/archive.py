@@ -1,7 +1,8 @@
-"""Keeps whatever a pass replaces or deletes, unless it is known to be a replica of the peer's file.
+"""Keeps each file that copying replaces or deletes, unless it is known to be a replica of the peer's file.
 
-rsync moves each displaced entry into a holding directory inside the tree, which needs neither space nor read access.
-Replicas are then discarded, and everything else moves to the archive in the state directory.
+This runs in the files worker, around each transfer (:mod:`.sync_pass`). rsync first moves each such file into a
+*holding directory* inside the tree, because a rename needs neither space nor read access. Replicas are then discarded.
+Everything else moves on to the archive in the agent's state directory, where an operator can recover it.
 """
 
 from __future__ import annotations
@@ -30,9 +31,9 @@ MAX_VERSIONS = 10
 
 
 class Archive:
-    """Saves the local files that synchronisation replaces or deletes in one directory while the gateway is passive.
+    """Archives the local files that the passes over one tree replace or delete.
 
-    All paths are relative to ``root``.
+    All paths are relative to ``root``, the tree's directory.
     """
 
     def __init__(self, name: str, state: StateFiles) -> None:
@@ -60,7 +61,11 @@ class Archive:
             self._listed = set()
 
     def record_listing(self, paths: Iterable[bytes]) -> None:
-        """Record that the peer has files of these names. A busy directory is never confirmed."""
+        """Record that the peer has files of these names, in whatever version.
+
+        That is all that is known of a tree that changes constantly: its digests never match, so :meth:`confirm` is
+        never called.
+        """
         self._listed = set(paths).difference(self._replicas)
 
     def record_file_copied_from_peer(self, root: str, path: bytes, since_ns: int = 0) -> None:
@@ -132,7 +137,8 @@ class Archive:
         status = os.lstat(displaced)
         replica = self._replicas.pop(path, None)
         self._listed.discard(path)
-        # The move has changed the ctime. forget_locally_changed_copies() compared it earlier.
+        # Only size and mtime can be compared here, because the move has changed the ctime.
+        # forget_locally_changed_copies() has checked the ctime before the move.
         if replica and (replica.size, replica.mtime_ns) == (status.st_size, status.st_mtime_ns):
             os.unlink(displaced)
             return ""

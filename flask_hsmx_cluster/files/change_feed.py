@@ -1,4 +1,7 @@
-"""Reports each change of the active gateway's files to the passive one, which pulls it at once."""
+"""Reports each change of the active gateway's files to the passive gateway, which then copies those files at once.
+
+Both ends run in the agent. The changes come from the files worker, which watches the directories (:mod:`.tracker`).
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ MAX_PENDING_CHANGES = 50
 
 
 class ChangeFeed(AgentPart):
-    """The reports are numbered, so that the passive gateway notices a lost one."""
+    """Sends and receives the reports. They are numbered, so that the passive gateway notices a lost one."""
 
     def __init__(self, core: AgentCore, state: SyncState, keys: KeyExchange, offers: Offers) -> None:
         super().__init__(core)
@@ -62,6 +65,7 @@ class ChangeFeed(AgentPart):
         return f"{count} reported"
 
     def receive(self, request: PullChanges) -> None:
+        """On the passive gateway: pull the reported files, and the whole trees if an earlier report was lost."""
         trees = request.trees
         last_change = self._last_change
         self._last_change = (request.incarnation, request.revision)
@@ -79,7 +83,7 @@ class ChangeFeed(AgentPart):
                 )
 
     def _awaits_retry(self, name: str) -> bool:
-        """Return whether a directory's last pass has failed, and its retry, a full pass, has not begun."""
+        """Return whether a directory's last pass has failed, and the full pass that retries it has not begun."""
         report = self._state.report
         failed = report.results.get(name, PullResult()).error
         return bool(failed) and name not in report.in_full_pass

@@ -1,4 +1,4 @@
-"""``flask cluster files ...``: file replication."""
+"""The commands ``flask cluster files ...``, which send the requests of :mod:`.api` to the agent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Compares both gateways' digests. The passive gateway asks, and starts a full pass where they differ."""
+"""The agent's periodic check that both gateways have the same files.
+
+The passive gateway sends a digest (a hash of names and contents) of each directory, and the active one answers with its
+own. Where they differ, the passive gateway copies the directory again. After a failover, the same exchange carries the
+former active gateway's offer of its last changes (:mod:`.offers`).
+"""
 
 from __future__ import annotations
 
@@ -53,8 +58,10 @@ class Comparer(AgentPart):
         self._offers = offers
         self._has_late_offers = False  # whether the peer's last request offered late files
         self._pass_ended = threading.Event()
-        self._settled_at = boot_time_s()  # when no directory last needed an early comparison
-        self._exchanging = threading.Lock()  # an offer that arrived after its release would be fetched again
+        # The last time at which every directory was known to be up to date.
+        self._settled_at = boot_time_s()
+        # Only one exchange runs at a time. Otherwise an offer could arrive after its release, and be fetched again.
+        self._exchanging = threading.Lock()
 
     def start_afresh(self) -> None:
         self._state.reset_evidence()
@@ -64,6 +71,7 @@ class Comparer(AgentPart):
         self._pass_ended.set()
 
     def choose_interval_s(self) -> float:
+        """Return the seconds until the next comparison, which comes early while a directory may differ."""
         now = boot_time_s()
         if self._cluster.role() != "passive" or all(
             evidence.can_delay_next_comparison for evidence in self._state.evidence.values()
@@ -157,8 +165,9 @@ class Comparer(AgentPart):
     def has_newer_files(self, has_newer_rows: bool) -> bool | None:
         """On the passive gateway: return whether it has changed directories that the active one has left alone.
 
-        Return None while that is unknown, or while a gateway with newer data still copies the other directories. A
-        power cut may have emptied files in them.
+        Newer files, like newer database rows, can give this gateway the active role back. Return None while the answer
+        is unknown. Also return None while this gateway has newer data but still differs in directories that it has not
+        changed: a power cut may have emptied files there, so it must copy them before it becomes active.
         """
         if not has_newer_rows and not self._offers.list_changed(self._state.report.digests):
             return False
@@ -198,11 +207,13 @@ class Comparer(AgentPart):
 
     def _have_private_files_shared(self) -> None:
         if any(details.unreadable for details in self._state.details.values()):
-            # The peer's web app shares its private files when it relays a request, even one that was given up.
+            # Any request that passes through the peer's web app prompts that app to make its private files readable
+            # (see private_files.py). That works even if this gateway stops waiting for the reply.
             with suppress(ClusterError):
                 self._rpc.send(Ping(), SHARING_TIMEOUT_S)
 
     def answer(self, request: ExchangeDigests) -> DigestsReply:
+        """Reply to the peer's digests. The active gateway also starts fetching what the peer offers."""
         report = self._client.fetch_report(request.trees)
         self._has_late_offers = bool(request.late)
         receipts: LateVersions = {}
@@ -218,7 +229,8 @@ class Comparer(AgentPart):
         offered = self._state.offered_at
         fetched = tuple(name for name in offered if not self._state.awaits_fetch(name))
         in_use = tuple(name for name, result in self._state.report.results.items() if result.in_use)
-        # A version up to 0.5.0 keeps its own files only while the directory seems to be missing here.
+        # A peer with version 0.5.0 or older would overwrite its changes before they are fetched. An empty digest
+        # prevents that, because it makes the directory seem to be missing here.
         hidden = dict.fromkeys(offered.keys() - fetched, "") if request.offers is None else {}
         return DigestsReply(
             self._cluster.role(), report.digests | hidden, extract_tree_details(report), fetched, in_use, receipts

@@ -1,4 +1,7 @@
-"""Configuration of file synchronisation: directories, exclusions, valid paths and the transport."""
+"""The host app's declaration of the directories to replicate ("trees"), and the rules that follow from it.
+
+The web app, the agent and the files worker all use it to validate paths, exclude names and choose the transport.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ TEMPORARY = ".hsmx-temp"
 STAGING = ".hsmx-staging"
 #: rsync moves replaced and deleted files here. The name ends in ``.bak``, so it is never replicated.
 HOLDING = ".hsmx-displaced.bak"
-#: The active gateway fetches files into this directory.
+#: Files that the active gateway fetches after a failover wait in this directory until they are moved into place.
 FETCHED = ".hsmx-fetched.bak"
 #: Names that are never replicated: backups, certificates with their keys, and the licence belong to one gateway.
 ALWAYS_EXCLUDED = (
@@ -62,7 +65,7 @@ MAX_TREES = 16
 MAX_PATTERNS = 100
 #: Socket on which the files worker receives role changes, relative to the state directory.
 STEPS_SOCKET = "files/steps"
-#: The file in which the agent keeps its record of own changes, beside that socket.
+#: The file in which :mod:`.own_changes` keeps its record, in the same directory as that socket.
 DIGESTS_FILE = "digests.json"
 #: Default and maximum of the file size limit, in MB.
 FILE_MB = 1024

@@ -1,4 +1,7 @@
-"""Parses rsync's dry runs and progress, and decides which deletions need an operator's approval."""
+"""Parses rsync's output for the files worker, and decides which deletions need an operator's approval.
+
+A dry run precedes each copy of a whole directory. It reveals a mass deletion before the second copy is lost too.
+"""
 
 from __future__ import annotations
 

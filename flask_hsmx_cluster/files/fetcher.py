@@ -1,7 +1,10 @@
-"""Brings the active gateway the changes that the passive one made while it served: a three-way merge, file by file.
+"""After a failover, copies the former active gateway's last changes to the new one. This is called a *fetch*.
 
-Programs write meanwhile. So rsync copies into a private directory, and a file takes its place from there only if this
-gateway has left that place alone. A fetch can be repeated at any point.
+It runs in the files worker of the active gateway, when the peer offers changes (:mod:`.offers`). It is a three-way
+merge, file by file, against the files with which this gateway became active (:mod:`.merge_base`).
+
+The app and the services keep writing meanwhile. So rsync copies into a private directory, and a file moves from there
+to its path only if this gateway has not changed that path. An interrupted fetch can be repeated safely.
 """
 
 from __future__ import annotations
@@ -34,18 +37,19 @@ from .rsync import Source, pull
 from .sync_pass import SyncPass, require_free_disk_space
 from .worker_api import PullResult
 
+#: Held while a merge base is recorded or loaded, so that a fetch waits for the record.
 _recording = threading.Lock()
 
 
 class Fetcher(Puller):
-    """Makes its passes while this gateway is active."""
+    """The queue of fetches. It works like the queue of pulls, but runs only while this gateway is active."""
 
     RUNS_WHILE_PASSIVE = False
 
     def record_base(
         self, tree: Tree, since_ns: int, common_ns: float, copies: Copies, tombstones: Mapping[bytes, int]
     ) -> None:
-        """Record the files with which a term began: see :class:`.RecordMergeBases`."""
+        """Record the files with which this gateway became active. :class:`.MergeBase` explains the arguments."""
         with _recording, suppress(OSError, ClusterError):  # a fetch tries again, and reports the error
             file = self._files.get_merge_base_path(tree.name)
             self._states[tree.name].base = MergeBase(
@@ -55,7 +59,8 @@ class Fetcher(Puller):
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
         result.of = self._file_count(tree.name)
         common_ns = self.common_ns.get(tree.name, 0)
-        with _recording:  # Without a record, every file since the last common one is this gateway's own.
+        # If no base was stored, each file that changed after the gateways were last equal counts as changed here.
+        with _recording:
             base = MergeBase(self._files.get_merge_base_path(tree.name), tree, common_ns + 1, common_ns, {}, {})
         self._states[tree.name].base = base
         self._begin(FetchPass, tree, source, result).merge(base, repair)
@@ -84,7 +89,7 @@ class Fetcher(Puller):
 
 
 class FetchPass(SyncPass):
-    """Takes the peer's state of each path that still matches the merge base."""
+    """One fetch. It adopts the peer's file, or its deletion, at each path that still matches the merge base."""
 
     def merge(self, base: MergeBase, repair: bool, only: set[bytes] | None = None) -> None:
         """Merge the whole tree, or ``only`` some late files. With ``repair``, contents are compared too."""
@@ -128,7 +133,8 @@ class FetchPass(SyncPass):
                         if only and not is_current:
                             base.keep(path)
             finally:
-                flush_file_system(os.fsencode(self._tree.path))  # the peer gives its originals up next
+                # Flush now, because the peer stops protecting its originals once the fetch is reported.
+                flush_file_system(os.fsencode(self._tree.path))
                 if only is None:
                     base.store()
         shutil.rmtree(inbox)
@@ -159,6 +165,7 @@ class FetchPass(SyncPass):
 
     @contextmanager
     def _change(self, path: bytes) -> Iterator[None]:
+        """Guard the change of one path, so that its failure is recorded and the other paths still get their turn."""
         self._rsync.abort_if_stopped()
         try:
             yield
@@ -170,7 +177,7 @@ class FetchPass(SyncPass):
 
 
 def _select_short_lived(tree: Tree, paths: Iterable[bytes]) -> set[bytes]:
-    """Return a few files that were saved just now. As in a pull, deleting them needs no approval."""
+    """Return the recently saved files among these, if they are few. As in a pull, deleting them needs no approval."""
     young = []
     for path in paths:
         with suppress(OSError):
@@ -187,22 +194,27 @@ def _is_wanted(tree: Tree, base: MergeBase, item: dry_run.RsyncItem) -> bool:
     with suppress(OSError):
         mode = os.lstat(os.path.join(os.fsencode(tree.path), item.path)).st_mode
         if stat.S_ISDIR(mode):
-            return True  # the deletions may clear its place
+            return True  # the peer's file can take this path if the fetch deletes the directory
         if not item.is_received and compute_permissions_of_copy(mode) == compute_permissions_of_copy(item.mode):
             return False
     return base.may_replace(item.path)
 
 
 def _is_idle(path: bytes, version: str) -> bool:
-    """Return whether a file has this version, and no program has it open for writing, as a DHCP server has."""
+    """Return whether a file has this version, and no program has it open for writing.
+
+    A program such as a DHCP server would lose its later writes if its open file were replaced. The test is to ask for a
+    read lease (see fcntl(2)), which the kernel refuses while the file has a writer.
+    """
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
     try:
-        fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)  # the default for a broken lease ends the process
+        # If a writer opens the file now, the kernel sends a signal. SIGIO, the default, would end this process.
+        fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)
         fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_RDLCK)
     except BlockingIOError:
         return False
     except OSError:
-        pass  # Only the owner may ask. The agent owns each file that it has ever copied.
+        pass  # Only the owner gets a lease. The agent owns each file that it has ever copied.
     finally:
         os.close(descriptor)
     return read_version(path) == version
@@ -214,11 +226,12 @@ def _list_parents(path: bytes) -> Iterator[bytes]:
 
 
 def _delete(root: str, path: bytes, holding: bytes, base: MergeBase, there: Mapping[bytes, dry_run.RsyncItem]) -> None:
+    """Move a file that the peer has deleted into the holding directory, unless it is open or has changed here."""
     with pin(root, path) as place, pin(root, os.path.join(holding, path), create=True) as held:
         if not _is_idle(place, base.versions[path]):
             return
         os.rename(place, held)
-        if not _is_idle(held, base.versions[path]):  # a program came in between
+        if not _is_idle(held, base.versions[path]):  # a program has opened or changed it since the check
             moves.rename(held, place, moves.NO_REPLACE)
             return
     del base.versions[path]
@@ -229,7 +242,7 @@ def _delete(root: str, path: bytes, holding: bytes, base: MergeBase, there: Mapp
 
 
 def _install(root: str, path: bytes, holding: bytes, base: MergeBase, there: Mapping[bytes, dry_run.RsyncItem]) -> bool:
-    """Move a fetched file into its place. Return False if the outdated file stays there."""
+    """Move a fetched file to its path. Return False if the outdated file stays there, because it is open."""
     with pin(root, path, create=True) as place, pin(root, os.path.join(FETCHED.encode(), path)) as fetched:
         for parent in _list_parents(path):
             if parent in there and there[parent].update == "c":
@@ -242,7 +255,7 @@ def _install(root: str, path: bytes, holding: bytes, base: MergeBase, there: Map
             with pin(root, os.path.join(holding, path), create=True) as held:
                 os.rename(fetched, held)
                 moves.rename(held, place, moves.EXCHANGE)
-                if not _is_idle(held, base.versions[path]):  # a program came in between
+                if not _is_idle(held, base.versions[path]):  # a program has opened or changed it since the check
                     moves.rename(held, place, moves.EXCHANGE)
         if base.is_unchanged(path):
             return False

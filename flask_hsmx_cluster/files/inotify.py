@@ -1,4 +1,7 @@
-"""Watches a directory tree with inotify, which the standard library does not wrap."""
+"""Tells :mod:`.tracker` which files of a directory tree have changed, and which are open.
+
+It calls Linux's inotify through ctypes, because the standard library does not wrap it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The names of the agent's jobs for files, by which one part wakes another."""
+"""The names of the agent's periodic jobs for files. :mod:`.manager` schedules them, and its parts wake them by name."""
 
 SET_UP_JOB = "files: set-up"
 CHANGES_JOB = "files: changes"

@@ -1,4 +1,7 @@
-"""Exchanges the keys with which the gateways pull files from each other."""
+"""Exchanges the ssh keys and rsync passwords with which the gateways copy files from each other.
+
+This runs in the agent. :mod:`.manager` hands the peer's credentials on to the files worker, which runs rsync.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ CREDENTIALS_RETRY_INTERVAL_S = 3.0
 
 
 class KeyExchange(AgentPart):
-    """Holds both gateways' credentials. The worker makes the own ones."""
+    """Holds both gateways' credentials. The files worker generates those of this gateway."""
 
     def __init__(self, core: AgentCore, files: Files, state: SyncState) -> None:
         super().__init__(core)
@@ -50,6 +53,7 @@ class KeyExchange(AgentPart):
         self.peer = None
 
     def refresh(self) -> None:
+        """Exchange the credentials with the peer again, if that is due."""
         # A pass may fail because the peer has a new host key.
         failing = any(result.error for result in self._state.report.results.values())
         every_s = CREDENTIALS_INTERVAL_S if self.peer and not failing else CREDENTIALS_RETRY_INTERVAL_S

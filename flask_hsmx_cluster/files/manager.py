@@ -1,8 +1,9 @@
-"""File synchronisation in the agent: keeps the worker set up for the role, and joins the parts.
+"""The agent's entry to file replication. It runs the files worker, and routes requests and jobs to the parts below.
 
 The gateways exchange their keys first (:mod:`.keys`). The active gateway then reports changes at once, and the passive
-one pulls them (:mod:`.change_feed`). The passive one also makes a full pass periodically, and whenever the digests
-differ (:mod:`.comparer`). A gateway that lost the role with undelivered changes offers them first (:mod:`.offers`).
+one pulls them (:mod:`.change_feed`). The passive one also compares whole directories periodically, and whenever their
+hashes differ (:mod:`.comparer`). A gateway that lost the active role before the peer had copied its last changes offers
+them to the peer before it pulls again (:mod:`.offers`).
 """
 
 from __future__ import annotations
@@ -117,7 +118,9 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
                 self.offers.open_term()
             elif was_active:
                 self.offers.close_term(standing, is_alone)
-                self._client.expire_configuration()  # after a very short term, this alone lets the worker pull again
+                # on_role_change() has stopped the pulls. After a very short term the configuration is unchanged, but
+                # only sending it again resumes them.
+                self._client.expire_configuration()
             if self._configure_worker_for_role(role) and role == "passive":
                 self._wake(FULL_PASS_JOB)
                 self._wake(COMPARE_JOB)
@@ -188,11 +191,13 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         )
 
     def are_files_under_way(self, since: float) -> bool:
+        """Return whether the peer is still copying files that were saved up to ``since``, on the boot clock."""
         return any(self._state.is_under_way(name, since, boot_time_s()) for name in self._state.names)
 
     def on_role_change(self) -> None:
         if self._heartbeat.read_standing().is_active:
-            # The job may run late. A pass that went on until then would undo this gateway's first writes.
+            # Stop pulling at once, because the set-up job may run late. A pull that went on until then would undo the
+            # first files that this gateway writes as the active one.
             self.offers.open_term()
             request_step(str(Path(self._config.state_dir, STEPS_SOCKET)), b"before_active", timeout_s=0.0)
         self._wake(SET_UP_JOB)

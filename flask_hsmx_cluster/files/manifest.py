@@ -1,10 +1,11 @@
-"""The names, content hashes and modes of a tree's files, and digests to compare with the peer.
+"""An index of the names, content hashes and modes of a directory's files, with a digest to compare with the peer's.
 
-Links, special files and excluded names are not copied and do not count. Directories do not count either: one that
-contains a local-only file cannot be deleted. Only changed files are hashed again.
+In the files worker, :mod:`.tracker` keeps one up to date for each replicated directory. Only changed files are hashed
+again. The digest leaves out links, special files and excluded names, which are not copied. It leaves out directories
+too, because the passive gateway cannot delete one that holds an excluded file, and would then differ for ever.
 
-Each change is flushed to the disk before it counts. Apps seldom flush, so a power cut could otherwise empty a file that
-the peer has copied, and the empty file would then replace the copy.
+Each change is flushed to the disk before it enters the digest. Apps seldom flush, so a power cut could otherwise empty
+a file that the peer has copied, and the empty file would then replace the copy.
 """
 
 from __future__ import annotations
@@ -173,7 +174,7 @@ class Manifest:
     def summary(self, replicated: Mapping[str, str] | None = None) -> Summary:
         """Summarise the last scan. ``replicated`` has the real path of each tree, by name."""
         contents = hashlib.sha256()
-        modes = bytearray()  # the digest covers the entries in name order
+        modes = bytearray()  # the mode of each entry, in the order of the names
         counted = {b""}
         files = size = 0
         for path, entry in sorted(self._entries.items()):
@@ -257,7 +258,7 @@ class Manifest:
         except OSError:
             self.unreadable.add(path)
             content = _UNREADABLE
-        # After a boot with a flat clock battery, every file is from the future.
+        # abs() is needed after a boot with a flat clock battery, when every file seems to be from the future.
         is_stamp_reliable = abs(time.time_ns() - status.st_ctime_ns) > _TIMESTAMP_RESOLUTION_NS
         self._entries[path] = _ManifestEntry(
             content, compute_permissions_of_copy(status.st_mode), status.st_size, stamp, is_stamp_reliable
@@ -285,7 +286,7 @@ def _get_content(entry: _ManifestEntry | None) -> bytes | None:
 
 
 def _get_version(entry: _ManifestEntry | None) -> object:
-    """Return what changes with each write. The content alone would miss a file that is rewritten as it was."""
+    """Return a value that changes with each write. The content alone would miss a file that is rewritten as it was."""
     return entry and (entry.content, entry.stamp)
 
 

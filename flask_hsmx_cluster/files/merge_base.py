@@ -1,4 +1,9 @@
-"""Remembers on disk with which files this gateway became active. Whatever differs from them is its own change."""
+"""Remembers on disk with which files this gateway became active: the base of the three-way merge in :mod:`.fetcher`.
+
+A file that differs from the base was changed by this gateway, so the peer's version must not replace it. If the role
+has moved away and back quickly, there can also be changes from this gateway's earlier term (period as the active
+gateway) that never reached the peer. They are marked in the base, and the later of the two gateways' versions wins.
+"""
 
 from __future__ import annotations
 
@@ -17,16 +22,16 @@ from .moves import list_files_changed_since
 
 #: The files that came from the peer, each with the version that was copied, if that is known.
 Copies = Mapping[bytes, FileVersionStamp | None]
-#: No file has this version, so its path counts as changed, also once it is deleted.
+#: Marks a path that this gateway has changed. It equals no real version, so the mark outlasts the file's deletion.
 _OWN = "own"
 #: Precedes the version of a file that this gateway saved in an earlier term, and may not have delivered.
 _EARLIER = "earlier "
-#: Precedes the ``mtime`` of a file that it deleted in such a term.
+#: Precedes the ``mtime`` of a file that it deleted in an earlier term. Such an entry is a tombstone.
 _DELETED = "deleted "
 
 
 def read_version(path: bytes) -> str | None:
-    """Return what changes with each write, and not with a rename or the clock; None if nothing is there."""
+    """Return a text that changes with each write to a file, but not with a rename; None if there is no such file."""
     try:
         status = os.lstat(path)
     except (FileNotFoundError, NotADirectoryError):
@@ -39,9 +44,10 @@ def _format_version(status: os.stat_result) -> str:
 
 
 class MergeBase:
-    """The version of each file of a tree. The first record stays until its file is removed, also across reboots.
+    """The version that each file of a tree had when this gateway became active.
 
-    The further arguments matter only for a first record.
+    The base is loaded from ``file`` if that exists, also after a reboot. Otherwise it is built from the tree and the
+    following arguments, and stored there.
 
     :param since_ns: when this gateway became active, on the wall clock.
     :param common_ns: a file with a later ``ctime`` may never have reached the peer.
@@ -65,9 +71,10 @@ class MergeBase:
                 with suppress(FileNotFoundError, NotADirectoryError):
                     status = os.lstat(os.path.join(self._root, path))
                     version = _format_version(status)
-                    if copies.get(path) == make_file_stamp(status):  # the last copies arrive as the term begins
+                    if copies.get(path) == make_file_stamp(status):  # a copy, even if it arrived after since_ns
                         self.versions[path] = version
-                    # After a boot with a flat clock battery, older files are from the future.
+                    # The file is from before this term. A ctime in the future means that too: a flat clock battery has
+                    # set the clock back.
                     elif not since_ns <= status.st_ctime_ns <= time.time_ns():
                         self.versions[path] = _EARLIER + version if status.st_ctime_ns > common_ns else version
             self.store()
@@ -87,7 +94,10 @@ class MergeBase:
         return self.versions.get(path, "").startswith(_DELETED)
 
     def yield_to(self, path: bytes, saved_ns: int) -> None:
-        """Count a file of an earlier term as unchanged, if the peer has saved it again since."""
+        """Drop this gateway's change of an earlier term, if the peer has saved that file again since.
+
+        :param saved_ns: the ``mtime`` of the peer's file.
+        """
         if self.is_from_earlier_term(path) and saved_ns > os.lstat(os.path.join(self._root, path)).st_ctime_ns:
             self.versions[path] = self.versions[path].removeprefix(_EARLIER)
         elif self.has_tombstone(path) and self.versions[path] != f"{_DELETED}{saved_ns}":

@@ -1,7 +1,7 @@
-"""Gives a copy the mode of its original.
+"""Sets the permissions of the files that the files worker has copied, and opens paths without following links.
 
 A copy belongs to the agent's user, and the web app reaches it through its group or an ACL. So owner and group may
-always read and write a copy. Two things follow the original: whether it is executable, and what others may do.
+always read and write a copy. Two things follow the original: whether it is executable, and what other users may do.
 """
 
 from __future__ import annotations
@@ -60,6 +60,7 @@ def _get_preserved_mode_bits(mode: int) -> int:
 
 
 def _recreate_file(root: str, parent: int, name: bytes, mode: int) -> None:
+    """Replace a file with a copy that has this mode. Only its owner could change the mode of the file itself."""
     with (
         open_subdirectory(root, [TEMPORARY.encode()]) as temporary,
         open(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=parent), "rb") as former,
@@ -125,7 +126,7 @@ def open_subdirectory(root: str, names: list[bytes], *, create: bool = False) ->
 
 @contextmanager
 def pin(root: str, path: bytes, create: bool = False) -> Iterator[bytes]:
-    """Yield a name for a path that follows no link, even if the web app replaces a directory with one."""
+    """Yield a name for a path that stays inside the tree, even if the web app replaces a parent with a link."""
     *parents, name = path.split(b"/")
     with open_subdirectory(root, parents, create=create) as parent:
         yield b"/proc/self/fd/%d/%b" % (parent, name)

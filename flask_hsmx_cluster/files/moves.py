@@ -1,7 +1,7 @@
-"""Tells moved files from deleted ones. rsync shows a move as a deletion and a new file.
+"""Tells moved files from deleted ones, so that renaming a large folder needs no approval as a mass deletion.
 
-A file has moved if its content has arrived under another name. Each arrival accounts for one file, so one new empty
-file does not excuse the deletion of a hundred.
+rsync shows a move as a deletion and a new file. The files worker takes a file as moved if its content has arrived under
+another name. Each arrival accounts for one file, so one new empty file does not excuse the deletion of a hundred.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _AT_FDCWD = -100
 
 
 def rename(source: bytes, target: bytes, flag: int) -> None:
-    """Rename a file atomically, without dropping what is at the target."""
+    """Rename a file atomically. If the target exists, ``NO_REPLACE`` fails, and ``EXCHANGE`` swaps the two files."""
     if ctypes.CDLL(None, use_errno=True).renameat2(_AT_FDCWD, source, _AT_FDCWD, target, flag):
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 

@@ -1,9 +1,11 @@
-"""Brings the last changes of a term to the gateway that is active next.
+"""After a failover, gets the former active gateway's last file changes to the new one. This runs in both agents.
 
-1. The former active gateway records the end of its term. From then on, no pull replaces its changes.
-2. Once its rows are in service, it offers the changed directories with each exchange of digests.
+Files are copied asynchronously, so the last changes of a term (a period as the active gateway) may exist only there.
+
+1. The former active gateway records the end of its term. From then on, it copies nothing over its own changes.
+2. Once the peer has all its database rows, it offers the changed directories with each comparison (:mod:`.comparer`).
 3. The active gateway fetches them (:mod:`.fetcher`), and says so in its reply.
-4. The former one releases the offer, and pulls again.
+4. The former one releases the offer, and copies from the active gateway again.
 
 Files that the app saves even later are offered one by one (:mod:`.late_offers`).
 """
@@ -45,7 +47,9 @@ ROLE_AGE_PRECISION_S = 0.1
 
 
 class Offers(AgentPart):
-    """Makes offers while this gateway is passive, and takes them up while it is active.
+    """Makes offers while this gateway is passive, and fetches the peer's offers while it is active.
+
+    An argument named ``own`` has this gateway's current digest of each directory.
 
     :param may_follow: returns whether this gateway's own changes may be replaced by the active gateway's files.
     """
@@ -102,9 +106,11 @@ class Offers(AgentPart):
         self.late.close_window()
 
     def close_term(self, standing: Standing, is_alone: bool) -> None:
+        """Record that this gateway is no longer active. ``is_alone`` says that it served without its peer."""
         if standing.is_strict and standing.served_in_sync:
             self.late.open_window()
-        # Where writes never wait, nothing is fetched, and a last file would only force the role back.
+        # A pair whose writes never wait for the peer's data (it is not strict) fetches no files. There, a last file
+        # would count as newer data, and force the active role back to this gateway.
         if is_alone or standing.is_strict:
             self._record_end_of_term(standing.served_in_sync)
         self.is_term_open = False
@@ -115,7 +121,8 @@ class Offers(AgentPart):
         self._own_changes.record_end_of_term(self._state, is_in_sync)
         self._state.report.trees = {}
         self._state.peer_digests = {}
-        for name in self._own_changes.list_handed_over():  # If the role returns, the peer's later versions must win.
+        # Drop the old merge bases. If the role returns, they would let this term's files beat the peer's later ones.
+        for name in self._own_changes.list_handed_over():
             StateFiles(self._config.state_dir).forget_merge_base(name)
 
     def record_digests(self, is_active: bool, is_alone: bool) -> None:
@@ -141,12 +148,15 @@ class Offers(AgentPart):
         return self._select_differing(self._own_changes.list_offered(own), own)
 
     def _select_differing(self, names: Iterable[str], own: dict[str, str]) -> tuple[str, ...]:
-        """Return those directories that are known to differ. The peer drops the merge base of an equal one."""
+        """Return those directories that are known to differ from the peer's.
+
+        An equal one must not be offered, because the peer has discarded the merge base that a fetch would need.
+        """
         peer = self._state.peer_digests
         return tuple(name for name in names if own.get(name) and peer.get(name) not in (None, own[name]))
 
     def release(self, request: ExchangeDigests, reply: DigestsReply) -> None:
-        """Let the active gateway's files replace the own changes that it has, or will never fetch."""
+        """Stop protecting the own changes that the active gateway has by now, or will never fetch."""
         if self.late.record_receipts(request.late, reply.late):
             self._wake(FULL_PASS_JOB)
         for name in self._own_changes.list_changed(request.trees):
@@ -157,15 +167,21 @@ class Offers(AgentPart):
                 self._wake(FULL_PASS_JOB)
 
     def _find_delivery(self, name: str, request: ExchangeDigests, reply: DigestsReply) -> Delivery | None:
+        """Return what the reply says has become of a directory's changes; None if they still await their fetch."""
         if _has_peer_changes(name, request, reply):
-            # After a handover, a service has begun with a nearly current file, and has its own state by now.
+            # An open file that was not replaced is no failure after a handover in sync. Its service, such as a DHCP
+            # server, started with a nearly current copy, and has built on that since.
             is_refused = name in reply.in_use and name not in self._own_changes.list_handed_over()
             return Delivery.REFUSED if is_refused else Delivery.FETCHED
         cannot_fetch = reply.fetched is None and name in (request.offers or ())
         return Delivery.REFUSED if cannot_fetch and self._may_follow() else None
 
     def deliver_at_stop(self, peer: Recipient, timeout_s: float) -> None:
-        """Have the peer fetch the last changes. The offer is not stored: the next start may be from a restored disk."""
+        """Have the peer fetch the last changes while this agent stops.
+
+        The offer is not stored, because the next start may be from a restored disk, whose old files must not be
+        offered.
+        """
         deadline = boot_time_s() + timeout_s
         if self.is_term_open:
             self._record_end_of_term(is_in_sync=True)
@@ -200,6 +216,7 @@ class Offers(AgentPart):
     # -- on the active gateway --------------------------------------------------------------------------------
 
     def record_merge_bases(self) -> None:
+        """Have the worker record the files with which this gateway became active: see :mod:`.merge_base`."""
         times = self._own_changes.list_common_times()
         common_ns = {name: times.get(name, 0) for name in self._own_changes.list_changed({})}
         active_s = self._heartbeat.snapshot()["node"]["since_s"] + ROLE_AGE_PRECISION_S
@@ -210,7 +227,9 @@ class Offers(AgentPart):
         state = self._state
         now = boot_time_s()
         standing = self._heartbeat.read_standing()
-        if offers is None:  # A version up to 0.5.0 only says that its data is newer.
+        # A peer with version 0.5.0 or older makes no offers, and only says that its data is newer. Every directory that
+        # differs then counts as offered.
+        if offers is None:
             differing = (name for name, digest in state.peer_digests.items() if digest and not state.matches(name))
             offers = tuple(name for name in differing if standing.takes_newer_data or state.awaits_fetch(name))
         state.offered_at = {

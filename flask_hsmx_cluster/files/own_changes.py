@@ -1,4 +1,9 @@
-"""Remembers on disk which directories this gateway has changed while it was active, and the peer has not copied."""
+"""Remembers on disk which directories this gateway has changed while it was active, and the peer has not copied.
+
+The agent (:mod:`.offers`) protects these *own changes* after a failover. Any other difference, as from a power cut or a
+restored disk, is overwritten with the active gateway's files. Digests (hashes of a whole directory) tell the two apart.
+An argument named ``own`` has this gateway's current digest of each directory.
+"""
 
 from __future__ import annotations
 
@@ -18,21 +23,23 @@ from .peer_api import TreeDetails
 from .sync_state import SyncState
 
 log = logging.getLogger(__name__)
-#: Stands for every digest of this gateway: whatever the directory holds is later than the peer's copy.
+#: As ``written``, this matches every digest: whatever the directory holds counts as newer than the peer's copy.
 _ANY = "*"
-#: Stands for every digest of the peer: it has never had a complete copy.
+#: As ``common``, this says that the peer has never had a complete copy, so whatever it holds counts as older.
 NO_COPY = "none"
-#: Equals no digest: the gateway has stopped before it could scan the directory.
+#: As ``written``, this matches no digest: the gateway stopped before it could scan the directory.
 _UNKNOWN = "unknown"
 
 
 @dataclass(frozen=True)
 class _Digests:
-    """Two digests of a directory: the last that both gateways had, and the last that this one had while active.
+    """The record of one directory.
 
+    :param common: the last digest that both gateways had.
+    :param written: the last digest that this gateway had while it was active.
     :param common_ns: the latest ``ctime`` of this gateway's files when it had the common digest.
     :param is_offered: the changes are kept until the active gateway has fetched them.
-    :param is_handed_over: the changes are the last of a term whose rows have all reached the peer.
+    :param is_handed_over: this gateway gave up the active role in sync, so the peer has the rows that name these files.
     """
 
     common: str = ""
@@ -58,12 +65,15 @@ class OwnChanges:
             self._trees = values.read(dict[str, _Digests], json.loads(path.read_bytes()))
 
     def record_no_peer(self, originals: Iterable[str]) -> None:
-        """Forget a former peer, and record the directories of which a gateway that joins has yet to get its copy."""
+        """Forget a former peer. ``originals`` names the directories that the next peer must copy from here."""
         with self._lock:
             self._store(dict.fromkeys(originals, _Digests(NO_COPY, _ANY)))
 
     def record(self, state: SyncState, is_active: bool, is_alone: bool) -> None:
-        """Record both gateways' latest digests."""
+        """Record both gateways' latest digests.
+
+        While the peer is away (``is_alone``) or has stopped copying, every later write counts as an own change too.
+        """
         with self._lock:
             trees = dict(self._trees)
             for name, own in state.report.trees.items():
@@ -89,7 +99,8 @@ class OwnChanges:
             for name, known in self._trees.items():
                 common = known.common
                 peer_digest = state.peer_digests.get(name, "")
-                # A busy directory may not have been equal for long, or ever, although one gateway copied all of it.
+                # The digests of a directory that changes constantly may never match. If one gateway has made a complete
+                # copy of the other's, the peer's last digest serves as the common one.
                 has_peer_copy = state.details.get(name, TreeDetails()).complete
                 is_first_term = not common and name in state.report.complete
                 if state.matches(name) or (is_in_sync and peer_digest and (has_peer_copy or is_first_term)):
@@ -108,7 +119,10 @@ class OwnChanges:
             self._store(trees)
 
     def record_unscanned_at_stop(self) -> None:
-        """Without its last digest, a directory's changes cannot be told from a restored disk. None may be offered."""
+        """Give up the changes of each directory that could not be scanned before the stop.
+
+        Without its last digest, the next start could not tell those changes from the files of a restored disk.
+        """
         with self._lock:
             unscanned = (name for name in self.list_handed_over() if self._trees[name].written == _ANY)
             self._store(self._trees | {name: replace(self._trees[name], written=_UNKNOWN) for name in unscanned})
@@ -134,7 +148,8 @@ class OwnChanges:
     def offer(self, own: Mapping[str, str]) -> None:
         """Keep the own changes until the active gateway has fetched them."""
         with self._lock:
-            names = (*self.list_changed(own), *self.list_handed_over())  # an open request may yet save a file
+            # A directory that was handed over is included even if unchanged: a running web request may yet save a file.
+            names = (*self.list_changed(own), *self.list_handed_over())
             offered = {name: replace(self._trees[name], is_offered=True) for name in names}
             self._store(self._trees | offered)
 
@@ -164,7 +179,10 @@ class OwnChanges:
         return {name: known.common_ns for name, known in self._trees.items() if known.common_ns}
 
     def list_changed(self, own: Mapping[str, str]) -> dict[str, str]:
-        """Return the last common digest of each directory with own changes. An unscanned one may have some."""
+        """Return the last common digest of each directory with own changes.
+
+        A directory that is missing from ``own`` has not been scanned yet. It is included if it may have such changes.
+        """
         return {
             name: known.common
             for name, known in self._trees.items()

@@ -1,6 +1,7 @@
 """Synchronises files at a role change, so that a service finds them as the peer's service left them.
 
-:mod:`.worker` does the work. This participant gives it a place in the order of steps.
+This runs in the services worker, which calls its *participants* in order at each stage of a role change. This one only
+passes the steps on to the files worker (:mod:`.worker`), which does the work.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The requests between the gateways about files. A gateway that declares no directories knows none of them."""
+"""The requests about files that one gateway's agent sends to the other's, with the limits that their fields must meet.
+
+:mod:`.manager` answers them. A gateway that declares no directories refuses them as unknown.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the requests about files to the other gateway have in common."""
+"""Helpers with which the agent builds and sends the requests of :mod:`.peer_api` to the other gateway."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Preflight checks for file synchronisation."""
+"""Checks whether this gateway has what file replication needs, before it forms or joins a cluster.
+
+:mod:`.alarms` repeats the check of the ssh login while the cluster runs.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """Lets the agent read the files that the web app has saved for itself alone, as Python's ``tempfile`` does.
 
-Mode 0600 switches a default ACL off, and only the owner may change it. So this runs in the web app. The agent names the
-files in its reply to a relayed message, and needs no right to read other users' files.
+Mode 0600 disables a default ACL, and only a file's owner may change the mode. So this code runs in the web app, and the
+agent needs no right to read other users' files. Whenever the web app relays a request of the peer to the agent, the
+agent's reply lists the files that it cannot read.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ _ACL = "system.posix_acl_access"
 
 
 def share_private_files(files: Files, paths: Mapping[str, Iterable[str]], state_dir: Path) -> None:
-    """Give files and directories to the agent's group. What cannot be given keeps the agent's alarm.
+    """Give the agent's group access to files and directories. Where that fails, the alarm about them stays.
 
     :param paths: percent-encoded paths, by the name of their tree.
-    :param state_dir: it has the agent's group.
+    :param state_dir: the agent's state directory, from which its group is read.
     """
     for tree in files.trees:
         for path in paths.get(tree.name, ()):
@@ -32,7 +33,11 @@ def share_private_files(files: Files, paths: Mapping[str, Iterable[str]], state_
 
 
 def _share(tree: Tree, names: list[bytes], group: int) -> None:
-    """The agent may write in the tree, so no name and no link may lead to anything that is not to be copied."""
+    """Give a group access to one entry, whose path has the components ``names``.
+
+    The agent chooses the path and can create links in the tree. So links, ``..`` and excluded names are refused: they
+    could give it access to a file that is not to be copied.
+    """
     if b".." in names or any(map(compile_exclusions(tree.exclude).fullmatch, names)):
         return
     with ExitStack() as opened:
@@ -47,12 +52,13 @@ def _share(tree: Tree, names: list[bytes], group: int) -> None:
             is_directory or (stat.S_ISREG(status.st_mode) and status.st_nlink == 1)
         ):
             return
-        # One that was moved here from /tmp has neither the group nor the ACL.
+        # An entry that was moved here from /tmp has inherited neither the directory's group nor its ACL.
         rights = stat.S_IRWXG if is_directory else stat.S_IRGRP
         if not status.st_mode & stat.S_IRWXG:
             os.fchown(entry, -1, group)
             os.fchmod(entry, stat.S_IMODE(status.st_mode) | rights)
-        elif status.st_gid != group and _ACL not in os.listxattr(entry):  # the web server may need its group
+        # The web server may rely on the entry's present group, so an ACL adds the agent's group instead.
+        elif status.st_gid != group and _ACL not in os.listxattr(entry):
             os.setxattr(entry, _ACL, _build_acl(status.st_mode, group, rights >> 3))
 
 

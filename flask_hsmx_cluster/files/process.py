@@ -1,4 +1,4 @@
-"""The agent's handle on the files worker."""
+"""The agent's handle on its child process, the files worker (:mod:`.worker`)."""
 
 from __future__ import annotations
 

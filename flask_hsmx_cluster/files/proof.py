@@ -1,7 +1,12 @@
-"""The passive gateway's proof for a directory: it has the active gateway's files, and the next change can arrive.
+"""Decides in the passive gateway's agent whether its copy of a directory is ready for a failover.
 
-Equal digests show the first. A directory that is written without a pause may never have them. There it suffices that
-the last full pass was complete, and that the reported changes keep arriving. A recent pass shows the second.
+The result is a *proof*, a readiness check that the status shows. It needs two things:
+
+- The copy is current. Equal digests show that (:mod:`.comparer`). A directory that changes constantly may never have
+  them. There it suffices that the last full pass of rsync was complete, and that the reported changes keep arriving.
+- The next change can arrive. Any recent successful pass shows that.
+
+The same evidence decides when the next pass is due.
 """
 
 from __future__ import annotations
@@ -17,10 +22,11 @@ from ..core.i18n.sentence import Sentence
 MAX_LAG_S = 3.0
 #: After this many seconds without a transfer, an empty transfer is started to test the connection.
 PROBE_AGE_S = 20.0
-#: A directory counts as busy for this many seconds after a change. A busy one gets a full pass at the second interval.
+#: A directory counts as busy for this many seconds after a change.
 RECENT_CHANGE_AGE_S = 2.0
+#: A busy directory gets a full pass at this interval, in seconds.
 FULL_PASS_AGE_S = 10.0
-#: A pass compares contents once a quiet directory, or a busy one, has differed for this many seconds.
+#: A pass compares contents once a directory has differed for this many seconds: if it is quiet, and if it is busy.
 REPAIR_AGE_S = 5.0
 BUSY_REPAIR_AGE_S = 300.0
 #: A comparison stays valid for this many seconds: two comparison intervals, and a third as a margin.
@@ -69,7 +75,8 @@ class SyncEvidence:
         self._name = name
         self._last: Comparison | None = None
         self._behind_since: float | None = None
-        self._differs_since = float("inf")  # or since the last repair
+        # Since when the digests have differed. A pass that compares contents starts this time anew.
+        self._differs_since = float("inf")
         self._reported_at = self._full_pass_at = float("-inf")
         self.retries = Backoff(RETRY_INTERVAL_S)
 

@@ -1,4 +1,8 @@
-"""One pass of the passive gateway: copies the reported files, or the whole tree with its moves and deletions."""
+"""One round of copying on the passive gateway: either the files that the peer has reported, or a whole directory.
+
+:mod:`.puller` runs it in the files worker. For a whole directory, a dry run comes first. It shows which files have only
+moved, and whether so many were deleted that an operator must approve.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +24,7 @@ class PullPass(SyncPass):
     """Replaces this gateway's files with the peer's, and archives those that only this gateway had."""
 
     def pull_paths(self, paths: set[str]) -> None:
+        """Copy only these files. Without any, the pass tests the connection and the free disk space."""
         reported = set(map(os.fsencode, paths))
         names = sorted(reported - self._state.late.hold(self._tree.path, reported))
         if not names:
@@ -39,7 +44,8 @@ class PullPass(SyncPass):
         :param awaits_approval: the last pass has left deletions for the operator to approve.
         """
         if not self._state.knows_arrivals and common_ns:
-            # A restart may have come between the two halves of a move.
+            # A moved file first arrives under its new name, and then loses its old one. The worker may have restarted
+            # in between, so every recent file counts as a possible new name.
             is_excluded = compile_exclusions(self._tree.exclude).fullmatch
             self._state.record_arrivals(moves.list_files_changed_since(self._tree.path, common_ns, is_excluded))
         self._state.knows_arrivals = True
@@ -69,7 +75,8 @@ class PullPass(SyncPass):
         elif self._state.approved is not None:
             self._state.archive.start_new_archive()
         moved = self._pull_moves(changes, repair) if plan.deleted_files else {}
-        for old in moved.keys() - routine:  # A new name does not make a file short-lived.
+        # A moved file is not new, so deleting it later must still count towards a mass deletion.
+        for old in moved.keys() - routine:
             self._state.new.pop(moved[old], None)
         local_files -= len(arrived_before.intersection(moved.values()))  # they were counted under both names
         changes = [item for item in changes if not (item.is_deleted and item.path in moved)]
@@ -97,7 +104,8 @@ class PullPass(SyncPass):
             is_excluded = compile_exclusions(self._tree.exclude).fullmatch
             self._state.archive.record_listing(moves.list_files_changed_since(self._tree.path, 0, is_excluded))
         with self._state.lock:
-            if not moved and not asks:  # The dry run would have shown the old names of these files.
+            # These arrivals were no moves, or the dry run would have listed their old names as deleted.
+            if not moved and not asks:
                 self._state.arrived -= arrived_before | {item.path for item in changes}
             if not asks:
                 self._state.record_full_pass(min(self._result.deleted, plan.deleted_files))
@@ -108,7 +116,9 @@ class PullPass(SyncPass):
         if {item.size for item in changes if item.is_received}.intersection(leaving.values()):
             partly = self._result.partly
             self._pull_changes(changes, 0, repair)
-            self._result.partly = partly  # An old name may have been in the way. The next transfer reports what lasts.
+            # Ignore the errors of that transfer: a file that is yet to be removed may have blocked a new path. The next
+            # transfer reports any error that remains.
+            self._result.partly = partly
         with self._state.lock:
             self._state.arrived.difference_update(leaving)
             arrived = list(self._state.arrived)
@@ -149,8 +159,9 @@ class PullPass(SyncPass):
     def _list_routine_deletions(self, changes: Iterable[dry_run.RsyncItem], common_ns: int) -> set[bytes]:
         """Return the files whose deletion needs no approval.
 
-        At first, those are the files that this gateway had written and not delivered when it lost the active role.
-        Nobody has deleted them, and they are archived. Later, they are the few files that have only just arrived.
+        In the first pass after a role change, those are the files that this gateway wrote while active and never
+        delivered. The peer lacks them although nobody has deleted them, and they are archived. In later passes, they
+        are the few files that have only just arrived, as in a log rotation.
         """
         if self._state.is_fresh and common_ns:
             return {

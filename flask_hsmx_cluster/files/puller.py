@@ -1,4 +1,8 @@
-"""The queue of passes: one at a time for each tree, over the first link that works."""
+"""The files worker's queue of passes. A pass is one round of copying a directory (a tree) from the peer.
+
+The agent queues them. Each tree has one pass at a time, over the first network link that works. :mod:`.pull_pass` has
+the steps of a pass, and :mod:`.fetcher` reuses the queue on the active gateway.
+"""
 
 from __future__ import annotations
 
@@ -71,7 +75,7 @@ class Puller:
         self.common_ns: Mapping[str, int] = {}  #: see :class:`.Pull`
 
     def configure(self, trees: Sequence[Tree], passive: bool) -> None:
-        """Set the trees and the role. The other role aborts running passes."""
+        """Set the trees and the gateway's role. A role in which this queue does not run aborts its passes."""
         may_run = passive == self.RUNS_WHILE_PASSIVE
         with self._lock:
             self._trees = {tree.name: tree for tree in trees}

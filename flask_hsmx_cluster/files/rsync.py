@@ -1,7 +1,7 @@
-"""rsync's command lines and configuration.
+"""Builds rsync's command lines and configuration for the files worker. :mod:`.rsync_runner` runs the transfers.
 
-Both transports use the rsync daemon: ssh's forced command starts it for one connection, or it listens on 873/tcp. The
-sender therefore enforces the exclusions, whatever the peer requests.
+With both transports, the sender is an rsync daemon: either ssh's forced command starts it for one connection, or it
+listens on 873/tcp. The sender therefore enforces the exclusions, whatever the peer requests.
 """
 
 from __future__ import annotations

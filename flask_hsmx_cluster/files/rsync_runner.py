@@ -1,4 +1,4 @@
-"""Runs rsync, reads its output and exit status, and kills it when the role changes."""
+"""Runs rsync in the files worker, reads its output and exit status, and kills it when the gateway's role changes."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""OpenSSH's ``authorized_keys``, ``known_hosts`` and command line for pulling files.
+"""Builds OpenSSH's ``authorized_keys``, ``known_hosts`` and command line, with which the files worker runs rsync.
 
-The agent's user logs in to the system's own sshd. Its key may do one thing only: start rsync as a read-only daemon with
-the configuration that this gateway wrote. That holds whatever the other gateway asks for.
+The agent's user logs in to the other gateway's ordinary sshd. Whatever it asks for, its key can do only one thing
+there: start rsync as a read-only daemon, with the configuration that the sending gateway wrote.
 """
 
 from __future__ import annotations

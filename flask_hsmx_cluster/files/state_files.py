@@ -1,4 +1,4 @@
-"""File synchronisation's state on disk: keys, filter rules, rsync's configuration and backups."""
+"""The files worker's part of the agent's state directory: keys, filter rules, rsync's configuration and archives."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ from .ssh import (
 from .worker_api import PeerKeys
 
 log = logging.getLogger(__name__)
-#: The maximum number of backups per tree.
+#: The maximum number of archives per tree.
 MAX_ARCHIVES = 10
-#: Matches the names of backups. Other entries belong to an administrator and are kept.
+#: Matches the names of archives. Other entries belong to an administrator and are kept.
 _BACKUP = re.compile(r"\d{6,18}-")
 
 
@@ -159,10 +159,12 @@ class StateFiles:
         """Return the public key. It is derived from the private one, so that the two cannot disagree."""
         with contextlib.suppress(subprocess.CalledProcessError):
             return _run_ssh_keygen("-y", "-P", "", "-f", self.key)
-        with tempfile.TemporaryDirectory() as directory:  # ssh-keygen does not flush
+        # ssh-keygen does not flush its files, so the key is made elsewhere and then written durably.
+        with tempfile.TemporaryDirectory() as directory:
             new = Path(directory, "key")
             _run_ssh_keygen("-q", "-t", "ed25519", "-N", "", "-C", "hsmx-cluster", "-f", new)
-            self.key.with_suffix(".pub").unlink(missing_ok=True)  # ssh would offer the one that 0.3.0 has left
+            # Version 0.3.0 kept a public key file. ssh would present that outdated key instead of the new one.
+            self.key.with_suffix(".pub").unlink(missing_ok=True)
             file_io.write(self.key, new.read_bytes())
             return new.with_suffix(".pub").read_text()
 
@@ -203,7 +205,7 @@ class StateFiles:
                 _write(self.get_rsyncd_config_path(listening), serve_text(trees, served, self._hosts, lock, secret))
 
     def revoke_access(self) -> None:
-        """Revoke access and delete the keys after leaving the cluster. Backups are kept."""
+        """Revoke access and delete the keys after leaving the cluster. Archives are kept."""
         with contextlib.suppress(FileNotFoundError):
             file_io.remove(self.home / ".ssh" / "authorized_keys")
         for path in self.directory.glob("*"):
@@ -211,14 +213,14 @@ class StateFiles:
                 path.unlink()
 
     def choose_backup_path(self, tree: str) -> Path:
-        """Return the path for a new backup directory. Backups are numbered, since the wall clock may go back."""
+        """Return the path for a new archive directory. Archives are numbered, since the wall clock may go back."""
         file_io.make_directory(self.directory / "aside" / tree, 0o700)
         number = max((_parse_backup_number(former) for former in self._list_backups(tree)), default=0) + 1
         time_of_day = time.strftime("%Y-%m-%dT%H.%M.%SZ", time.gmtime())
         return self.directory / "aside" / tree / f"{number:06}-{time_of_day}"
 
     def prune_backups(self, tree: str) -> None:
-        """Delete a tree's oldest backups beyond the limit."""
+        """Delete a tree's oldest archives beyond the limit."""
         for former in sorted(self._list_backups(tree), key=_parse_backup_number)[:-MAX_ARCHIVES]:
             shutil.rmtree(former, ignore_errors=True)
 

@@ -1,4 +1,7 @@
-"""Asks the files worker for a step of a role change, on a socket of its own that no other request holds up."""
+"""Asks the files worker for a step of a role change: to stop copying, or to wait until the peer has the last writes.
+
+The agent and :mod:`.participant` call this. The steps have their own socket, so that no slow request delays a failover.
+"""
 
 from __future__ import annotations
 

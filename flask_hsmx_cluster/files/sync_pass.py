@@ -1,4 +1,7 @@
-"""What a pull and a fetch have in common: transfers, permissions, the archive, and the disk's free space."""
+"""The base class for one round of copying in the files worker: transfers, permissions, archiving and free space.
+
+:mod:`.pull_pass` builds on it for the passive gateway, and :mod:`.fetcher` for the active one.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ from .worker_api import PullProgress, PullResult
 
 
 class SyncPass:
-    """One pass over one tree and one link. It fills in ``progress`` and ``result``."""
+    """One pass over one directory tree, through one network link. It fills in ``progress`` and ``result``."""
 
     def __init__(
         self,
@@ -115,6 +118,7 @@ class SyncPass:
                 archive.record_file_copied_from_peer(self._tree.path, path, since_ns)
 
     def _transfer_files(self, argv: list[str], tree: Tree, received: list[bytes], input_data: bytes = b"") -> None:
+        """Run an rsync command, and add each file that arrives to ``received``."""
         try:
             with contextlib.closing(self._rsync.run(argv, input_data, self._result)) as lines:
                 for line in lines:
@@ -141,6 +145,7 @@ class SyncPass:
 
 
 def prepare_tree(tree: Tree) -> None:
+    """Check that a tree's directory exists and is writable, and give rsync an empty temporary directory there."""
     root = Path(tree.path)
     if not root.is_dir():
         raise ClusterError(

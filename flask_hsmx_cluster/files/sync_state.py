@@ -1,4 +1,7 @@
-"""The status of both gateways' files."""
+"""What the agent knows about both gateways' replicated directories ("trees"), and the status that it derives from that.
+
+The parts of :mod:`.manager` share one :class:`SyncState`.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,9 @@ SHARING_TIMEOUT_S = 3.0
 ACCESS_REMEDY = Sentence(
     "Give the agent's user read and write access, and add the directory to ReadWritePaths of the agent's systemd unit."
 )
-#: A change is usually noticed within the first of these times, in seconds. One after the second is a new change.
+#: The worker usually notices a change within this many seconds.
 NOTICE_S = 0.1
+#: A tree counts as busy if a change is reported this many seconds after the writes that are waited for.
 BUSY_AFTER_S = 0.5
 
 
@@ -103,7 +107,10 @@ class SyncState:
         self._changed_at |= dict.fromkeys(names, now)
 
     def is_under_way(self, name: str, since: float, now: float) -> bool:
-        """Return whether a tree's changes up to a moment are worth waiting for. A busy tree never becomes equal."""
+        """Return whether it is worth waiting for the peer to copy the changes that were made up to ``since``.
+
+        It is not if the tree has kept changing since then, because the gateways' digests would never match.
+        """
         is_busy = self._changed_at.get(name, since) > since + BUSY_AFTER_S
         return now < since + NOTICE_S or not (is_busy or name in self.synchronised or self.peer_declares_no_files)
 

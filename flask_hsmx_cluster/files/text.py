@@ -1,4 +1,4 @@
-"""Texts about file replication, for the pages and the command line."""
+"""Turns the agent's status of file replication into translated texts, for :mod:`.web` and :mod:`.cli`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import ngettext, number
 from .api import STATUS, CopyProgress, FilesStatus, TreeStatus
 
-#: These states say nothing of a directory while no link joins the gateways.
+#: While no link joins the gateways, these states are out of date, and "waiting" is shown instead.
 _NEED_A_LINK = ("synchronised", "copying", "behind", "failed")
 
 

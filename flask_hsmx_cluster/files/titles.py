@@ -1,4 +1,4 @@
-"""The titles of this feature's events."""
+"""Registers the titles under which the events of file replication are shown to operators."""
 
 from ..core.health.titles import EVENT_TITLES
 from ..core.i18n.sentence import Sentence

@@ -1,6 +1,7 @@
-"""Keeps the manifest of one tree up to date, including files that a program keeps open.
+"""Notices the changes in one replicated directory (a tree), also in files that a program keeps open.
 
-Each tree has its own thread, so hashing a large upload does not delay a lease file in another tree.
+It runs in the files worker, and keeps the tree's index (:mod:`.manifest`) up to date by inotify, polling and occasional
+scans. Each tree has its own thread, so hashing a large upload does not delay a DHCP lease file in another tree.
 """
 
 from __future__ import annotations
@@ -188,7 +189,7 @@ class Tracker:
             changed, new_modes = self._update(changes, now) if self._location else (set(), False)
             existing = set(filter(self._manifest.has_path, changed))
             if existing:
-                # report single files first: a full pass is slow and compares only sizes and times.
+                # Report single files first, because a full pass is slow and compares only sizes and times.
                 self._on_change(self._tree.name, existing - self._manifest.unreadable)
             if (whole and self._scan(now)) or changed - existing or new_modes:  # deletions and modes need a full pass
                 self._on_change(self._tree.name, None)

@@ -1,4 +1,4 @@
-"""The alarms of one declared directory."""
+"""Builds the alarms about one replicated directory from what the agent knows. :mod:`.alarms` collects them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""What the passes over one tree remember from one to the next."""
+"""What the files worker remembers about one directory (a tree) from one pass, or round of copying, to the next.
+
+:mod:`.puller` keeps one for each tree. Most of it serves to tell a mass deletion from moved and short-lived files.
+"""
 
 from __future__ import annotations
 
@@ -46,6 +49,7 @@ class TreeState:
         self.deleted: list[tuple[float, int]] = []  #: the time and the size of each recent batch of deletions
         self.new: dict[bytes, float] = {}  #: recently created files, with their times
         self.arrived: set[bytes] = set()  #: received files that may turn out to be the new names of others
+        # False until ``arrived`` is filled. The first full pass then rebuilds it from the times of the files.
         self.knows_arrivals = False
 
     def record_arrivals(self, paths: Iterable[bytes]) -> None:
@@ -59,7 +63,10 @@ class TreeState:
         self.arrived.difference_update(stamps)
 
     def record_full_pass(self, deletions: int) -> None:
-        """Record a full pass that has left no deletion pending. Approved ones do not count towards the limit."""
+        """Record a full pass that has left no deletion pending.
+
+        Its deletions count towards the limit for mass deletions, unless the operator has approved them.
+        """
         self.is_fresh = False
         self.deleted = [*self.deleted, (boot_time_s(), deletions)] if self.approved is None else []
         self.approved = None

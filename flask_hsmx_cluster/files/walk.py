@@ -1,4 +1,4 @@
-"""Lists a tree without recursion, so that directories may be nested to any depth."""
+"""Lists the entries below a replicated directory. It uses no recursion, so that they may be nested to any depth."""
 
 from __future__ import annotations
 

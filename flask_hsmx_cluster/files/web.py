@@ -1,4 +1,4 @@
-"""The page *Files*: replication status, and deletions that await approval."""
+"""The web app's page *Files*, which shows the status of file replication and the deletions that await approval."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The file worker: watches the declared directories, digests them, and pulls from the active gateway.
+"""The files worker, a child process of the agent. It watches and hashes the declared directories, and runs rsync.
 
-The agent's requests arrive on the slow socket. Changes and finished passes are reported on the fast one.
+Two sockets join it to the agent. The "slow" one carries the requests of :mod:`.worker_api` and their replies. On the
+"fast" one, the worker reports changed files and finished passes without being asked.
 """
 
 from __future__ import annotations
@@ -140,7 +141,8 @@ class FilesWorker:
             listen_for_role_change_steps(self._state.home / STEPS_SOCKET, offered)
         if role != self._role:
             self._confirmed.clear()
-        if (self._role, role) == ("active", "passive"):  # the agent waits for digests that cover the whole term
+        # Rescan at once after a handover: the agent needs digests that include the last writes of the term.
+        if (self._role, role) == ("active", "passive"):
             for name, tracker in self._trackers.items():
                 tracker.opens.reset_counts()
                 threading.Thread(target=self._report_finished_sync_pass, args=(name,), name="scan", daemon=True).start()
@@ -207,6 +209,7 @@ class FilesWorker:
         return cast_reply(request, write(report))
 
     def _record_files_identical_to_peer(self, digests: dict[str, str]) -> None:
+        """Note each tree that equals the peer's: it has nothing left to merge, and its files need no archiving."""
         for name, tracker in self._trackers.items():
             tracker.peer_digest = digests.get(name, "")
             summary = tracker.summary
@@ -333,7 +336,8 @@ def main() -> None:
     fast_socket, slow_socket = open_agent_sockets()
     os.umask(0o002)  # the firmware's user shares the group and must be able to change received files
     os.nice(NICENESS)
-    os.setsid()  # the agent's session has a high priority
+    # Leave the agent's session, so that this process does not share its high scheduling priority.
+    os.setsid()
     libc = ctypes.CDLL(None)
     for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # rsync and ssh do not need these capabilities
         libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, capability, 0, 0)

@@ -1,4 +1,8 @@
-"""The agent's requests to the files worker, and that worker's events. Times ending in ``at`` are boot times, s."""
+"""The agent's requests to the files worker (:mod:`.worker`), and that worker's replies and events.
+
+A tree is a replicated directory, and a pass is one round of copying it. A field whose name ends in ``at`` is a time in
+seconds on the boot clock.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The agent's side of the files worker: its configuration, its passes and its reports."""
+"""Configures the files worker and reads its reports, on behalf of the parts of :mod:`.manager` in the agent."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class WorkerClient(AgentPart):
         self._state = state
         self.configuration: Configure | None = None  #: the last configuration that the worker has accepted
         self._configured_at = self._digests_expired_at = float("-inf")
-        self._recorded: set[str] = set()  # the archives that have their event
+        self._recorded: set[str] = set()  # the archives for which an event has been recorded
 
     def build_configuration(self, role: str, peer: Credentials | None) -> Configure:
         routes = self._list_peer_routes()
@@ -65,10 +65,11 @@ class WorkerClient(AgentPart):
         self._configured_at = boot_time_s()
 
     def expire_configuration(self) -> None:
+        """Have the configuration sent again at the next set-up, even if it is unchanged."""
         self._configured_at = float("-inf")
 
     def expire_digests(self) -> None:
-        """Accept only those digests that the worker takes from now on."""
+        """Ignore the worker's digests until it has checked the directories for changes again."""
         self._digests_expired_at = boot_time_s()
 
     def list_addresses(self) -> list[tuple[str, str]]:
