@@ -93,17 +93,7 @@ class FetchPass(SyncPass):
 
     def merge(self, base: MergeBase, repair: bool, only: set[bytes] | None = None) -> None:
         """Merge the whole tree, or ``only`` some late files. With ``repair``, contents are compared too."""
-        rules = self._get_rule_files()
-        dry = pull(
-            self._rsync.program,
-            self._source,
-            self._tree,
-            *rules,
-            dry=True,
-            max_deletions=10**9,
-            checksum=repair,
-            exact=True,
-        )
+        dry = self._build_dry_run_command(checksum=repair, exact=True)
         changes = list(dry_run.items(self._rsync.run(dry, b"", self._result)))
         there = {item.path: item for item in changes}
         changes = [item for item in changes if only is None or item.path in only]

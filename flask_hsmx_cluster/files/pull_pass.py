@@ -50,15 +50,7 @@ class PullPass(SyncPass):
             self._state.record_arrivals(moves.list_files_changed_since(self._tree.path, common_ns, is_excluded))
         self._state.knows_arrivals = True
         arrived_before = self._state.arrived.copy()
-        dry = pull(
-            self._rsync.program,
-            self._source,
-            self._tree,
-            *self._get_rule_files(),
-            dry=True,
-            max_deletions=10**9,
-            checksum=repair,
-        )
+        dry = self._build_dry_run_command(checksum=repair)
         changes = run_dry(dry)
         held = self._state.late.hold(self._tree.path, (item.path for item in changes))
         changes = [item for item in changes if item.path not in held]

@@ -17,13 +17,16 @@ from . import dry_run, moves
 from .archive import create_private_directory
 from .config import FETCHED, STAGING, TEMPORARY, Tree
 from .modes import apply_file_permissions
-from .rsync import Source
+from .rsync import Source, pull
 from .rsync_runner import RsyncRunner, SourceUnreachable, SyncPassAborted
 from .state_files import StateFiles
 from .sync_state import ACCESS_REMEDY
 from .tree_state import TreeState
 from .walk import walk
 from .worker_api import PullProgress, PullResult
+
+#: A dry run must list every deletion, so it gets a limit that no tree reaches.
+_ALL_DELETIONS = 10**9
 
 
 class SyncPass:
@@ -51,6 +54,19 @@ class SyncPass:
         return (
             str(self._files.get_receiver_exclude_file_path(self._tree)),
             str(self._files.get_deletion_protection_file_path(self._tree)),
+        )
+
+    def _build_dry_run_command(self, checksum: bool, exact: bool = False) -> list[str]:
+        """Return the command that lists every difference from the peer's tree. :func:`.pull` explains the options."""
+        return pull(
+            self._rsync.program,
+            self._source,
+            self._tree,
+            *self._get_rule_files(),
+            dry=True,
+            max_deletions=_ALL_DELETIONS,
+            checksum=checksum,
+            exact=exact,
         )
 
     def _apply_file_permissions(self, tree: Tree, changes: Iterable[dry_run.RsyncItem]) -> str:
