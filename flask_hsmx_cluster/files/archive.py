@@ -41,11 +41,11 @@ class Archive:
         self._state = state
         self._replicas: dict[bytes, FileVersionStamp] = {}
         self._listed: set[bytes] = set()  # further files that the peer has, in a version that is not known
-        self._set: Path | None = None
+        self._directory: Path | None = None
 
     def start_new_archive(self) -> None:
         """Start a new archive directory, into which files are archived from now on."""
-        self._set = None
+        self._directory = None
 
     def confirm(self, stamps: Mapping[bytes, FileVersionStamp], during_pass: bool) -> None:
         """Record that the peer has identical copies of these files, so they need not be archived when replaced.
@@ -99,7 +99,7 @@ class Archive:
             if not self.is_replica(root, path):
                 self._replicas.pop(path, None)
 
-    def create_rsync_backup_directory(self, root: str) -> str:
+    def create_holding_directory(self, root: str) -> str:
         """Create the directory into which rsync moves the files that one transfer replaces or deletes.
 
         This also tests that the tree is writable.
@@ -125,7 +125,7 @@ class Archive:
             # Use the open descriptor instead of the name, because the web app could replace the name with a link.
             pinned = b"/proc/self/fd/%d" % descriptor
             archive_paths = [
-                self._archive_or_discard_file(root, *entry) for entry in _iterate_and_remove_backup_directories(pinned)
+                self._archive_or_discard_file(root, *entry) for entry in _drain_holding_directories(pinned)
             ]
         finally:
             os.close(descriptor)
@@ -143,15 +143,15 @@ class Archive:
             os.unlink(displaced)
             return ""
         try:
-            if self._set is None or _is_parent_path_a_file_or_link(self._set, path):
-                self._set = self._state.choose_backup_path(self._name)
-                file_io.make_directory(self._set)
-                self._state.prune_backups(self._name)
-            _move_into_archive(displaced, _choose_unused_version_name(_full_path(str(self._set), path)), status)
+            if self._directory is None or _is_parent_path_a_file_or_link(self._directory, path):
+                self._directory = self._state.choose_archive_path(self._name)
+                file_io.make_directory(self._directory)
+                self._state.prune_archives(self._name)
+            _move_into_archive(displaced, _choose_unused_version_name(_full_path(str(self._directory), path)), status)
         except OSError as error:  # the entry is unreadable or the disk is full, so the entry stays
             log.debug("%r cannot be moved to the archive: %s", path, error)
             return str(Path(root, HOLDING))
-        return str(self._set)
+        return str(self._directory)
 
 
 def is_from_rsync(status: os.stat_result) -> bool:
@@ -174,7 +174,7 @@ def create_private_directory(path: Path) -> Path:
     return path
 
 
-def _iterate_and_remove_backup_directories(top: bytes) -> Iterator[tuple[bytes, bytes]]:
+def _drain_holding_directories(top: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Yield each file that rsync has moved aside, with its former path. Then remove the emptied directories."""
     directories = [(os.path.join(top, name), b"") for name in os.listdir(top)]
     for directory, above in directories:  # The loop appends subdirectories to its own list, which avoids recursion.

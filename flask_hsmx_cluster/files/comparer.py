@@ -63,7 +63,7 @@ class Comparer(AgentPart):
         # Only one exchange runs at a time. Otherwise an offer could arrive after its release, and be fetched again.
         self._exchanging = threading.Lock()
 
-    def start_afresh(self) -> None:
+    def reset(self) -> None:
         self._state.reset_evidence()
         self._settled_at = boot_time_s()
 

@@ -95,7 +95,7 @@ class FetchPass(SyncPass):
         """Merge the whole tree, or ``only`` some late files. With ``repair``, contents are compared too."""
         dry = self._build_dry_run_command(checksum=repair, exact=True)
         changes = list(dry_run.items(self._rsync.run(dry, b"", self._result)))
-        there = {item.path: item for item in changes}
+        peer_items = {item.path: item for item in changes}
         changes = [item for item in changes if only is None or item.path in only]
         coming = [item for item in changes if _is_wanted(self._tree, base, item)]
         gone = (item.path for item in changes if item.is_deleted or item.is_directory)
@@ -114,11 +114,11 @@ class FetchPass(SyncPass):
                 for path in leaving:
                     with self._change(path):
                         if not self._is_foreign_and_open(path):
-                            _delete(self._tree.path, path, holding, base, there)
+                            _delete(self._tree.path, path, holding, base, peer_items)
                 for path in arrived:
                     with self._change(path):
                         is_open = self._is_foreign_and_open(path)
-                        is_current = not is_open and _install(self._tree.path, path, holding, base, there)
+                        is_current = not is_open and _install(self._tree.path, path, holding, base, peer_items)
                         self._result.in_use |= not is_current
                         if only and not is_current:
                             base.keep(path)
@@ -215,7 +215,9 @@ def _list_parents(path: bytes) -> Iterator[bytes]:
         yield path
 
 
-def _delete(root: str, path: bytes, holding: bytes, base: MergeBase, there: Mapping[bytes, dry_run.RsyncItem]) -> None:
+def _delete(
+    root: str, path: bytes, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, dry_run.RsyncItem]
+) -> None:
     """Move a file that the peer has deleted into the holding directory, unless it is open or has changed here."""
     with pin(root, path) as place, pin(root, os.path.join(holding, path), create=True) as held:
         if not _is_idle(place, base.versions[path]):
@@ -226,19 +228,21 @@ def _delete(root: str, path: bytes, holding: bytes, base: MergeBase, there: Mapp
             return
     del base.versions[path]
     for parent in _list_parents(path):
-        if parent in there and not stat.S_ISDIR(there[parent].mode):
+        if parent in peer_items and not stat.S_ISDIR(peer_items[parent].mode):
             with suppress(OSError), pin(root, parent) as place:  # it stays unless it is empty
                 os.rmdir(place)
 
 
-def _install(root: str, path: bytes, holding: bytes, base: MergeBase, there: Mapping[bytes, dry_run.RsyncItem]) -> bool:
+def _install(
+    root: str, path: bytes, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, dry_run.RsyncItem]
+) -> bool:
     """Move a fetched file to its path. Return False if the outdated file stays there, because it is open."""
     with pin(root, path, create=True) as place, pin(root, os.path.join(FETCHED.encode(), path)) as fetched:
         for parent in _list_parents(path):
-            if parent in there and there[parent].update == "c":
-                apply_file_permissions(root, parent, there[parent].mode)
+            if parent in peer_items and peer_items[parent].update == "c":
+                apply_file_permissions(root, parent, peer_items[parent].mode)
         version = read_version(fetched) or ""
-        base.yield_to(path, os.lstat(fetched).st_mtime_ns)
+        base.drop_superseded_change(path, os.lstat(fetched).st_mtime_ns)
         if path not in base.versions:
             moves.rename(fetched, place, moves.NO_REPLACE)
         elif _is_idle(place, base.versions[path]):

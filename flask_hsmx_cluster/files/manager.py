@@ -139,7 +139,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             return False
         self._keys.set_own(self._client.send_configuration(wanted))
         if former is None or former.role != role:
-            self.comparer.start_afresh()
+            self.comparer.reset()
             self._state.offered_at = {}
             if role == "active":
                 self._state.delivered = {}

@@ -93,7 +93,7 @@ class MergeBase:
     def has_tombstone(self, path: bytes) -> bool:
         return self.versions.get(path, "").startswith(_DELETED)
 
-    def yield_to(self, path: bytes, saved_ns: int) -> None:
+    def drop_superseded_change(self, path: bytes, saved_ns: int) -> None:
         """Drop this gateway's change of an earlier term, if the peer has saved that file again since.
 
         :param saved_ns: the ``mtime`` of the peer's file.

@@ -168,7 +168,7 @@ class Offers(AgentPart):
 
     def _find_delivery(self, name: str, request: ExchangeDigests, reply: DigestsReply) -> Delivery | None:
         """Return what the reply says has become of a directory's changes; None if they still await their fetch."""
-        if _has_peer_changes(name, request, reply):
+        if _is_delivered(name, request, reply):
             # An open file that was not replaced is no failure after a handover in sync. Its service, such as a DHCP
             # server, started with a nearly current copy, and has built on that since.
             is_refused = name in reply.in_use and name not in self._own_changes.list_handed_over()
@@ -209,7 +209,7 @@ class Offers(AgentPart):
             return False
         self._state.peer_digests = reply.trees
         for name in waiting:
-            if _has_peer_changes(name, request, reply):
+            if _is_delivered(name, request, reply):
                 changes.release(name)
         return reply.role != "active" or reply.fetched is None
 
@@ -243,7 +243,7 @@ class Offers(AgentPart):
                 self.pull({name: None}, state.report.trees[name].size <= MAX_CHECKSUM_SIZE)
 
 
-def _has_peer_changes(name: str, request: ExchangeDigests, reply: DigestsReply) -> bool:
+def _is_delivered(name: str, request: ExchangeDigests, reply: DigestsReply) -> bool:
     """Return whether the peer has fetched a directory, or has the same files anyway."""
     is_equal = bool(request.trees.get(name)) and request.trees[name] == reply.trees.get(name)
     return is_equal or (name in (request.offers or ()) and name in (reply.fetched or ()))

@@ -60,7 +60,7 @@ class OwnChanges:
         self._trees: dict[str, _Digests] = {}
         self._lagging: dict[str, str | None] = {}  # the peer's digests that differed at the last record
         self._lock = threading.Lock()
-        self._trouble = FailureLog(log, "The digests of the shared directories are stored again")
+        self._failure_log = FailureLog(log, "The digests of the shared directories are stored again")
         with suppress(OSError, ValueError, RecursionError):
             self._trees = values.read(dict[str, _Digests], json.loads(path.read_bytes()))
 
@@ -170,9 +170,9 @@ class OwnChanges:
                 file_io.make_directory(self._path.parent, 0o700)
                 file_io.write(self._path, json.dumps({name: values.write(each) for name, each in trees.items()}))
             except OSError as error:
-                self._trouble.failed(f"The digests of the shared directories cannot be stored: {cause_of(error)}")
+                self._failure_log.failed(f"The digests of the shared directories cannot be stored: {cause_of(error)}")
             else:
-                self._trouble.over()
+                self._failure_log.over()
 
     def list_common_times(self) -> dict[str, int]:
         """Return for each directory the ``ctime`` after which a file may never have reached the peer."""

@@ -62,7 +62,7 @@ class PullPass(SyncPass):
         require_free_disk_space(self._tree, plan.size)
         self._progress.of_files = plan.files
         self._progress.of_size = plan.size
-        if not self._state.is_fresh:
+        if not self._state.needs_first_pass:
             self._state.record_new_files(self._tree, plan.coming)
         elif self._state.approved is not None:
             self._state.archive.start_new_archive()
@@ -92,7 +92,7 @@ class PullPass(SyncPass):
         )
         self._result.partly = self._result.partly or mode_problem
         remove_staging_directories(self._tree)
-        if self._state.is_fresh:
+        if self._state.needs_first_pass:
             is_excluded = compile_exclusions(self._tree.exclude).fullmatch
             self._state.archive.record_listing(moves.list_files_changed_since(self._tree.path, 0, is_excluded))
         with self._state.lock:
@@ -155,7 +155,7 @@ class PullPass(SyncPass):
         delivered. The peer lacks them although nobody has deleted them, and they are archived. In later passes, they
         are the few files that have only just arrived, as in a log rotation.
         """
-        if self._state.is_fresh and common_ns:
+        if self._state.needs_first_pass and common_ns:
             return {
                 item.path
                 for item in changes

@@ -83,7 +83,7 @@ class Puller:
                 self._states.setdefault(name, TreeState(name, self._files, self._lock, partial(self._is_in_use, name)))
             if may_run and not self._rsync.may_run:
                 for name, state in self._states.items():
-                    state.reset(is_fresh=name in self._trees)
+                    state.reset(needs_first_pass=name in self._trees)
                 for result in self.results.values():
                     # After a role change, the deletions that awaited approval no longer apply.
                     result.asks = 0
@@ -204,7 +204,7 @@ class Puller:
             name = due[0][0]
             paths = self._queued.pop(due[0])
             state = self._states[name]
-            if state.is_fresh and self.RUNS_WHILE_PASSIVE:
+            if state.needs_first_pass and self.RUNS_WHILE_PASSIVE:
                 paths = None
             if repair := paths is None and state.needs_repair:
                 state.needs_repair = False
@@ -266,7 +266,7 @@ class Puller:
 
         Files that the peer reports as changed are still copied while the dry run is in progress.
         """
-        if self._states[tree.name].is_fresh:
+        if self._states[tree.name].needs_first_pass:
             return list(dry_run.items(self._rsync.run(dry, b"", result)))
         key = (tree.name, False)
         named = set[bytes]()
@@ -276,7 +276,9 @@ class Puller:
             while not lines.done():
                 with self._lock:
                     self._lock.wait_for(lambda: lines.done() or key in self._queued)
-                    if self._states[tree.name].is_fresh:  # This gateway has been active since the dry run began.
+                    if self._states[
+                        tree.name
+                    ].needs_first_pass:  # This gateway has been active since the dry run began.
                         raise SyncPassAborted("ended")
                     paths = self._queued.pop(key, None)
                 if paths:

@@ -66,7 +66,7 @@ class Source:
         return [f"--port={self.port}", f"--password-file={self.password_file}", *own, f"{USER}@{host}::{tree}/"]
 
 
-def serve_text(
+def render_rsyncd_config(
     trees: Sequence[Tree], served: dict[str, str], hosts: Sequence[str], lock_file: str, secrets_file: str = ""
 ) -> str:
     """Return an ``rsyncd.conf`` that lets only the peer read the trees.

@@ -27,7 +27,7 @@ from .config import (
     render_exclude_rules,
     render_path_filter_rules,
 )
-from .rsync import USER, serve_text
+from .rsync import USER, render_rsyncd_config
 from .ssh import (
     build_ssh_forced_command,
     find_ssh_program,
@@ -41,7 +41,7 @@ log = logging.getLogger(__name__)
 #: The maximum number of archives per tree.
 MAX_ARCHIVES = 10
 #: Matches the names of archives. Other entries belong to an administrator and are kept.
-_BACKUP = re.compile(r"\d{6,18}-")
+_ARCHIVE_NAME = re.compile(r"\d{6,18}-")
 
 
 class StateFiles:
@@ -115,7 +115,7 @@ class StateFiles:
         the tree is sent.
         """
         paths = sorted(paths)
-        trouble = self._unwritten.setdefault(
+        failure_log = self._unwritten.setdefault(
             tree.name, FailureLog(log, f"The filter rules of {tree.name} can be written again", logging.WARNING)
         )
         try:
@@ -125,11 +125,11 @@ class StateFiles:
                 render_exclude_rules(tree.exclude).encode() + render_path_filter_rules(paths),
             )
         except OSError as error:
-            trouble.failed(f"The filter rules of {tree.name} cannot be written, so nothing is copied: {error}")
+            failure_log.failed(f"The filter rules of {tree.name} cannot be written, so nothing is copied: {error}")
             for file in (self.get_deletion_protection_file_path(tree), self.get_sender_exclude_file_path(tree)):
                 file.unlink(missing_ok=True)
         else:
-            trouble.over()
+            failure_log.over()
 
     def get_rsyncd_config_path(self, listening: bool) -> Path:
         return self.directory / ("daemon.conf" if listening else "ssh.conf")
@@ -202,7 +202,10 @@ class StateFiles:
             for listening in (False, True):
                 lock = str(self.directory / f"{'daemon' if listening else 'ssh'}.lock")
                 secret = str(self.directory / "secrets") if listening else ""
-                _write(self.get_rsyncd_config_path(listening), serve_text(trees, served, self._hosts, lock, secret))
+                _write(
+                    self.get_rsyncd_config_path(listening),
+                    render_rsyncd_config(trees, served, self._hosts, lock, secret),
+                )
 
     def revoke_access(self) -> None:
         """Revoke access and delete the keys after leaving the cluster. Archives are kept."""
@@ -212,24 +215,24 @@ class StateFiles:
             if path.is_file() and path.name != DIGESTS_FILE:  # the agent keeps that one
                 path.unlink()
 
-    def choose_backup_path(self, tree: str) -> Path:
+    def choose_archive_path(self, tree: str) -> Path:
         """Return the path for a new archive directory. Archives are numbered, since the wall clock may go back."""
         file_io.make_directory(self.directory / "aside" / tree, 0o700)
-        number = max((_parse_backup_number(former) for former in self._list_backups(tree)), default=0) + 1
+        number = max((_parse_archive_number(former) for former in self._list_archives(tree)), default=0) + 1
         time_of_day = time.strftime("%Y-%m-%dT%H.%M.%SZ", time.gmtime())
         return self.directory / "aside" / tree / f"{number:06}-{time_of_day}"
 
-    def prune_backups(self, tree: str) -> None:
+    def prune_archives(self, tree: str) -> None:
         """Delete a tree's oldest archives beyond the limit."""
-        for former in sorted(self._list_backups(tree), key=_parse_backup_number)[:-MAX_ARCHIVES]:
+        for former in sorted(self._list_archives(tree), key=_parse_archive_number)[:-MAX_ARCHIVES]:
             shutil.rmtree(former, ignore_errors=True)
 
-    def _list_backups(self, tree: str) -> list[Path]:
-        return [path for path in (self.directory / "aside" / tree).iterdir() if _BACKUP.match(path.name)]
+    def _list_archives(self, tree: str) -> list[Path]:
+        return [path for path in (self.directory / "aside" / tree).iterdir() if _ARCHIVE_NAME.match(path.name)]
 
 
-def _parse_backup_number(backup: Path) -> int:
-    return int(backup.name.partition("-")[0])
+def _parse_archive_number(archive: Path) -> int:
+    return int(archive.name.partition("-")[0])
 
 
 def _run_ssh_keygen(*arguments: str | Path) -> str:

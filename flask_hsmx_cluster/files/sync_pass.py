@@ -121,7 +121,7 @@ class SyncPass:
         archive = self._state.archive
         received: list[bytes] = []
         with _report_write_errors(self._tree):
-            holding = archive.create_rsync_backup_directory(self._tree.path)
+            holding = archive.create_holding_directory(self._tree.path)
             since_ns = os.stat(holding).st_ctime_ns
         try:
             yield holding, received

@@ -70,7 +70,7 @@ class OpenFiles:
         self._created_at: dict[bytes, float] = {}  # the creation times of files that are still open and unwritten
         self._closed: deque[tuple[bytes, float]] = deque(maxlen=MAX_CLOSED_FILES)
         self._opened: list[bytes] = []
-        self._turn: list[bytes] = []
+        self._poll_queue: list[bytes] = []
         self._reread_at = float("-inf")
 
     @property
@@ -107,9 +107,9 @@ class OpenFiles:
         # Ignore the open events that this poll has caused itself.
         others = [path for path in opened if path not in self._changed_at]
         self._opened = list(dict.fromkeys([*reversed(others), *self._opened]))[:POLL_BATCH_SIZE]
-        self._turn = self._turn or self._manifest.paths()
-        polled = {*self._opened, *self._turn[-POLL_BATCH_SIZE:]}
-        del self._turn[-POLL_BATCH_SIZE:]
+        self._poll_queue = self._poll_queue or self._manifest.paths()
+        polled = {*self._opened, *self._poll_queue[-POLL_BATCH_SIZE:]}
+        del self._poll_queue[-POLL_BATCH_SIZE:]
         suspects = set(filter(self._manifest.is_stale, polled - self._changed_at.keys() - self._written))
         self.record_changed_open_files(suspects, now)
         closed = {

@@ -35,11 +35,11 @@ class TreeState:
         self.is_in_use = is_in_use
         self.needs_repair = False  #: the next full pass compares contents
         self.approved: int | None = None  #: the number of deletions that the operator has approved
-        self.reset(is_fresh=False)
+        self.reset(needs_first_pass=False)
 
-    def reset(self, is_fresh: bool) -> None:
+    def reset(self, needs_first_pass: bool) -> None:
         """Forget the passes of an earlier role."""
-        self.is_fresh = is_fresh  #: no full pass has finished in this role
+        self.needs_first_pass = needs_first_pass  #: no full pass has finished in this role
         self.is_complete = False  #: the last full pass copied everything, and none has failed since
         self.pulled_at: float | None = None  #: when the last successful pass began
         self.archive = Archive(self._name, self._files)
@@ -67,7 +67,7 @@ class TreeState:
 
         Its deletions count towards the limit for mass deletions, unless the operator has approved them.
         """
-        self.is_fresh = False
+        self.needs_first_pass = False
         self.deleted = [*self.deleted, (boot_time_s(), deletions)] if self.approved is None else []
         self.approved = None
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from flask_hsmx_cluster.core.values import read, write
 from flask_hsmx_cluster.files.config import Tree, render_exclude_rules
 from flask_hsmx_cluster.files.puller import Puller
-from flask_hsmx_cluster.files.rsync import Source, serve_text
+from flask_hsmx_cluster.files.rsync import Source, render_rsyncd_config
 from flask_hsmx_cluster.files.ssh import build_ssh_forced_command
 from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.worker_api import PullResult, WorkerReport
@@ -49,7 +49,7 @@ class Gateway:
         shell = directory / "shell"
         rules = {NAME: str(self.state_files.get_sender_exclude_file_path(self.tree))}
         configuration.write_text(
-            serve_text([Tree(NAME, str(self.active_root))], rules, ["192.0.2.1"], str(directory / "lock"))
+            render_rsyncd_config([Tree(NAME, str(self.active_root))], rules, ["192.0.2.1"], str(directory / "lock"))
         )
         shell.write_text(
             "#!/bin/sh\nSSH_CONNECTION='192.0.2.1 1 192.0.2.2 22' exec "

@@ -183,7 +183,9 @@ def test_ssh_login_is_restricted_to_the_peer_and_the_forced_command() -> None:
 
 
 def test_rsync_daemon_is_read_only_and_admits_only_the_peer() -> None:
-    text = rsync.serve_text([Tree("a", "/srv/a")], {"a": "/x/a.rules"}, ["192.0.2.2"], "/x/lock", "/x/secrets")
+    text = rsync.render_rsyncd_config(
+        [Tree("a", "/srv/a")], {"a": "/x/a.rules"}, ["192.0.2.2"], "/x/lock", "/x/secrets"
+    )
     for line in (
         "read only = yes",
         "hosts allow = 192.0.2.2",
@@ -196,7 +198,7 @@ def test_rsync_daemon_is_read_only_and_admits_only_the_peer() -> None:
         assert line in text.splitlines()
     refused = next(line for line in text.splitlines() if line.startswith("refuse options"))
     assert {"copy-links", "copy-unsafe-links", "copy-dirlinks"} <= set(refused.split())
-    closed = rsync.serve_text([Tree("a", "/srv/a")], {"a": "/x"}, [], "/x/lock")
+    closed = rsync.render_rsyncd_config([Tree("a", "/srv/a")], {"a": "/x"}, [], "/x/lock")
     assert "hosts allow = none.invalid" in closed
     assert "secrets" not in closed
 
@@ -359,7 +361,7 @@ def test_state_files_are_private_and_deleted_on_leaving_the_cluster(tmp_path: Pa
         assert path.stat().st_mode & 0o077 == 0, path
     state_files.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, False, "/usr/bin/rsync")
     assert login.read_text() == "", "over the daemon nobody logs in"
-    state_files.choose_backup_path("portal").mkdir()
+    state_files.choose_archive_path("portal").mkdir()
     state_files.revoke_access()
     assert not login.exists()
     assert not state_files.key.exists()
@@ -415,9 +417,9 @@ def test_oldest_archive_is_pruned_first_even_if_the_clock_goes_back(
     for number in range(MAX_ARCHIVES + 3):
         seconds = 1_000_000.0 - 1000 * (number // 11)  # eleven archives in one second, then the clock is set back
         monkeypatch.setattr(time, "gmtime", lambda at=seconds: real(at))
-        backups.append(state_files.choose_backup_path("portal"))
+        backups.append(state_files.choose_archive_path("portal"))
         backups[-1].mkdir()
-        state_files.prune_backups("portal")
+        state_files.prune_archives("portal")
     assert [path for path in backups if path.exists()] == backups[3:]
     assert foreign.exists()
 

@@ -211,7 +211,7 @@ def test_full_sync_of_one_directory_neither_drops_queued_files_nor_delays_other_
     puller = Puller(RSYNC, StateFiles(str(tmp_path)), lambda _name: 0)
     puller.configure([entry, other], passive=True)
     for state in puller._states.values():
-        state.is_fresh = False
+        state.needs_first_pass = False
     puller.queue_sync_passes([], {"one": None})
     puller.queue_sync_passes([], {"one": ["a"]})
     puller.queue_sync_passes([], {"other": ["b"]})
