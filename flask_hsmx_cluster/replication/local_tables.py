@@ -42,7 +42,7 @@ class LocalTables(AgentPart):
         return {"tables": sorted(_list_local(self._scope.current)), "is_delivered": is_delivered}
 
     def assume_those_of_peer(self) -> None:
-        """Lift the write fence of the tables that the active gateway has made local."""
+        """Lift the write fence of the tables that the active gateway has made local, and restore the others."""
         try:
             reply = self._rpc.send(peer_api.GetLocalTables())
         except ClusterError as error:
@@ -54,10 +54,9 @@ class LocalTables(AgentPart):
         # Lift no further fence while replicated rows are still in transit. They could collide with the app's rows.
         self._assume(tables if reply["is_delivered"] else tables & assumed)
 
-    def recheck(self) -> None:
-        """Ask again while a fence is lifted, because the active gateway may share that table again."""
-        if self._scope.assumed_local:
-            self.assume_those_of_peer()
+    @property
+    def is_fence_lifted(self) -> bool:
+        return bool(self._scope.assumed_local)
 
     def confirm(self, scope_json: str) -> bool:
         """Return whether the loaded app declares all that was assumed. The other tables get their fence back."""

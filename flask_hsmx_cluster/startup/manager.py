@@ -62,6 +62,7 @@ class StartupManager(Manager):
         self._restarting = False
         self._load_timeout_s = MIN_LOAD_TIMEOUT_S
         self._retry_interval_s = MIN_RETRY_INTERVAL_S
+        self._retry_at = clock()
         self._kill_at = clock() + MIN_LOAD_TIMEOUT_S
         self._killed = False
 
@@ -74,10 +75,11 @@ class StartupManager(Manager):
 
     def advance(self) -> str:
         """Take the next step: start a loader, collect its report, or restart with the new configuration."""
+        if is_watching := self._is_watching_fence():
+            self._local_tables.assume_those_of_peer()
         if self._loader is not None:
-            self._local_tables.recheck()
             self._collect_loader_report(self._loader)
-        elif self._loaded is None:
+        elif self._loaded is None and (not is_watching or self._clock() >= self._retry_at):
             self._start_loader()
         if self._loaded is None:
             return LOADING if self._loader else "the app cannot be loaded"
@@ -128,8 +130,12 @@ class StartupManager(Manager):
         self._restart()
         self._restarting = True
 
+    def _is_watching_fence(self) -> bool:
+        """Return whether a fence is lifted only on the word of the active gateway, which may share the table again."""
+        return self._loaded is None and self._local_tables.is_fence_lifted
+
     def _interval_s(self) -> float:
-        if self._loader is not None:
+        if self._loader is not None or self._is_watching_fence():
             return POLL_INTERVAL_S
         return DONE_INTERVAL_S if self._loaded == self._running else self._retry_interval_s
 
@@ -150,6 +156,7 @@ class StartupManager(Manager):
     def _collect_loader_report(self, loader: Loader) -> None:
         if (report := loader.poll()) is not None:
             self._loader = None
+            self._retry_at = self._clock() + self._retry_interval_s
             self._store_loader_result(report)
         elif not self._killed and self._clock() >= self._kill_at:
             loader.kill()

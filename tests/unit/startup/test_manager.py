@@ -37,7 +37,7 @@ class Startup:
     refusal: RequestRefused | None = None
     restarts: int = 0
     seats: list[str] = field(default_factory=list)
-    local_tables: Mock = field(default_factory=Mock)
+    local_tables: Mock = field(default_factory=lambda: Mock(is_fence_lifted=False))
     manager: StartupManager = field(init=False)
 
     def __post_init__(self) -> None:
@@ -95,6 +95,18 @@ def test_load_does_not_count_if_the_app_shares_a_table_that_was_assumed_local(ag
     agent.attempt(Report(agent.changed))
     assert agent.alarms()
     assert agent.restarts == 0
+
+
+def test_lifted_fence_is_rechecked_each_second_between_failed_loads(agent: Startup) -> None:
+    agent.local_tables.is_fence_lifted = True
+    agent.attempt(Report(failure=Failure("broken")))
+    agent.local_tables.reset_mock()
+    for _ in range(4):
+        assert agent.manager.advance() == "the app cannot be loaded"
+        agent.now += agent.interval_s()
+    assert agent.local_tables.assume_those_of_peer.call_count == agent.now == 4
+    agent.attempt(Report(agent.running))
+    assert not agent.alarms()
 
 
 def test_retry_interval_grows_up_to_a_limit(agent: Startup) -> None:
