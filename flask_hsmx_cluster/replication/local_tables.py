@@ -15,6 +15,7 @@ from ..core.rpc.dispatch import handles
 from ..errors import ClusterError
 from . import peer_api
 from .manager import ReplicationManager
+from .scope.patterns import is_local
 from .scope.scope import Scope
 
 log = logging.getLogger(__name__)
@@ -39,7 +40,11 @@ class LocalTables(AgentPart):
             return {"tables": [], "is_delivered": False}
         follower = data["follower"]
         is_delivered = self._cluster.role() == "active" and follower is not None and follower["caught_up"]
-        return {"tables": sorted(_list_local(self._scope.current)), "is_delivered": is_delivered}
+        scope = self._scope.current
+        if any(pattern.kind == "local" for pattern in scope.patterns):
+            scope = Scope.from_json(self._replication.surveyor.get_scope()["scope"])
+        tables = sorted((table.schema, table.table) for table in scope.tables if table.kind == "local")
+        return {"tables": tables, "is_delivered": is_delivered}
 
     def assume_those_of_peer(self) -> None:
         """Lift the write fence of the tables that the active gateway has made local, and restore the others."""
@@ -50,7 +55,8 @@ class LocalTables(AgentPart):
             self._assume(frozenset())
             return
         assumed = self._scope.assumed_local
-        tables = frozenset(reply["tables"]) - (_list_local(self._scope.current) - assumed) - self._contradicted
+        tables = frozenset(reply["tables"]) - self._contradicted
+        tables -= _select_local(tables - assumed, self._scope.current)
         # Lift no further fence while replicated rows are still in transit. They could collide with the app's rows.
         self._assume(tables if reply["is_delivered"] else tables & assumed)
 
@@ -61,7 +67,7 @@ class LocalTables(AgentPart):
     def confirm(self, scope_json: str) -> bool:
         """Return whether the loaded app declares all that was assumed. The other tables get their fence back."""
         assumed, self._unfenced = self._unfenced, frozenset()
-        confirmed = assumed & _list_local(Scope.from_json(scope_json) if scope_json else Scope())
+        confirmed = _select_local(assumed, Scope.from_json(scope_json) if scope_json else Scope())
         self._contradicted |= assumed - confirmed
         self._assume(confirmed & self._scope.assumed_local)
         return confirmed == assumed
@@ -76,5 +82,5 @@ class LocalTables(AgentPart):
                 self._replication.set_up()
 
 
-def _list_local(scope: Scope) -> Names:
-    return frozenset((table.schema, table.table) for table in scope.tables if table.kind == "local")
+def _select_local(names: Names, scope: Scope) -> Names:
+    return frozenset(name for name in names if is_local(scope, *name))

@@ -7,7 +7,7 @@ from dataclasses import replace
 from fnmatch import fnmatchcase
 
 from ..rules import Local, rules_where
-from .scope import TableScope
+from .scope import Scope, TableScope
 
 _WILDCARDS = "*?["
 #: The default rules that keep rows on one gateway, for either value of ``HSMX_CLUSTER_LOCAL_INTERFACES``.
@@ -38,6 +38,12 @@ def find_longest_matching_pattern(patterns: Iterable[TableScope], schema: str, t
     """Return the longest pattern that covers a table, or the first of several equally long ones."""
     covering = (pattern for pattern in patterns if matches(pattern, schema, table))
     return max(covering, key=lambda pattern: len(pattern.name.replace("*", "")), default=None)
+
+
+def is_local(scope: Scope, schema: str, table: str) -> bool:
+    """Return whether a table is declared local, by its name or else by a pattern."""
+    declared = scope.find(schema, table) or find_longest_matching_pattern(scope.patterns, schema, table)
+    return declared is not None and declared.kind == "local"
 
 
 def expand(patterns: tuple[TableScope, ...], tables: Iterable[tuple[str, str]]) -> list[TableScope]:

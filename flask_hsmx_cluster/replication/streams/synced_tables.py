@@ -13,6 +13,7 @@ from psycopg import sql
 from ..postgres.catalog import Name, SharedTable, read_shared_tables
 from ..postgres.connections import Connection
 from ..postgres.names import APPLY_ROLE, PUBLICATIONS, SCHEMA
+from ..scope.patterns import is_local
 from ..scope.scope import Scope
 
 _CURRENT_OIDS = """
@@ -80,8 +81,7 @@ def forget_unsynced_tables(own: Connection) -> None:
 def forget_local_tables(own: Connection, peer: Connection, scope: Scope) -> None:
     """Drop the records of tables that have become local, so that they are copied anew if they are shared again."""
     for name in own.execute("SELECT schema_name, table_name FROM hsmx_cluster.followed").fetchall():
-        declared = scope.find(*name)
-        if declared is not None and declared.kind == "local" and name not in read_shared_tables(peer, PUBLICATIONS):
+        if is_local(scope, *name) and name not in read_shared_tables(peer, PUBLICATIONS):
             own.execute("DELETE FROM hsmx_cluster.followed WHERE (schema_name, table_name) = (%s, %s)", name)
 
 

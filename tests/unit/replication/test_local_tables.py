@@ -12,12 +12,13 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 VOUCHER = TableScope("public", "voucher", "shared")
 BEFORE = Scope((TableScope("public", "started", "shared"), VOUCHER))
 AFTER = Scope((TableScope("public", "started", "local"), VOUCHER))
+BY_PATTERN = Scope((VOUCHER,), patterns=(TableScope("public", "*", "local"),))
 
 
 class Passive:
-    def __init__(self) -> None:
+    def __init__(self, declared: Scope = BEFORE) -> None:
         self.core = Mock()
-        self.scope = PairScope(BEFORE, Mock())
+        self.scope = PairScope(declared, Mock())
         self.tables = LocalTables(self.core, Mock(pair_scope=self.scope))
 
     def hear(self, *local: str, is_delivered: bool = True) -> list[str]:
@@ -58,3 +59,23 @@ def test_load_does_not_count_if_a_fence_was_lifted_for_a_part_of_it() -> None:
     passive.hear()
     assert not passive.tables.confirm(BEFORE.to_json())
     assert passive.tables.confirm(BEFORE.to_json())
+
+
+def test_pattern_confirms_only_the_tables_that_are_not_shared_by_name() -> None:
+    passive = Passive()
+    passive.hear("started", "voucher")
+    assert not passive.tables.confirm(BY_PATTERN.to_json())
+    assert passive.scope.current.shared() == (VOUCHER,)
+
+
+def test_nothing_is_assumed_of_a_table_that_a_pattern_makes_local_already() -> None:
+    passive = Passive(BY_PATTERN)
+    passive.hear("started")
+    assert not passive.tables.is_fence_lifted
+
+
+def test_active_gateway_names_the_tables_of_its_local_patterns() -> None:
+    replication = Mock(pair_scope=PairScope(BY_PATTERN, Mock()))
+    replication.section.return_value = {"set_up": True, "follower": None}
+    replication.surveyor.get_scope.return_value = {"scope": AFTER.to_json()}
+    assert LocalTables(Mock(), replication).get_local_tables()["tables"] == [("public", "started")]
