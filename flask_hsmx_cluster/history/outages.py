@@ -107,7 +107,9 @@ class OutageRecorder(Manager):
         status = self._get_status(not is_active)
         verdict = judge(status)
         if verdict["state"] in OUTAGES:
-            text = join_sentences([verdict["text"], verdict["cause"]], ": ")
+            # In a partial outage, such as a wait, guests may go on browsing.
+            headline = verdict["text"] if verdict["state"] == "offline" else ""
+            text = join_sentences([headline, verdict["cause"]], ": ")
             (self._outage or self._begin(text, verdict["since_s"] or 0.0)).seen_at = boot_time_s()
         elif self._outage and not (verdict["state"] == "unknown" and is_cause_upstream(verdict)):
             # While the test of the uplink fails, the guests may only have given up.

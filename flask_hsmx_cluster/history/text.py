@@ -212,7 +212,7 @@ def describe_event(event: EventJson | IncidentSummary) -> str:
     """Return the title of an event, distinguishing a raised alarm from a cleared alarm."""
     if event["kind"].startswith("alarm_") and event["severity"] == "info":
         return _("Alarm cleared: %(what)s", what=_describe_alarm(event["kind"].removeprefix("alarm_")))
-    # The text begins with the verdict. In a partial outage, such as a wait, guests may go on browsing.
+    # Only a total outage's text begins with this verdict.
     if event["kind"] == "guests_offline" and event["text"].startswith(HEADLINES["offline"]):
         return _("Guests were offline")
     return describe_event_kind(event["kind"])

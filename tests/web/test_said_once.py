@@ -75,7 +75,8 @@ def test_a_loose_sync_cable_and_a_wait_are_each_told_once(shop: Flask) -> None:
     assert "unreachable on every link" not in read_at_first_sight(page)
     assert "has not stored" not in page
     assert "Guests were affected" in history
-    assert "were offline" not in history
+    assert "Nobody can log in or buy yet" in history
+    assert not re.findall("(?:are|were) offline", history)
 
 
 def test_the_history_says_that_guests_were_offline_if_all_were() -> None:
