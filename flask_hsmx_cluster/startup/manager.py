@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from ..core.health.alarms import Alarm
 from ..core.health.snapshot import Summary
+from ..core.health.verdict import APP_IS_LOADING
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.node.manager import Manager
@@ -177,7 +178,7 @@ def build_not_loaded_alarm(failure: Failure | None) -> Alarm:
         return Alarm(
             "app_not_loaded",
             "warning",
-            Sentence("The app has not finished loading. The agent runs with its last good configuration."),
+            APP_IS_LOADING,
             Sentence("If this lasts, find out what the app waits for as it starts. The agent retries automatically."),
         )
     if failure.refused_write:

@@ -18,7 +18,15 @@ from ..core.health.text import (
     list_virtual_ips,
 )
 from ..core.health.topics import TOPICS
-from ..core.health.verdict import OUTAGES, get_guest_path, get_verdict, is_split_brain, list_alarms_of, list_unplugged
+from ..core.health.verdict import (
+    OUTAGES,
+    find_failed_start_of_spare,
+    get_guest_path,
+    get_verdict,
+    is_split_brain,
+    list_alarms_of,
+    list_unplugged,
+)
 from ..core.i18n.formats import (
     escape_controls,
     format_duration,
@@ -178,6 +186,8 @@ def list_faults(status: Status) -> list[str]:
 def describe_readiness(status: Status) -> tuple[Kind, str]:
     """Return the answer to "Would a failover work now?", and its colour."""
     if status["readiness"]["ready"]:
+        if find_failed_start_of_spare(status):
+            return "warn", _("The addresses would move, but the app might not run.")
         return "ok", _("Yes.")
     states = {proof["state"] for proof in status["readiness"].get("proofs", ())}
     return ("warn", _("Unknown.")) if "unknown" in states and "failed" not in states else ("bad", _("No."))

@@ -128,6 +128,14 @@ def test_the_headlines_remedy_is_given_once(client: Any, paired: RealAgent, key:
     assert read_at_first_sight(client.get(PREFIX + "/").text).count("Mend it.") == 1
 
 
+def test_no_card_promises_a_failover_to_a_spare_whose_app_cannot_start(client: Any, paired: RealAgent) -> None:
+    paired.amend("status", alarms=[alarm("peer_app_writes_at_start", "warning", "It cannot start.", "")])
+    page = client.get(PREFIX + "/").text
+    assert "without a spare gateway" in page
+    assert "the app might not run" in page
+    assert "These proofs do not cover" in page
+
+
 def test_the_services_are_not_green_while_one_fails_on_the_other_gateway(client: Any, paired: RealAgent) -> None:
     services = {"problem": "", "checks": [{"name": "PMS", "state": "good", "checked_s": 1.0}]}
     paired.amend("status", services=services, alarms=[alarm("peer_check_PMS", "warning", "It fails.", "")])

@@ -12,12 +12,14 @@ from flask import Flask
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.core.health.alarms import add_peer_alarms
 from flask_hsmx_cluster.core.health.verdict import HEADLINES, judge
+from flask_hsmx_cluster.startup.loader import Failure
+from flask_hsmx_cluster.startup.manager import build_not_loaded_alarm
 from flask_hsmx_cluster.status.diagram import draw_diagram
 from flask_hsmx_cluster.status.metrics import render_metrics
 from flask_hsmx_cluster.status.nagios import Level, evaluate_status
 from flask_hsmx_cluster.status.next_step import next_step
 from flask_hsmx_cluster.status.terminal import print_status
-from flask_hsmx_cluster.status.text import choose_status_indicator_colour, describe_next_step
+from flask_hsmx_cluster.status.text import choose_status_indicator_colour, describe_next_step, describe_readiness
 from flask_hsmx_cluster.testing import Gateway, SimulatedPair
 
 from .conftest import PREFIX
@@ -255,12 +257,26 @@ def build_status(formed_pair: SimulatedPair, *alarms: tuple[str, str], served_s:
         ("quarantine_a", "critical", {}, "protected"),
         ("data_unshared", "warning", {"lan0": 1}, "unprotected"),
         ("peer_data_unshared", "warning", {}, "unprotected"),
+        ("app_not_loaded", "warning", {}, "protected"),
     ],
 )
 def test_real_traffic_decides_how_many_guests_an_alarm_costs(
     formed_pair: SimulatedPair, key: str, severity: str, served_s: dict[str, float], state: str
 ) -> None:
     assert judge(build_status(formed_pair, (key, severity), served_s=served_s))["state"] == state
+
+
+@pytest.mark.parametrize("failure", [Failure("refused", refused_write=True), Failure("broken"), None])
+def test_a_spare_whose_app_fails_to_start_is_no_protection_but_a_slow_one_is(
+    formed_pair: SimulatedPair, failure: Failure | None
+) -> None:
+    raised = build_not_loaded_alarm(failure)
+    own = [alarm(raised.key, raised.severity, raised.text, raised.remedy)]
+    for gateway, alarms in ((formed_pair.passive, own), (formed_pair.active, add_peer_alarms([], own, "spare"))):
+        status = gateway.status() | {"verdict": None, "alarms": alarms}
+        assert judge(status)["state"] == ("unprotected" if failure else "protected")
+        assert describe_readiness(status)[0] == ("warn" if failure else "ok")
+        assert evaluate_status(status)[0] == Level.WARNING
 
 
 def test_the_status_names_unreplicated_tables_right_below_its_headline(

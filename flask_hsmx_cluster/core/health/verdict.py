@@ -23,6 +23,8 @@ HEADLINES: Mapping[VerdictState, Sentence] = {
 OUTAGES = ("offline", "partly_offline")
 #: With one of these alarms a failover would work, but guests would lose the portal or their data.
 _NO_SPARE = (WEB_APP, "data_unshared")
+#: With this text, the alarm ``app_not_loaded`` reports no failure: the app may only be slow.
+APP_IS_LOADING = Sentence("The app has not finished loading. The agent runs with its last good configuration.")
 #: An answer is noticed this many seconds late at most.
 OBSERVATION_LAG_S = 2.0
 #: An answer outranks an alarm for this many seconds.
@@ -157,7 +159,8 @@ def _judge_spare_gateway(status: Status) -> VerdictStatus:
     node = status["node"]
     peer = status["peer"]
     worst = _find_worst_alarm(status)
-    flaw = next((alarm for alarm in status["alarms"] if identify(alarm["key"]).kind.name in _NO_SPARE), None)
+    flaws = (alarm for alarm in status["alarms"] if identify(alarm["key"]).kind.name in _NO_SPARE)
+    flaw = find_failed_start_of_spare(status) or next(flaws, None)
     if peer is None:
         return _build("unprotected", Sentence("The other gateway has not joined yet."))
     if status["readiness"]["ready"] and not flaw:
@@ -171,6 +174,13 @@ def _judge_spare_gateway(status: Status) -> VerdictStatus:
     if alarm := flaw or _find_alarm_of_failing_proof(status):
         return _explain("unprotected", status, alarm)
     return _build("unprotected", next(iter(status["readiness"]["reasons"]), ""))
+
+
+def find_failed_start_of_spare(status: Status) -> AlarmStatus | None:
+    """Return the alarm that the app cannot start on the spare gateway. Its web app may run until the next boot."""
+    alarms = list_alarms_of(status, own=status["node"]["role"] != "active")
+    alarm = alarms.get("app_writes_at_start") or alarms.get("app_not_loaded")
+    return alarm if alarm and APP_IS_LOADING not in alarm["text"] else None
 
 
 def _find_alarm_of_failing_proof(status: Status) -> AlarmStatus | None:
