@@ -408,6 +408,8 @@ class Setup:
             while not wait_until(self._is_ready, READY_TIMEOUT_S, checks.POLL_INTERVAL_S) and self._is_copying():
                 yield "The data is still being copied. That goes on if you end this command."
             yield from self._await_start_test()
+            if self._is_ready():  # the join may have ended before the copy began
+                self.warnings = [finding for finding in self.warnings if finding.key != "not_following"]
         self.report = checks.check_machine(self._options.web)
         if self.invitation is not None:
             self.report = list(map(_excuse_missing_peer, self.report))

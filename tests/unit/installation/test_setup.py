@@ -19,6 +19,7 @@ from tests.web.examples import set_join_preview
 from tests.web.real_agent import create_cluster, form_pair
 from tests.web.replies import CODE, make_unready_status, proof
 
+from . import fake_machine
 from .fake_machine import FakeMachine, make_machine
 
 SYNC = "--sync 192.168.254.1/30@sync0"
@@ -280,6 +281,13 @@ def test_a_gateway_with_more_rows_asks_again_before_it_joins(gateway: FakeMachin
     set_join_preview(gateway.agent, warned=True)
     assert "It has more rows." in gateway.setup(JOIN, f"y\n{CODE}\n{answer}\n").output
     assert ("join" in gateway.changes) == joins
+
+
+def test_a_late_copy_is_no_warning_once_it_is_complete(gateway: FakeMachine, monkeypatch: pytest.MonkeyPatch) -> None:
+    late = Finding("not_following", "Nothing is replicated yet.", "", blocking=False)
+    joined = fake_machine.make_joined() | {"findings": [late.as_dict()]}
+    monkeypatch.setattr(fake_machine, "make_joined", lambda: joined)
+    assert "replicated yet" not in require_success(gateway.setup(f"{JOIN} --yes", CODE)).output
 
 
 def test_an_unattended_gateway_with_more_rows_joins_only_on_request_and_reports_it(gateway: FakeMachine) -> None:
