@@ -1,6 +1,6 @@
 """Parses rsync's output for the files worker, and decides which deletions need an operator's approval.
 
-A dry run precedes each copy of a whole directory. It reveals a mass deletion before the second copy is lost too.
+A dry run precedes each copy of a whole directory. It reveals a mass deletion before this gateway repeats it.
 """
 
 from __future__ import annotations
@@ -18,12 +18,16 @@ MAX_DELETIONS = 1000
 MAX_DELETED_FRACTION = 0.2
 #: Deletions within this many seconds count together towards the limits, unless they are very few.
 DELETION_WINDOW_S = 60.0
+#: Up to this many deletions are "very few". As many new files may also be deleted again without approval.
 ROUTINE_DELETIONS = 10
 #: Disk space to keep free, in bytes.
 RESERVED_BYTES = 64 * 1024 * 1024
 EXAMPLES = 5
+#: Matches a line in :data:`.rsync.OUT_FORMAT`, such as ``>f+++++++++rw-r--r-- recv 512 logo.png``.
 _ITEM = re.compile(r"([>c.*])(.).{9}([-rwxsStT]{9}) (?:recv|del\.) +([0-9]{1,19}) (.+)", re.DOTALL)
+#: rsync prints an unprintable byte of a name in octal, such as ``\#012``.
 _ESCAPED = re.compile(rb"\\#([0-3][0-7]{2})")
+#: Matches the bytes and files so far, as in ``512 100% 1.00MB/s 0:00:00 (xfr#1, to-chk=0/2)``.
 _PROGRESS = re.compile(r"^ *([0-9]{1,19}) +[0-9]+% .*\(xfr#([0-9]{1,19}), ")
 
 
@@ -60,7 +64,7 @@ class DryRun:
     :param deletions: the number of files and directories to delete.
     :param deleted_files: the number of files to delete, without directories.
     :param examples: a few of the files to delete.
-    :param coming: the first few files to copy.
+    :param coming: the first few files to copy. The new ones are remembered, as a log rotation may soon delete them.
     """
 
     files: int = 0
@@ -87,7 +91,8 @@ def items(lines: Iterable[str]) -> Iterator[RsyncItem]:
 def summarise_dry_run(changes: Iterable[RsyncItem], new: Container[bytes] = ()) -> DryRun:
     """Summarise the output of a dry run.
 
-    :param new: recently created files, as from a log rotation; they do not count as ``deleted_files``.
+    :param new: the files whose deletion needs no approval, such as those that a log rotation has just created. They
+        do not count as ``deleted_files``.
     """
     changes = list(changes)
     received = [item for item in changes if item.is_received]

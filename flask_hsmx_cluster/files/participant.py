@@ -37,6 +37,7 @@ class FileSync(Participant):
         self._socket = read(FileSyncSetup, data).socket
 
     def is_awaited(self, stage: Stage) -> bool:
+        # Activation waits for this step only if a service or hook that runs before it may use the files.
         return stage is not Stage.BEFORE_ACTIVE or self._transition.needs_data
 
     def before_active(self) -> None:

@@ -146,6 +146,7 @@ def pull(
     if dry:
         argv.append("--dry-run")
     else:
+        # A file is received in TEMPORARY, and then waits in STAGING until all are complete.
         argv += [f"--partial-dir={STAGING}", "--delay-updates", f"--temp-dir={TEMPORARY}", "--fsync"]
         argv += ["--info=progress2", "--no-human-readable"]
     if paths:

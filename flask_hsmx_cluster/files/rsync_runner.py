@@ -19,12 +19,12 @@ from .worker_api import PullResult
 #: rsync's exit codes.
 _OK = 0
 _PARTIAL = 23
-_VANISHED = 24
-_DELETE_LIMIT = 25
+_VANISHED = 24  # a file was deleted on the peer during the transfer
+_DELETE_LIMIT = 25  # --max-delete has stopped further deletions
 #: Exit codes for local errors (disk, arguments), which another link would not fix.
 _LOCAL_ERRORS = (1, 3, 4, 11, 13, 22)
 _MAX_LINE_LENGTH = 16384
-#: These rsync errors are harmless: a file truncated during the transfer is copied again later.
+#: These rsync errors are harmless: a file truncated during the transfer (errno 61) is copied again later.
 #: Errors about the permissions of rsync's backup directories are harmless too.
 _HARMLESS = re.compile(
     rb"read errors mapping .*\(61\)$|failed verification|^rsync error: some files|failed to set permissions on .*"
@@ -68,6 +68,7 @@ class RsyncRunner:
     def run(self, argv: list[str], input_data: bytes, result: PullResult) -> Generator[str, None, None]:
         """Run rsync and yield its output.
 
+        :param result: gets rsync's message in ``partly`` if some files could not be copied.
         :raises SourceUnreachable: the peer cannot be reached over this link, but another link may work.
         :raises ClusterError: rsync failed for a reason on this gateway.
         """

@@ -1,4 +1,8 @@
-"""Builds the alarms about one replicated directory from what the agent knows. :mod:`.alarms` collects them."""
+"""Builds the alarms about one replicated directory from what the agent knows. :mod:`.alarms` collects them.
+
+:func:`.sync_state.build_tree_status` explains the states of a directory, or *tree*. In its result, ``asks`` counts the
+deletions that await approval, and ``aside`` is the archive's path. An alarm's subject replaces the ``*`` in its name.
+"""
 
 from __future__ import annotations
 
@@ -98,6 +102,7 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             ACCESS_REMEDY,
             subject=tree.name,
         )
+    # After a failover, the new active gateway fetches this one's last changes. If it cannot, only the archive has them.
     delivery = sync_state.delivered.get(tree.name, Delivery.FETCHED)
     if delivery is not Delivery.FETCHED and state["aside"] and Path(state["aside"]).is_dir():
         yield Alarm(
@@ -110,6 +115,7 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             ),
             subject=tree.name,
         )
+    # Files that are never copied exist only where they were written: on the active gateway, or the former active one.
     has_originals = role == "active" or tree.name in sync_state.delivered
     if has_originals and (skipped := _list_unreplicated_paths(summary, sync_state.details.get(tree.name))):
         yield Alarm(
@@ -166,6 +172,10 @@ def _describe_failed_delivery(name: str, delivery: Delivery) -> Sentence:
 
 
 def _list_unreplicated_paths(summary: Summary, details: TreeDetails | None) -> list[str]:
-    """Return the uncopied paths whose data would be missing after a failover."""
+    """Return the uncopied paths whose data would be missing after a failover.
+
+    Those are the ``unprotected`` ones (oversized files, and symbolic links to data that only this gateway may have),
+    and the other symbolic links that the peer's ``details`` lack.
+    """
     links = [path for path, fingerprint in summary.links if details and fingerprint not in details.links]
     return [*summary.unprotected, *links]

@@ -2,6 +2,9 @@
 
 :mod:`.core` passes the events of each port here. They are recorded in the port's :class:`.PortEvidence`, by which a
 passive gateway tells a dead peer from a broken network. A *direct* cable joins the two gateways without a switch.
+
+A MAC is *signed* once the peer has named it as its own in a heartbeat, which a guest cannot forge. An *announcement*
+tells the network which MAC has the shared addresses.
 """
 
 from __future__ import annotations
@@ -35,6 +38,7 @@ class PortMonitor:
             port.peer_heard_at = state.now
             port.record_traffic(state.now)
             index = state.plan.ports.index(name)
+            # Does the peer hear this gateway here too? It lists its ports by position, so its settings must match.
             if beat.revision in state.compatible_revisions and index < len(beat.ports) and beat.ports[index].peer_seen:
                 port.both_ways_at = state.now
 
@@ -79,7 +83,7 @@ class PortMonitor:
     def record_peer_macs(self) -> None:
         """Record the MACs that the peer reports in its latest signed heartbeat."""
         for port, report in zip(self.state.ports.values(), self.state.peer_ports(), strict=False):
-            # The same MAC again changes nothing, unless it may clear a conflict.
+            # The same MAC again changes nothing, unless it may clear a conflict. All zeros mean no MAC.
             if (report.mac != port.signed_mac or port.unknown_macs or port.conflict_mac) and any(report.mac):
                 port.record_signed_mac(report.mac, self.state.now)
 

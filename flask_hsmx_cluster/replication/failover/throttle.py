@@ -26,7 +26,7 @@ class WriteThrottle:
     def __init__(self) -> None:
         self.ms = 0
         self._written: int | None = None
-        self._first = self._low = 0
+        self._first = self._low = 0  # the lag when throttling began, and the lowest since, in bytes
         self._began: float | None = None
         self._low_at = 0.0
 

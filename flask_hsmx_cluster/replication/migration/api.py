@@ -9,6 +9,12 @@ from ...core.rpc.request import ControlRequest
 from ...core.values import matches
 from ..storage.migration_config import TICKET_PATTERN, Mode
 
+#: ``begin``: choose the :data:`.Mode`, and let the migration's database sessions write.
+#: ``renew``: a keep-alive, without which the agent ends the migration.
+#: ``set_aside``: archive the shared rows, so that a failed migration can be tried again on empty tables.
+#: ``close``: end the migration's sessions, and find out whether they have changed the database.
+#: ``publish``: share the tables as they are now.
+#: ``end``: finish, also after a failure. A peer that has paused its writes resumes them.
 Step = Literal["begin", "renew", "set_aside", "close", "publish", "end"]
 
 
@@ -24,7 +30,7 @@ class StepResult(TypedDict):
     """The reply to a migration step.
 
     ``mode`` is empty if no database is shared. The ``close`` step and later steps also return the fields of
-    :class:`Outcome`.
+    :class:`Outcome`. ``active`` says whether this gateway is the active one.
     """
 
     mode: Mode | Literal[""]
@@ -37,8 +43,9 @@ class RunMigrationStep(ControlRequest[StepResult], name="migration", changes=Tru
     """Carry out one step of ``flask cluster migrate``."""
 
     step: Step
+    # A random token that identifies the migration. Its sessions present it to get through the write fence.
     ticket: Annotated[str, matches(TICKET_PATTERN)]
-    in_place: bool = False
+    in_place: bool = False  # for ``begin``: the active gateway may migrate while it serves
 
 
 @dataclass(frozen=True)

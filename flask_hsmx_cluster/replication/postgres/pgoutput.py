@@ -260,7 +260,7 @@ class Decoder:
         relation = self._get_relation(_U32.unpack_from(data, 1)[0])
         position = 5
         old = None
-        if data[5] in b"KO":
+        if data[5] in b"KO":  # "K" precedes the old key, "O" the whole old row, and "N" the new row
             old, position = _decode_row(data, 6, relation)
         _require_marker_byte(data, position, b"N")
         return Update(relation, old, self._decode_last_row(data, position + 1, relation))

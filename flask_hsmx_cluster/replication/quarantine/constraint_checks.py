@@ -51,6 +51,7 @@ _ONLY: Final = "concat(CASE WHEN {0}.relkind <> 'p' THEN 'ONLY ' END, {0}.oid::r
 _IN_FORCE: Final = """c.{0} = ANY(%(relations)s::oid[])
     AND EXISTS (SELECT FROM pg_trigger WHERE tgconstraint = c.oid AND tgenabled IN ('O', 'A'))
     AND NOT EXISTS (SELECT FROM pg_constraint WHERE oid = c.conparentid AND {0} = ANY(%(relations)s::oid[]))"""
+#: Selects the foreign keys from and to a table, except temporal ones. ``joined`` matches parent ``p`` and child ``f``.
 _FOREIGN_KEYS: Final = f"""
 SELECT conname::text AS name, {_IN_FORCE.format("conrelid")} AS references_out,
     {_IN_FORCE.format("confrelid")} AS is_referenced,
@@ -99,9 +100,11 @@ _MISSING_PARENT: Final = """
 PERFORM {refusal} FROM {balance} WHERE CASE WHEN hsmx_max < 0 THEN false
     WHEN EXISTS (SELECT FROM {parent_rows} AS p WHERE {joined} OFFSET 0 FOR KEY SHARE) THEN false
     ELSE hsmx_balance > 0 END"""
+#: Refuses the removal of a key that a child row still refers to.
 _ORPHANS: Final = """
 PERFORM {refusal} FROM {balance}
 WHERE hsmx_balance < 0 AND EXISTS (SELECT FROM {child_rows} AS f WHERE {joined} OFFSET 0)"""
+#: Applies a foreign key's action to the children of the rows that were deleted, or whose key has changed.
 _CASCADE: Final = """
 {action} (SELECT (old).* FROM {notes} WHERE number > $1 AND part IN (SELECT hsmx_cluster.tree({table}))
           AND (operation = 'DELETE' OR ROW({old})::text <> ROW({new})::text)) AS p WHERE {joined}"""

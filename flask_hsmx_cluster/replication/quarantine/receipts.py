@@ -16,6 +16,7 @@ from ..postgres.connections import Connection, fetch_first_value
 _LIST: Final = "SELECT name, last_value FROM hsmx_cluster.sequence_position WHERE starts_with(name, %s)"
 _ADD: Final = "INSERT INTO hsmx_cluster.sequence_position SELECT * FROM unnest(%s::text[], %s::bigint[])"
 _REMOVE: Final = "DELETE FROM hsmx_cluster.sequence_position WHERE name = ANY(%s)"
+#: Selects each receipt's changes that are not yet marked as reapplied.
 _UNMARKED: Final = """
 SELECT name, ARRAY(SELECT id FROM hsmx_cluster.quarantine
                    WHERE id BETWEEN first AND last AND batch::text = run.batch AND state <> 'reapplied')

@@ -8,6 +8,9 @@ those rows:
 * :mod:`.checking_triggers` calls the triggers that only check.
 * :mod:`.constraint_checks` queries foreign keys and deferrable constraints, and cascades to local tables.
 * The write fence checks its lease at the commit, after the replica role has ended.
+
+``active`` is a superuser's connection to the active gateway's database. ``owners`` is a transaction on it that runs
+statements with the rights of each table's owner (:mod:`..postgres.owner_rights`).
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ from .target import TargetTable, Write, create_temp_function
 
 _REPLICA: Final = "SET LOCAL session_replication_role = replica"
 _ORIGIN: Final = "SET LOCAL session_replication_role = origin"
+#: Sets up the transaction. A "copied function" is a trigger function that :mod:`.checking_triggers` has made callable.
 _BEGIN: Final = f"""{_REPLICA};
 SET CONSTRAINTS ALL DEFERRED;
 -- As a guest's write, it is reported only when both gateways have it.
@@ -40,11 +44,13 @@ SET LOCAL plan_cache_mode = force_generic_plan;
 SET LOCAL check_function_bodies = off;
 -- The write fence then queues its check when the owners' transaction ends.
 SET LOCAL hsmx_cluster.to_be_checked = 'yes'"""
+#: Creates a table's notes. ``number`` orders the writes, and ``part`` is the table or partition that holds the row.
 _NOTES: Final = """
 CREATE TEMP TABLE {notes} (number int PRIMARY KEY, operation text, columns text[], part oid, old {row}, new {row})
 ON COMMIT DROP;
 GRANT SELECT, INSERT ON {notes} TO PUBLIC"""
 _WRITE_SIGNATURE: Final = "(number int, operation text, columns text[], selection text, statement text) RETURNS void"
+#: Makes and notes one write, between its checking triggers. ``selection`` reads the old row, and ``statement`` writes.
 _WRITE: Final = """
 DECLARE
     note {notes} := ROW(number, operation, columns, NULL, NULL, NULL);
@@ -68,6 +74,7 @@ BEGIN
     INSERT INTO {notes} VALUES (note.*);
     {after}
 END"""
+#: The part of ``_WRITE`` that runs the statement, and keeps the row as it was stored.
 _STORE: Final = """
 EXECUTE statement INTO STRICT stored;
 note.part := stored.tableoid;
@@ -75,6 +82,7 @@ IF operation <> 'DELETE' THEN
     new := stored.new;
     note.new := new;
 END IF;"""
+#: Calls the deferred checking triggers for each write after number ``$1``, the last one that was checked.
 _DEFERRED: Final = """
 DECLARE
     note {notes};
@@ -88,6 +96,7 @@ BEGIN
     END LOOP;
 END"""
 _CHECK: Final = "#variable_conflict use_column\nBEGIN {}; END"
+#: Runs a JSON array of statements in one round trip.
 _RUN: Final = """
 DECLARE
     statement text;
@@ -123,8 +132,9 @@ class Replay:
         self._script: list[tuple[TableOwnerSession | None, str]] = []
         #: Each table's checks, by the name of the function that runs them.
         self._checks: dict[TargetTable, dict[str, constraint_checks.Check]] = {}
+        # The check functions that the writes since ``add_checks`` need, each with the owner who runs it.
         self._due: dict[str, TableOwnerSession] = {}
-        self._written = self._checked = 0
+        self._written = self._checked = 0  # the numbers of the last write, and of the last checked one
 
     def prepare(self, target: TargetTable, scope: Scope, *, checks: bool) -> list[int]:
         """Create what a table's writes need. Return the checking triggers that PostgreSQL itself must fire."""

@@ -26,6 +26,7 @@ CHUNK_ROWS: Final = 1000
 CHUNK_BYTES: Final = 2 << 20
 Item = TypeVar("Item")
 
+#: Selects all changes of the transactions that contain the given changes, in order.
 _MEMBERS: Final = f"""
 SELECT chosen.ids[1], id, state, batch::text, schema_name, table_name, operation = 'truncate',
        coalesce(pg_column_size(new_row), 0) + coalesce(pg_column_size(old_row), 0), id = ANY(chosen.ids)

@@ -26,6 +26,7 @@ START: Final[Position] = ("-infinity", "0/0", "0")
 # This excludes the changes of an unfinished resync, which still needs them and would quarantine them again.
 _RESYNCED: Final = "batch NOT IN (SELECT batch FROM hsmx_cluster.dirty_key)"
 _IS_TOMBSTONE: Final = f"state = 'discarded' AND schema_name = '{SCHEMA}'"
+#: Starts the retention time of changes that need no more decision, and clears it for those that need one again.
 _SET_DECIDED_AT: Final = f"""
 UPDATE hsmx_cluster.quarantine SET decided_at = CASE WHEN decided_at IS NULL THEN now() END WHERE id IN (
     SELECT id FROM hsmx_cluster.quarantine
@@ -52,6 +53,7 @@ WHERE inherits AND heir.id = change.id AND old_row IS NULL AND operation <> 'ins
 # A waiting change may refer to the row of a discarded one, and must not mistake another row with that key for it. So
 # deleting a discarded change leaves a tombstone with only its keys, hidden like changes to the cluster's own tables.
 _ONLY_KEYS: Final = "(SELECT jsonb_object_agg(name, {0} -> name) FROM unnest(names) AS name WHERE {0} ? name)"
+#: Reduces discarded changes to their keys (*tombstones*), in the tables that a foreign key refers to.
 _LEAVE_TOMBSTONES: Final = f"""
 WITH parent (address, names) AS MATERIALIZED (
     SELECT (pg_identify_object_as_address('pg_class'::regclass, coalesce(pg_partition_root(confrelid), confrelid), 0))

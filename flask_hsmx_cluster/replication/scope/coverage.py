@@ -1,6 +1,10 @@
 """The coverage report: which tables and columns are shared, and why.
 
 The page *What is shared* and ``flask cluster coverage`` show it. It is built from the host app's SQLAlchemy models.
+
+A *scope* lists each table as shared, local or *bulk* (shared, but allowed to lag). The running agent may share more
+than the app declares by name: tables that match a pattern, and *formerly shared* ones. Those are local by default, but
+stay shared in a pair that already shares them. Their reason is ``KEPT``.
 """
 
 from __future__ import annotations
@@ -29,6 +33,7 @@ def build_coverage(
 ) -> Coverage:
     """Return a report of which tables and columns are replicated, with the tables sorted by name.
 
+    :param replicable: whether the app's database is PostgreSQL.
     :param call: sends a request to the agent, which knows the tables without models.
     """
     models = {get_name(table): table for table in metadata.tables.values()} if metadata is not None else {}
