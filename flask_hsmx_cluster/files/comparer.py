@@ -225,7 +225,9 @@ class Comparer(AgentPart):
             self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
             if self._client.configuration and self._client.configuration.role == "active":
                 self._offers.fetch(request.offers)
-                receipts = self._offers.late.fetch(request.late)
+                # During maintenance, an installer may overwrite the site's files with the firmware's defaults.
+                peer = self._heartbeat.snapshot()["peer"] if request.late else None
+                receipts = self._offers.late.fetch(request.late, may_replace=not (peer and peer["maintenance"]))
         offered = self._state.offered_at
         fetched = tuple(name for name in offered if not self._state.awaits_fetch(name))
         in_use = tuple(name for name, result in self._state.report.results.items() if result.in_use)

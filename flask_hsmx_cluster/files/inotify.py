@@ -13,7 +13,7 @@ import struct
 import termios
 import threading
 import weakref
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
@@ -21,7 +21,6 @@ from ..core.i18n.sentence import Sentence
 from ..errors import ClusterError, cause_of
 
 _CLOSE_WRITE = 0x8
-_CLOSE_NOWRITE = 0x10
 _MOVED_FROM = 0x40
 _MOVED_TO = 0x80
 _CREATE = 0x100
@@ -107,34 +106,18 @@ class _InotifyEventQueue:
 
 
 class OpenWatch:
-    """Follows which files of a tree are open, in the programs of any user.
-
-    This is an estimate: inotify merges equal events, and knows nothing of a file that was opened before the watch.
-    """
+    """Follows which files of a tree the programs of any user open, and which ones they are still writing."""
 
     def __init__(self) -> None:
-        self.events = _InotifyEventQueue(
-            _OPEN | _MODIFY | _CLOSE_NOWRITE | _CLOSE_WRITE | _MOVED_FROM | _MOVED_TO | _DELETE
-        )
+        self.events = _InotifyEventQueue(_OPEN | _MODIFY | _CLOSE_WRITE | _MOVED_FROM | _MOVED_TO | _DELETE)
         self._lock = threading.Lock()
-        self._counts = Counter[bytes]()
         self._written: set[bytes] = set()
         self._opened: deque[bytes] = deque(maxlen=_MAX_RECENTLY_OPENED)
-
-    def is_open(self, path: bytes) -> bool:
-        """Return whether a file is open. inotify does not say whether for reading or for writing."""
-        return self.is_being_written(path) or path in self._counts
 
     def is_being_written(self, path: bytes) -> bool:
         """Return whether a program has written to a file, and has not closed it since."""
         self.read_events()
         return path in self._written
-
-    def reset_counts(self) -> None:
-        """Count from zero again. Merged events make the count of a much-read file drift."""
-        self.read_events()
-        with self._lock:
-            self._counts.clear()
 
     def take_opened_files(self) -> list[bytes]:
         """Return the files opened since the last call, in order."""
@@ -145,20 +128,13 @@ class OpenWatch:
         with self._lock:
             for mask, _name, path in self.events.take():
                 if mask & _OVERFLOW:
-                    self._counts.clear()
                     self._written.clear()
                 elif mask == _OPEN:
-                    self._counts[path] += 1
                     self._opened.append(path)
                 elif mask == _MODIFY:
                     self._written.add(path)
-                elif mask != _CLOSE_NOWRITE:  # The writer has finished, or the file has lost this name.
+                else:  # The writer has finished, or the file has lost this name.
                     self._written.discard(path)
-                    del self._counts[path]
-                elif self._counts[path] > 1:
-                    self._counts[path] -= 1
-                else:
-                    del self._counts[path]
 
 
 class Inotify:

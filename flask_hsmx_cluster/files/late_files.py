@@ -78,7 +78,8 @@ class LateFiles:
         """Return the version of each late file that the peer is not known to have, by its percent-encoded path."""
         with self._lock:
             receipts = {} if self.since_ns is None else dict(self._receipts)
-        versions = ((path, read_portable_version(root, path)) for path in receipts)
+        complete = (path for path in receipts if not self._is_being_written(path))
+        versions = ((path, read_portable_version(root, path)) for path in complete)
         offers = ((quote(path), version) for path, version in versions if receipts[path] not in (version, SUPERSEDED))
         return dict(islice(offers, MAX_LATE_FILES))
 

@@ -54,30 +54,36 @@ class LateOffers:
         receipts = receipts or {}
         if self.since_ns and (is_refused or boot_time_s() - self._handed_over_at > LATE_WINDOW_S):
             for name in _list_undelivered(offers, receipts):
-                self._state.delivered[name] = Delivery.REFUSED if is_refused else Delivery.TOO_LATE
+                if not self._state.matches(name):
+                    self._state.delivered[name] = Delivery.REFUSED if is_refused else Delivery.TOO_LATE
             self.close_window()
             return True
         if receipts:
             self._client.worker.send(ExchangeLateFiles(versions=receipts))
         return any(SUPERSEDED in versions.values() for versions in receipts.values())
 
-    def fetch(self, offers: LateVersions) -> LateVersions:
-        """On the active gateway: start fetching the offered files that it lacks, and return the receipts."""
+    def fetch(self, offers: LateVersions, may_replace: bool) -> LateVersions:
+        """On the active gateway: start fetching the offered files that it lacks, and return the receipts.
+
+        :param may_replace: whether an offered file may replace one that this gateway has.
+        """
         if not offers or self._state.offered_at:  # The fetch of a whole tree comes first.
             return {}
         receipts = self._client.worker.send(ExchangeLateFiles(versions=offers, fetches=True))
-        if names := receipts.keys() & _list_undelivered(offers, receipts):
-            routes = self._client.list_addresses()
-            self._client.worker.send(
-                Pull(routes=routes, trees={name: list(offers[name]) for name in names}, fetches=True)
-            )
+        if not may_replace:
+            for name, paths in _list_undelivered(offers, receipts).items():
+                own = receipts.get(name, {})
+                own.update({path: SUPERSEDED for path in paths if own.get(path)})
+        if wanted := {name: paths for name, paths in _list_undelivered(offers, receipts).items() if name in receipts}:
+            self._client.worker.send(Pull(routes=self._client.list_addresses(), trees={**wanted}, fetches=True))
         return receipts
 
 
-def _list_undelivered(offers: LateVersions, receipts: LateVersions) -> list[str]:
-    """Return the trees with an offered file that the active gateway has neither fetched nor superseded."""
-    return [
-        name
-        for name, versions in offers.items()
-        if any(receipts.get(name, {}).get(path) not in (version, SUPERSEDED) for path, version in versions.items())
-    ]
+def _list_undelivered(offers: LateVersions, receipts: LateVersions) -> dict[str, list[str]]:
+    """Return the offered files that the active gateway has neither fetched nor superseded, by their tree."""
+    undelivered: dict[str, list[str]] = {}
+    for name, versions in offers.items():
+        for path, version in versions.items():
+            if receipts.get(name, {}).get(path) not in (version, SUPERSEDED):
+                undelivered.setdefault(name, []).append(path)
+    return undelivered

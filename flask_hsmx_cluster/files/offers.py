@@ -187,6 +187,7 @@ class Offers(AgentPart):
             self._record_end_of_term(is_in_sync=True)
         with suppress(ClusterError):
             wait_until(lambda: self._offer_at_stop(peer, deadline), timeout_s, STOP_POLL_INTERVAL_S)
+            wait_until(lambda: self._offer_late_at_stop(peer, deadline), timeout_s, STOP_POLL_INTERVAL_S)
         self._own_changes.record_unscanned_at_stop()
 
     def _offer_at_stop(self, peer: Recipient, deadline: float) -> bool:
@@ -212,6 +213,16 @@ class Offers(AgentPart):
             if _is_delivered(name, request, reply):
                 changes.release(name)
         return reply.role != "active" or reply.fetched is None
+
+    def _offer_late_at_stop(self, peer: Recipient, deadline: float) -> bool:
+        """Offer the late files once. Return whether there is nothing more to wait for."""
+        if (left_s := deadline - boot_time_s()) <= 0 or not (late := self.late.list_offers(whole=())):
+            return True
+        report = self._state.report
+        request = ExchangeDigests(trees=report.digests, details=extract_tree_details(report), offers=(), late=late)
+        reply = self._rpc.send(request, left_s, peer)
+        self.late.record_receipts(late, reply.late)
+        return reply.role != "active"
 
     # -- on the active gateway --------------------------------------------------------------------------------
 

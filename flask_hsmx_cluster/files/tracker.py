@@ -196,11 +196,6 @@ class Tracker:
             self.checked_at = now
             return changes != Changes()
 
-    def is_open(self, path: bytes) -> bool:
-        """Return whether another program seems to have a file open."""
-        with self._lock:  # A scan opens files too.
-            return self.opens.is_open(path)
-
     def get_file_stamps_if_digest_matches(self, digest: str) -> dict[bytes, FileVersionStamp]:
         """Return the size and timestamps of each file, provided the tree has this digest. Never waits for a scan."""
         if not self._lock.acquire(blocking=False):

@@ -129,7 +129,7 @@ class FilesWorker:
         self._state.write(declared.trees, request.peer, declared.ssh_port, request.way == "ssh", rsync)
         if self._puller is None or self._fetcher is None:
             self._fetcher = Fetcher(
-                rsync, self._state, self._count_files, self._report_finished_sync_pass, self._is_open
+                rsync, self._state, self._count_files, self._report_finished_sync_pass, self._is_being_written
             )
             threading.Thread(target=self._fetcher.run, name="fetch", daemon=True).start()
             self._puller = Puller(
@@ -143,8 +143,7 @@ class FilesWorker:
             self._confirmed.clear()
         # Rescan at once after a handover: the agent needs digests that include the last writes of the term.
         if (self._role, role) == ("active", "passive"):
-            for name, tracker in self._trackers.items():
-                tracker.opens.reset_counts()
+            for name in self._trackers:
                 threading.Thread(target=self._report_finished_sync_pass, args=(name,), name="scan", daemon=True).start()
         self._transport = request.way
         self._role = role
@@ -279,9 +278,6 @@ class FilesWorker:
 
     def _is_being_written(self, tree: str, path: bytes) -> bool:
         return self._trackers[tree].opens.is_being_written(path)
-
-    def _is_open(self, tree: str, path: bytes) -> bool:
-        return self._trackers[tree].is_open(path)
 
     def _report_finished_sync_pass(self, tree: str) -> None:
         if tracker := self._trackers.get(tree):  # update the digest before reporting

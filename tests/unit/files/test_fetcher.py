@@ -189,20 +189,24 @@ def test_open_file_keeps_its_later_writes_and_is_reported(active: Active) -> Non
 
 
 @pytest.mark.parametrize("theirs", ["theirs", None])
-def test_file_of_another_user_stays_while_it_is_open(
+def test_file_of_another_user_stays_for_a_writer_but_not_for_a_reader(
     active: Active, monkeypatch: pytest.MonkeyPatch, theirs: str | None
 ) -> None:
     monkeypatch.setattr(fetcher, "os", SimpleNamespace(**vars(os) | {"geteuid": lambda: -1}))
     monkeypatch.setattr(fetcher, "fcntl", mock.Mock(fcntl=mock.Mock(side_effect=PermissionError)))
     watch = Inotify(bytes(active.here), lambda _name: False)
     watch.add(b"")
-    active.is_in_use = watch.opens.is_open
+    active.is_in_use = watch.opens.is_being_written
     change(active.there, {"page": theirs})
-    with (active.here / "page").open("a"):
+    with (active.here / "page").open("r+b", buffering=0) as file:
+        before = os.fstat(file.fileno())
+        file.write(COMMON["page"].encode())
+        os.utime(file.fileno(), ns=(before.st_atime_ns, before.st_mtime_ns))  # as if written before this term
         for _ in range(2):  # a reader that comes and goes changes nothing
             active.pull()
             assert read(active.here) == COMMON
-    assert active.fetch() == read(active.there)
+    with (active.here / "page").open():
+        assert active.fetch() == read(active.there)
 
 
 def test_mass_deletion_awaits_approval_while_new_files_arrive(active: Active) -> None:

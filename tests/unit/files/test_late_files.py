@@ -55,6 +55,7 @@ def test_older_file_is_late_only_while_its_upload_goes_on(tmp_path: Path, is_bei
     late = LateFiles(lambda _path: is_being_written)
     late.since_ns = 2**63
     assert bool(late.hold(str(tmp_path), [b"upload"])) is is_being_written
+    assert late.list_offers(str(tmp_path)) == {}
 
 
 def test_late_file_that_rsync_has_deleted_is_restored(former: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -84,3 +85,13 @@ def test_only_an_undelivered_late_file_is_reported(
     offers.open_window()
     offers.record_receipts({NAME: {"new": "4 1"}}, receipts)
     assert state.delivered.get(NAME) is delivery
+
+
+@pytest.mark.parametrize(("may_replace", "fetched"), [(True, ["new", "page"]), (False, ["new"])])
+def test_gateway_in_maintenance_delivers_only_new_files(may_replace: bool, fetched: list[str]) -> None:
+    client = mock.Mock()
+    client.worker.send.return_value = {NAME: {"new": "", "page": "3 0", "same": "4 1"}}
+    offers = {NAME: dict.fromkeys(("new", "page", "same"), "4 1")}
+    receipts = LateOffers(client, SyncState(names=(NAME,))).fetch(offers, may_replace)
+    assert client.worker.send.call_args.args[0].trees == {NAME: fetched}
+    assert receipts[NAME] == {"new": "", "page": "3 0" if may_replace else SUPERSEDED, "same": "4 1"}
