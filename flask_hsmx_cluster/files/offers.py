@@ -107,11 +107,11 @@ class Offers(AgentPart):
 
     def close_term(self, standing: Standing, is_alone: bool) -> None:
         """Record that this gateway is no longer active. ``is_alone`` says that it served without its peer."""
-        if standing.is_strict and standing.served_in_sync:
+        if standing.is_lossless and standing.served_in_sync:
             self.late.open_window()
-        # A pair whose writes never wait for the peer's data (it is not strict) fetches no files. There, a last file
+        # A pair whose writes never wait for the peer's data fetches no files. There, a last file
         # would count as newer data, and force the active role back to this gateway.
-        if is_alone or standing.is_strict:
+        if is_alone or standing.is_lossless:
             self._record_end_of_term(standing.served_in_sync)
         self.is_term_open = False
 

@@ -131,7 +131,7 @@ class NewestDataManager(AgentPart, Manager):
         standing = self._heartbeat.read_standing()
         if rows is Rows.OUTDATED:
             return standing.served_in_sync and self._was_active
-        return standing.is_strict and rows is not Rows.NEWER
+        return standing.is_lossless and rows is not Rows.NEWER
 
     def _is_newer(self, rows: Rows) -> bool | None:
         """Return whether this gateway has newer data and must not follow yet, or None while that is unknown."""

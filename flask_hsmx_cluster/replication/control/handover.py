@@ -84,7 +84,7 @@ class HandoverPreparation(AgentPart):
     def _prepare_reversal(self, patience_s: float) -> None:
         """Prepare the reverse streams, if the peer's first commits will wait for them."""
         peer = self._supervisor.peer
-        if peer is not None and self._heartbeat.read_standing().is_strict:
+        if peer is not None and self._heartbeat.read_standing().is_lossless:
             request = worker_api.PrepareReversal(
                 addresses=self._peer_database.order_addresses(peer), patience_s=patience_s
             )

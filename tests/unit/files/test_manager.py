@@ -81,8 +81,8 @@ def test_identical_directories_show_as_synchronised_and_a_later_change_is_copied
 @pytest.mark.parametrize(
     ("standing", "is_offered"),
     [
-        (Standing(is_strict=True, served_alone=True), True),
-        (Standing(is_strict=True, served_in_sync=True), True),
+        (Standing(is_lossless=True, served_alone=True), True),
+        (Standing(is_lossless=True, served_in_sync=True), True),
         pytest.param(Standing(), False, id="writes never wait"),
     ],
 )

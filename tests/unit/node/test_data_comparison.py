@@ -11,8 +11,8 @@ from flask_hsmx_cluster.core.node.newest_data import NewestDataManager, Rows
 from flask_hsmx_cluster.core.node.peer import Recipient
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
 
-ALONE = Standing(is_strict=True, served_alone=True)
-IN_SYNC = Standing(is_strict=True, served_in_sync=True)
+ALONE = Standing(is_lossless=True, served_alone=True)
+IN_SYNC = Standing(is_lossless=True, served_in_sync=True)
 ACCEPTS_WRITES = {"sells": True, "keeps_role": True}
 WAITS = {"sells": False, "keeps_role": True}
 HANDS_OVER = {"sells": False, "keeps_role": False}
@@ -30,7 +30,7 @@ HANDS_OVER = {"sells": False, "keeps_role": False}
         (ALONE, Rows.NEWER, WAITS, False, False),
         pytest.param(ALONE, Rows.OUTDATED, ACCEPTS_WRITES, True, False, id="its rows go to quarantine"),
         pytest.param(IN_SYNC, Rows.OUTDATED, ACCEPTS_WRITES, True, True, id="only its files lagged"),
-        pytest.param(Standing(is_strict=True), Rows.DELIVERED, HANDS_OVER, True, True, id="it follows already"),
+        pytest.param(Standing(is_lossless=True), Rows.DELIVERED, HANDS_OVER, True, True, id="it follows already"),
         pytest.param(Standing(), Rows.SAME, HANDS_OVER, False, False, id="writes never wait"),
     ],
 )
