@@ -270,6 +270,15 @@ def test_role_returns_from_a_dead_guest_port() -> None:
     assert list_warned(world) == ["a", "b"]
 
 
+def test_rollback_is_not_rolled_back_when_both_guest_ports_are_dead() -> None:
+    world, _ = form_hotel()
+    world.fail_over("a")
+    world.run(0.02)
+    world.lan_up["a"] = world.lan_up["b"] = False
+    world.run(40)
+    assert len(world.terms) == 4, world.log
+
+
 def test_failover_stands_on_an_idle_network_that_isolates_the_gateways() -> None:
     world = World(1)
     world.isolated = True
