@@ -28,12 +28,15 @@ def proven(active: Gateway, passive: Gateway) -> bool:
 
 
 def reset_settings(gateway: Gateway) -> None:
-    """Reset all settings, and wait until the agent has put them back."""
+    """Reset all settings, and wait until the agent has put them back. It writes them one by one."""
+    query = """SELECT name FROM pg_file_settings f JOIN pg_settings USING (name)
+    WHERE context = 'postmaster' OR (name = 'ssl' AND f.setting = 'on')"""
     with gateway.postgres_in_place().connect() as connection:
+        before = set(connection.execute(query))
+        assert {("ssl",), ("wal_level",)} <= before
         connection.execute("ALTER SYSTEM RESET ALL")
         connection.execute("SELECT pg_reload_conf()")
-        query = "SELECT FROM pg_file_settings WHERE name = 'ssl' AND setting = 'on'"
-        wait_until(lambda: connection.execute(query).fetchone() is not None)
+        wait_until(lambda: before <= set(connection.execute(query)))
 
 
 def test_no_voucher_sale_is_lost_after_both_postgresql_servers_were_reset(lab: Lab) -> None:
