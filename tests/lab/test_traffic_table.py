@@ -68,6 +68,7 @@ def lab() -> Iterator[Lab]:
 
 @pytest.fixture
 def table(lab: Lab) -> Iterator[TrafficTable]:
+    lab.a.namespace.run("conntrack", "-F")  # The server still repeats the answers that an earlier test has dropped.
     with closing(TrafficTable()) as table:
         with lab.a.namespace.entered():
             table.maintain(PATHS)
