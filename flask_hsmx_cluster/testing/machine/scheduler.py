@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context
+from queue import SimpleQueue
 from typing import TYPE_CHECKING
 
 from ...errors import ConfigError
@@ -43,8 +44,17 @@ class Task:
         self.has_started = False
         self.has_ended = False
         self.is_killed = False
-        self.turn = threading.Lock()
-        self.turn.acquire()
+        self.has_turn = False
+        self._wakeups: SimpleQueue[None] = SimpleQueue()
+
+    def give_turn(self) -> None:
+        self.has_turn = True
+        self._wakeups.put(None)
+
+    def wait_for_turn(self) -> None:
+        """Block until it is this task's turn. A call that was interrupted at any point can be repeated."""
+        while not self.has_turn:
+            self._wakeups.get()
 
 
 class _Running(threading.local):
@@ -137,6 +147,7 @@ class Scheduler:
         task.deadline = math.inf if timeout_s is None else self.now + timeout_s
         self._waiting.append(task)
         if (successor := self._choose()) is not task:
+            task.has_turn = False
             self._resume(successor)
             self._await_turn(task)
         if task.is_killed:
@@ -148,10 +159,10 @@ class Scheduler:
 
     def _await_turn(self, task: Task) -> None:
         try:
-            task.turn.acquire()
+            task.wait_for_turn()
         except BaseException:  # Ctrl-C: two threads must not run at once, even now
             task.deadline = self.now
-            task.turn.acquire()
+            task.wait_for_turn()
             raise
 
     def _choose(self) -> Task:
@@ -170,7 +181,7 @@ class Scheduler:
 
     def _resume(self, task: Task) -> None:
         if task.has_started:
-            task.turn.release()
+            task.give_turn()
         else:
             threading.Thread(target=self._run, args=(task,), name="simulated", daemon=True).start()
 
@@ -186,4 +197,4 @@ class Scheduler:
                         log.exception("A simulated thread has failed")
             task.has_ended = True
             task = self._choose()
-        task.turn.release()
+        task.give_turn()
