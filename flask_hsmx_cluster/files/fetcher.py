@@ -134,7 +134,7 @@ class FetchPass(SyncPass):
         """Return whether another user's file seems to be open. :func:`_is_idle` can test only the agent's own files."""
         with suppress(OSError):
             owner = os.lstat(os.path.join(os.fsencode(self._tree.path), path)).st_uid
-            return owner != os.geteuid() and self._state.is_in_use(path)
+            return owner != os.geteuid() and self._state.is_being_written(path)
         return False
 
     def _download(self, inbox: Tree, coming: list[dry_run.RsyncItem]) -> dict[bytes, int]:

@@ -45,7 +45,7 @@ class Puller:
 
     :param count_files: returns the number of local files in a tree; blocks until its first scan.
     :param on_done: called with a tree's name after each pass.
-    :param is_in_use: given a tree's name and a path, returns whether a program still works with that file.
+    :param is_being_written: given a tree's name and a path, returns whether a program is still writing that file.
     """
 
     RUNS_WHILE_PASSIVE = True
@@ -56,12 +56,12 @@ class Puller:
         state: StateFiles,
         count_files: Callable[[str], int],
         on_done: Callable[[str], None] = lambda _: None,
-        is_in_use: Callable[[str, bytes], bool] = lambda _name, _path: False,
+        is_being_written: Callable[[str, bytes], bool] = lambda _name, _path: False,
     ) -> None:
         self._files = state
         self._file_count = count_files
         self._on_done = on_done
-        self._is_in_use = is_in_use
+        self._is_being_written = is_being_written
         self._lock = threading.Condition()
         self._rsync = RsyncRunner(rsync, self._lock)
         self._states: dict[str, TreeState] = {}
@@ -80,7 +80,9 @@ class Puller:
         with self._lock:
             self._trees = {tree.name: tree for tree in trees}
             for name in self._trees:
-                self._states.setdefault(name, TreeState(name, self._files, self._lock, partial(self._is_in_use, name)))
+                self._states.setdefault(
+                    name, TreeState(name, self._files, self._lock, partial(self._is_being_written, name))
+                )
             if may_run and not self._rsync.may_run:
                 for name, state in self._states.items():
                     state.reset(needs_first_pass=name in self._trees)

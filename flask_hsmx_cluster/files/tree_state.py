@@ -23,16 +23,16 @@ class TreeState:
     """The state of one tree. Times are seconds on the boot clock.
 
     :param lock: the lock of the queue, which guards this state too.
-    :param is_in_use: returns whether a program still works with the file at a path.
+    :param is_being_written: returns whether a program is still writing the file at a path.
     """
 
     def __init__(
-        self, name: str, files: StateFiles, lock: threading.Condition, is_in_use: Callable[[bytes], bool]
+        self, name: str, files: StateFiles, lock: threading.Condition, is_being_written: Callable[[bytes], bool]
     ) -> None:
         self._name = name
         self._files = files
         self.lock = lock
-        self.is_in_use = is_in_use
+        self.is_being_written = is_being_written
         self.needs_repair = False  #: the next full pass compares contents
         self.approved: int | None = None  #: the number of deletions that the operator has approved
         self.reset(needs_first_pass=False)
@@ -43,7 +43,7 @@ class TreeState:
         self.is_complete = False  #: the last full pass copied everything, and none has failed since
         self.pulled_at: float | None = None  #: when the last successful pass began
         self.archive = Archive(self._name, self._files)
-        self.late = LateFiles(self.is_in_use)
+        self.late = LateFiles(self.is_being_written)
         #: The merge base of this term. It outlasts its file on the disk, because late files are merged against it.
         self.base: MergeBase | None = None
         self.deleted: list[tuple[float, int]] = []  #: the time and the size of each recent batch of deletions

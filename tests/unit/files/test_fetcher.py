@@ -196,7 +196,7 @@ def test_file_of_another_user_stays_for_a_writer_but_not_for_a_reader(
     monkeypatch.setattr(fetcher, "fcntl", mock.Mock(fcntl=mock.Mock(side_effect=PermissionError)))
     watch = Inotify(bytes(active.here), lambda _name: False)
     watch.add(b"")
-    active.is_in_use = watch.opens.is_being_written
+    active.is_being_written = watch.opens.is_being_written
     change(active.there, {"page": theirs})
     with (active.here / "page").open("r+b", buffering=0) as file:
         before = os.fstat(file.fileno())
