@@ -192,6 +192,19 @@ def test_stopping_gateway_hands_over_despite_database_errors(world: World) -> No
     assert world.both == 0, world.log
 
 
+def test_stopping_gateway_does_not_take_the_role_back_for_its_newer_data() -> None:
+    world = World(3, Timing(stale_wait_s=60), data=True, replicates=True)
+    world.form()
+    world.run(5)
+    world.cut = {"sync", "backup"}
+    world.run(10)
+    terms = len(world.terms)
+    world.fail_over("a", HandoverReason.STOP)
+    world.run(2)  # on a busy machine, the shutdown notice comes late
+    assert active(world) == ["b"], world.log
+    assert len(world.terms) == terms + 1, world.log
+
+
 def test_writes_do_not_wait_for_a_dead_gateway(world: World) -> None:
     world.power_off("b")
     world.run(0.5)

@@ -198,6 +198,8 @@ class Passive:
 
     def _answer_handover_offer(self, beat: Heartbeat) -> None:
         core = self.core
+        if core.why is reasons.GRANTED[HandoverReason.STOP]:
+            return  # This agent is about to end. If it took the role back, guests would be offline a moment later.
         if beat.motive is HandoverReason.RESTART:  # a restart offer asks this gateway to wait, not to take over
             core.emit(Send(MessageType.READY, motive=HandoverReason.RESTART))
             return
