@@ -105,6 +105,8 @@ class OutageRecorder(Manager):
         if not (is_active or self._outage):
             return "the active gateway records them"
         status = self._get_status(not is_active)
+        if not self._outage and status["node"]["role"] != "active":
+            return "the role has just moved"  # The peer has yet to report its takeover, which looks like an outage.
         verdict = judge(status)
         if verdict["state"] in OUTAGES:
             # In a partial outage, such as a wait, guests may go on browsing.

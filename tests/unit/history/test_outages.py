@@ -42,7 +42,7 @@ class Gateway:
 
     def get_status(self, _asks_peer):
         path = {"ports": ["lan0", "lan1"], "uplinks": [], "served_s": self.served_s}
-        return {"virtual_ips": [], "guest_path": path}
+        return {"node": {"role": self.role}, "virtual_ips": [], "guest_path": path}
 
     def wait(self, seconds):
         for _ in range(seconds):
@@ -81,6 +81,18 @@ def test_a_silent_fault_that_a_trial_cures_counts_from_the_last_answer(gateway, 
 def test_a_failover_without_a_doubt_is_no_outage(gateway):
     gateway.role = "passive"
     gateway.wait(30)
+    assert gateway.events == []
+
+
+def test_a_handover_just_while_the_status_is_read_is_no_outage(gateway):
+    def hand_over(asks_peer):
+        gateway.role = "passive"
+        gateway.verdict["state"] = "offline"
+        return Gateway.get_status(gateway, asks_peer)
+
+    gateway.get_status = hand_over
+    gateway.restart()
+    gateway.wait(2)
     assert gateway.events == []
 
 
