@@ -113,12 +113,10 @@ class FetchPass(SyncPass):
             try:
                 for path in leaving:
                     with self._change(path):
-                        if not self._is_foreign_and_open(path):
-                            _delete(self._tree.path, path, holding, base, peer_items)
+                        _delete(self._tree.path, path, holding, base, peer_items)
                 for path in arrived:
                     with self._change(path):
-                        is_open = self._is_foreign_and_open(path)
-                        is_current = not is_open and _install(self._tree.path, path, holding, base, peer_items)
+                        is_current = _install(self._tree.path, path, holding, base, peer_items)
                         self._result.in_use |= not is_current
                         if only and not is_current:
                             base.keep(path)
@@ -129,13 +127,6 @@ class FetchPass(SyncPass):
                     base.store()
         shutil.rmtree(inbox)
         self._state.approved = None
-
-    def _is_foreign_and_open(self, path: bytes) -> bool:
-        """Return whether another user's file seems to be open. :func:`_is_idle` can test only the agent's own files."""
-        with suppress(OSError):
-            owner = os.lstat(os.path.join(os.fsencode(self._tree.path), path)).st_uid
-            return owner != os.geteuid() and self._state.is_being_written(path)
-        return False
 
     def _download(self, inbox: Tree, coming: list[dry_run.RsyncItem]) -> dict[bytes, int]:
         """Copy files into the private directory, and return the size of each that has arrived."""
@@ -204,7 +195,7 @@ def _is_idle(path: bytes, version: str) -> bool:
     except BlockingIOError:
         return False
     except OSError:
-        pass  # Only the owner gets a lease. The agent owns each file that it has ever copied.
+        pass  # The file system has no leases, or the file is another user's and the agent's unit lacks CAP_LEASE.
     finally:
         os.close(descriptor)
     return read_version(path) == version

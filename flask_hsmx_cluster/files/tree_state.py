@@ -32,7 +32,7 @@ class TreeState:
         self._name = name
         self._files = files
         self.lock = lock
-        self.is_being_written = is_being_written
+        self._is_being_written = is_being_written
         self.needs_repair = False  #: the next full pass compares contents
         self.approved: int | None = None  #: the number of deletions that the operator has approved
         self.reset(needs_first_pass=False)
@@ -43,7 +43,7 @@ class TreeState:
         self.is_complete = False  #: the last full pass copied everything, and none has failed since
         self.pulled_at: float | None = None  #: when the last successful pass began
         self.archive = Archive(self._name, self._files)
-        self.late = LateFiles(self.is_being_written)
+        self.late = LateFiles(self._is_being_written)
         #: The merge base of this term. It outlasts its file on the disk, because late files are merged against it.
         self.base: MergeBase | None = None
         self.deleted: list[tuple[float, int]] = []  #: the time and the size of each recent batch of deletions

@@ -66,6 +66,7 @@ _PR_CAP_AMBIENT = 47
 _PR_CAP_AMBIENT_LOWER = 3
 _CAP_NET_ADMIN = 12
 _CAP_NET_RAW = 13
+_CAP_LEASE = 28
 
 
 def listen_for_role_change_steps(path: Path, steps: Steps) -> None:
@@ -128,9 +129,7 @@ class FilesWorker:
         key, secret = self._state.make_keys()
         self._state.write(declared.trees, request.peer, declared.ssh_port, request.way == "ssh", rsync)
         if self._puller is None or self._fetcher is None:
-            self._fetcher = Fetcher(
-                rsync, self._state, self._count_files, self._report_finished_sync_pass, self._is_being_written
-            )
+            self._fetcher = Fetcher(rsync, self._state, self._count_files, self._report_finished_sync_pass)
             threading.Thread(target=self._fetcher.run, name="fetch", daemon=True).start()
             self._puller = Puller(
                 rsync, self._state, self._count_files, self._report_finished_sync_pass, self._is_being_written
@@ -335,7 +334,7 @@ def main() -> None:
     # Leave the agent's session, so that this process does not share its high scheduling priority.
     os.setsid()
     libc = ctypes.CDLL(None)
-    for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # rsync and ssh do not need these capabilities
+    for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW, _CAP_LEASE):  # rsync and ssh do not need these capabilities
         libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, capability, 0, 0)
     WorkerDispatcher(FilesWorker(fast_socket)).serve(slow_socket)
     os._exit(0)

@@ -9,7 +9,7 @@ import os
 import pwd
 import shutil
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -337,6 +337,13 @@ def assume_user(config: Config, web: WebApp) -> WebApp:
     return web.with_user(*uids) if web.uid is None and len(uids) == 1 and not web.loaded_by_agent else web
 
 
+def _list_capabilities_of_features(config: Config) -> Iterator[str]:
+    if config.dhcp_uplink:
+        yield "CAP_NET_BIND_SERVICE"  # the DHCP client uses port 68
+    if config.files.trees:
+        yield "CAP_LEASE"  # to tell whether another user's file is open for writing, before it is replaced
+
+
 def build_machine_unit_settings(config: Config, web: WebApp, environment_files: Sequence[str]) -> unit.Site:
     """Return the machine-specific parts of the units, for the current app and environment.
 
@@ -352,7 +359,7 @@ def build_machine_unit_settings(config: Config, web: WebApp, environment_files: 
         tuple(for_unit.get(file, file) for file in environment_files),
         tuple(tree.path for tree in config.files.trees),
         unit.read_file(unit.INSTALLED),
-        ("CAP_NET_BIND_SERVICE",) if config.dhcp_uplink else (),  # the DHCP client uses port 68
+        tuple(_list_capabilities_of_features(config)),
         copies=environment_file.render_copies(web.files),
     )
     if web.uid is None:

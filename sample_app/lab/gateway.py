@@ -54,7 +54,7 @@ def lose_memory(state: Path) -> None:
 
 
 class Gateway:
-    """A simulated gateway. Its agent (two capabilities) and its web app (none) run as separate users.
+    """A simulated gateway. Its agent (three capabilities) and its web app (none) run as separate users.
 
     :param name: ``a`` or ``b``.
     :param directory: where its state and its logs go.

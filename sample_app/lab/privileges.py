@@ -21,8 +21,8 @@ AGENT_UID = 61001
 WEB_UID = 61002
 POSTGRES_UID = 61004
 GROUP = 61000
-#: The capabilities of the agent. The web app has none.
-AGENT_CAPABILITIES = "-all,+net_admin,+net_raw"
+#: The capabilities of an agent with shared files. The web app has none.
+AGENT_CAPABILITIES = "-all,+net_admin,+net_raw,+lease"
 NO_CAPABILITIES = "-all"
 _NICENESS = -10
 _TUN = Path("/dev/net/tun")

@@ -144,7 +144,7 @@ def test_a_gateways_process_has_its_own_user_its_capabilities_and_its_boot_id(la
         command = gateway._command(AGENT_UID, AGENT_CAPABILITIES, "sh", "-c", show)
         *status, boot_id = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()
         assert status[0].split() == ["Uid:", *[str(AGENT_UID)] * 4]
-        assert {line.split()[1] for line in status[1:]} == {f"{(1 << 12) | (1 << 13):016x}"}
+        assert {line.split()[1] for line in status[1:]} == {f"{(1 << 12) | (1 << 13) | (1 << 28):016x}"}
         samples.append(boot_id)
     assert len({*samples, Path("/proc/sys/kernel/random/boot_id").read_text().strip()}) == 3
 

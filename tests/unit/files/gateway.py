@@ -32,13 +32,11 @@ class Gateway:
         self.state_files.write_rules_for_uncopied_paths(self.tree, ())
         self.source = Source("192.0.2.2", shell=str(self._shell(directory)))
         self._passed = threading.Semaphore(0)
-        self.is_being_written = lambda _path: False
         self.puller = kind(
             RSYNC,
             self.state_files,
             self.count,
             lambda _name: self._passed.release(),
-            lambda _name, path: self.is_being_written(path),
         )
         threading.Thread(target=self.puller.run, daemon=True).start()
         self.puller.configure([self.tree], passive=True)

@@ -5,15 +5,12 @@ from __future__ import annotations
 import os
 import shutil
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
-from unittest import mock
 
 import pytest
 
-from flask_hsmx_cluster.files import fetcher, moves
+from flask_hsmx_cluster.files import moves
 from flask_hsmx_cluster.files.fetcher import Fetcher
-from flask_hsmx_cluster.files.inotify import Inotify
 from flask_hsmx_cluster.files.late_files import read_portable_version
 from flask_hsmx_cluster.files.manifest import Manifest, make_file_stamp
 from flask_hsmx_cluster.files.merge_base import Copies
@@ -189,19 +186,9 @@ def test_open_file_keeps_its_later_writes_and_is_reported(active: Active) -> Non
 
 
 @pytest.mark.parametrize("theirs", ["theirs", None])
-def test_file_of_another_user_stays_for_a_writer_but_not_for_a_reader(
-    active: Active, monkeypatch: pytest.MonkeyPatch, theirs: str | None
-) -> None:
-    monkeypatch.setattr(fetcher, "os", SimpleNamespace(**vars(os) | {"geteuid": lambda: -1}))
-    monkeypatch.setattr(fetcher, "fcntl", mock.Mock(fcntl=mock.Mock(side_effect=PermissionError)))
-    watch = Inotify(bytes(active.here), lambda _name: False)
-    watch.add(b"")
-    active.is_being_written = watch.opens.is_being_written
+def test_file_stays_for_a_writer_that_has_yet_to_write_but_not_for_a_reader(active: Active, theirs: str | None) -> None:
     change(active.there, {"page": theirs})
-    with (active.here / "page").open("r+b", buffering=0) as file:
-        before = os.fstat(file.fileno())
-        file.write(COMMON["page"].encode())
-        os.utime(file.fileno(), ns=(before.st_atime_ns, before.st_mtime_ns))  # as if written before this term
+    with (active.here / "page").open("ab"):
         for _ in range(2):  # a reader that comes and goes changes nothing
             active.pull()
             assert read(active.here) == COMMON

@@ -86,6 +86,7 @@ def test_regenerated_systemd_unit_keeps_the_sites_settings(root: Path) -> None:
         text = unit.render(machine.build_machine_unit_settings(configured, APP, []))
         settings = unit.read(text)
         former = unit.read(BY_HAND)
+        former["AmbientCapabilities"][0] += " CAP_LEASE"  # for the shared files
         # The last setting wins.
         assert settings.pop("Environment") == ["FLASK_APP=old:app MODE=hotel", "FLASK_APP=x:app"]
         assert settings.pop("ReadWritePaths") == ["-/srv/portal", '"-/srv/my disk"']
