@@ -4,7 +4,7 @@ A request may commit its row before the handover, and save its upload seconds af
 because the active gateway lacks it. So the files worker keeps its pulls away from late files, the agent offers them
 (:mod:`.late_offers`), and the active gateway fetches them (:mod:`.fetcher`).
 
-The active gateway answers each offered path with a receipt: the version that it has now, or :data:`SUPERSEDED`.
+The active gateway answers each offered path with a receipt: the version that it has now, or one of :data:`REJECTIONS`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from urllib.parse import quote, unquote_to_bytes
 from . import moves
 from .archive import is_from_rsync
 from .modes import pin
-from .peer_api import MAX_LATE_FILES, SUPERSEDED
+from .peer_api import MAX_LATE_FILES, REJECTIONS
 from .walk import walk
 
 
@@ -51,8 +51,8 @@ class LateFiles:
             return set()
         late = [path for path in paths if path in self._receipts or self._is_late(root, path, since_ns)]
         with self._lock:
-            self._receipts |= {path: None for path in late if self._receipts.get(path) != SUPERSEDED}
-            return {path for path, receipt in self._receipts.items() if receipt != SUPERSEDED}
+            self._receipts |= {path: None for path in late if self._receipts.get(path) not in REJECTIONS}
+            return {path for path, receipt in self._receipts.items() if receipt not in REJECTIONS}
 
     def _is_late(self, root: str, path: bytes, since_ns: int) -> bool:
         with suppress(OSError):
@@ -70,7 +70,7 @@ class LateFiles:
             with suppress(OSError), pin(root, os.path.join(above, path)) as displaced:
                 status = os.lstat(displaced)  # The move has changed the ctime, so the owner and the mtime must tell.
                 is_late = status.st_uid != os.geteuid() and status.st_mtime_ns > since_ns
-                if is_late and stat.S_ISREG(status.st_mode) and self._receipts.get(path) != SUPERSEDED:
+                if is_late and stat.S_ISREG(status.st_mode) and self._receipts.get(path) not in REJECTIONS:
                     with pin(root, path, create=True) as place:
                         moves.rename(displaced, place, moves.NO_REPLACE)
 
@@ -80,7 +80,7 @@ class LateFiles:
             receipts = {} if self.since_ns is None else dict(self._receipts)
         complete = (path for path in receipts if not self._is_being_written(path))
         versions = ((path, read_portable_version(root, path)) for path in complete)
-        offers = ((quote(path), version) for path, version in versions if receipts[path] not in (version, SUPERSEDED))
+        offers = ((quote(path), version) for path, version in versions if receipts[path] not in (version, *REJECTIONS))
         return dict(islice(offers, MAX_LATE_FILES))
 
     def record_receipts(self, receipts: Mapping[str, str]) -> None:

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
+from itertools import filterfalse
 
 from ..core.linux.clock import boot_time_s
-from .peer_api import SUPERSEDED, LateVersions
+from .peer_api import DECLINED, REJECTIONS, LateVersions
 from .sync_state import Delivery, SyncState
 from .worker_api import ExchangeLateFiles, Pull
 from .worker_client import WorkerClient
@@ -40,27 +41,33 @@ class LateOffers:
     def close_window(self) -> None:
         self.since_ns = {}
 
+    def _is_time_up(self) -> bool:
+        return boot_time_s() - self._handed_over_at > LATE_WINDOW_S
+
     def list_offers(self, whole: Iterable[str]) -> LateVersions:
         """Return the late files to offer now. ``whole`` names the trees that the same request offers as a whole."""
         since_ns = self.since_ns
         for name in (since_ns.keys() & whole) - self._offered_whole:  # That fetch covers whatever was saved until now.
             self._offered_whole.add(name)
             since_ns[name] = time.time_ns() - _FILE_CLOCK_LAG_NS
-        return self._client.worker.send(ExchangeLateFiles()) if since_ns else {}
+        return self._client.worker.send(ExchangeLateFiles()) if since_ns and not self._is_time_up() else {}
 
     def record_receipts(self, offers: LateVersions, receipts: LateVersions | None) -> bool:
         """Process the peer's answer, None if its version takes no late files. Return whether a pull is due."""
         is_refused = bool(offers) and receipts is None
+        is_last = bool(self.since_ns) and (is_refused or self._is_time_up())
         receipts = receipts or {}
-        if self.since_ns and (is_refused or boot_time_s() - self._handed_over_at > LATE_WINDOW_S):
-            for name in _list_undelivered(offers, receipts):
-                if not self._state.matches(name):
-                    self._state.delivered[name] = Delivery.REFUSED if is_refused else Delivery.TOO_LATE
+        if not (receipts or is_last):
+            return False
+        undelivered = self._client.worker.send(ExchangeLateFiles(versions=receipts))
+        for name, versions in receipts.items():
+            if DECLINED in versions.values():
+                self._state.delivered[name] = Delivery.DECLINED
+        if is_last:
+            for name in filterfalse(self._state.matches, undelivered):
+                self._state.delivered[name] = Delivery.REFUSED if is_refused else Delivery.TOO_LATE
             self.close_window()
-            return True
-        if receipts:
-            self._client.worker.send(ExchangeLateFiles(versions=receipts))
-        return any(SUPERSEDED in versions.values() for versions in receipts.values())
+        return is_last or any(receipt in REJECTIONS for versions in receipts.values() for receipt in versions.values())
 
     def fetch(self, offers: LateVersions, may_replace: bool) -> LateVersions:
         """On the active gateway: start fetching the offered files that it lacks, and return the receipts.
@@ -73,17 +80,17 @@ class LateOffers:
         if not may_replace:
             for name, paths in _list_undelivered(offers, receipts).items():
                 own = receipts.get(name, {})
-                own.update({path: SUPERSEDED for path in paths if own.get(path)})
+                own.update({path: DECLINED for path in paths if own.get(path)})
         if wanted := {name: paths for name, paths in _list_undelivered(offers, receipts).items() if name in receipts}:
             self._client.worker.send(Pull(routes=self._client.list_addresses(), trees={**wanted}, fetches=True))
         return receipts
 
 
 def _list_undelivered(offers: LateVersions, receipts: LateVersions) -> dict[str, list[str]]:
-    """Return the offered files that the active gateway has neither fetched nor superseded, by their tree."""
+    """Return the offered files that the active gateway has neither fetched nor rejected, by their tree."""
     undelivered: dict[str, list[str]] = {}
     for name, versions in offers.items():
         for path, version in versions.items():
-            if receipts.get(name, {}).get(path) not in (version, SUPERSEDED):
+            if receipts.get(name, {}).get(path) not in (version, *REJECTIONS):
                 undelivered.setdefault(name, []).append(path)
     return undelivered

@@ -20,6 +20,10 @@ from .ssh import parse_public_key
 MAX_LATE_FILES = 50
 #: The receipt for a late file that the active gateway has itself changed, deleted or opened since the handover.
 SUPERSEDED = "superseded"
+#: The receipt for a late file that would replace one of the active gateway's, from a gateway in maintenance.
+DECLINED = "declined"
+#: After one of these receipts, the active gateway's file stays, and the late one is archived.
+REJECTIONS = (SUPERSEDED, DECLINED)
 #: The offers or receipts of :mod:`.late_files`: for each tree, a version by percent-encoded path.
 LateVersions = Mapping[str, Mapping[str, str]]
 

@@ -158,6 +158,12 @@ def _describe_failed_delivery(name: str, delivery: Delivery) -> Sentence:
             "and could not be fetched in time.",
             name=name,
         )
+    if delivery is Delivery.DECLINED:
+        return Sentence(
+            "Changes in directory %(name)s were archived. They overwrote files on the passive gateway during its "
+            "maintenance.",
+            name=name,
+        )
     if delivery is Delivery.INTERRUPTED:
         return Sentence(
             "Changes in directory %(name)s were archived. The passive gateway was stopped before the active one had "

@@ -237,6 +237,44 @@ def test_upload_that_is_saved_after_a_failover_is_delivered(lab: Lab) -> None:
     assert "files_unfetched_portal" not in list_alarms(former)
 
 
+def test_a_fetch_leaves_the_file_that_another_users_server_has_just_opened(lab: Lab) -> None:
+    former = wait_until_ready(lab)
+    new = lab.other(former)
+    leases = new.files / "portal" / "leases"
+    put(former.files / "portal" / "leases", b"one")
+    wait_until(lambda: leases.exists() and leases.read_bytes() == b"one")
+    os.chown(leases, 0, -1)
+    wait_until_ready(lab)
+    former.cli("failover")
+    assert wait_until_ready(lab) is new
+    with leases.open("ab") as opened:
+        put(former.files / "portal" / "leases", b"one, two")
+        wait_until(lambda: (former.files / "portal" / "leases").read_bytes() == leases.read_bytes())
+        assert os.path.samestat(os.fstat(opened.fileno()), leases.stat())
+    assert "files_unfetched_portal" not in list_alarms(former)
+
+
+@pytest.mark.thorough
+def test_file_that_is_overwritten_in_maintenance_is_archived_with_an_alarm(lab: Lab) -> None:
+    former = wait_until_ready(lab)
+    new = lab.other(former)
+    served = new.files / "portal" / "logo.png"
+    put(former.files / "portal" / "logo.png", b"the hotel's")
+    wait_until(served.exists)
+    wait_until_ready(lab)
+    former.cli("maintenance", "on")
+    put(former.files / "portal" / "menu.png", b"new")
+    wait_until((new.files / "portal" / "menu.png").exists)
+    wait_until(lambda: former.call("status")["files"]["trees"][0]["state"] == "synchronised")
+    put(former.files / "portal" / "logo.png", b"the installer's")
+    wait_until(lambda: "files_unfetched_portal" in list_alarms(former))
+    former.cli("maintenance", "off")
+    assert served.read_bytes() == b"the hotel's"
+    archive = former.state / "files" / "aside"
+    assert b"the installer's" in [path.read_bytes() for path in archive.rglob("logo.png")]
+    shutil.rmtree(archive)
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize("moment", ["before its copy", "during its copy"])
 def test_gateway_that_takes_over_just_after_its_join_does_not_replace_the_hotels_data(moment: str) -> None:

@@ -12,8 +12,9 @@ import pytest
 from flask_hsmx_cluster.files import late_files, late_offers
 from flask_hsmx_cluster.files.late_files import LateFiles
 from flask_hsmx_cluster.files.late_offers import LateOffers
-from flask_hsmx_cluster.files.peer_api import SUPERSEDED, LateVersions
+from flask_hsmx_cluster.files.peer_api import DECLINED, SUPERSEDED, LateVersions
 from flask_hsmx_cluster.files.sync_state import Delivery, SyncState
+from flask_hsmx_cluster.files.worker_api import ExchangeLateFiles
 
 from .gateway import NAME, RSYNC, Gateway
 
@@ -31,8 +32,8 @@ def former(tmp_path: Path) -> Gateway:
     return gateway
 
 
-@pytest.mark.parametrize("name", ["new", "page"])
-def test_pull_leaves_a_late_file_alone_until_it_is_superseded(former: Gateway, name: str) -> None:
+@pytest.mark.parametrize(("name", "rejection"), [("new", SUPERSEDED), ("page", SUPERSEDED), ("page", DECLINED)])
+def test_pull_leaves_a_late_file_alone_until_it_is_rejected(former: Gateway, name: str, rejection: str) -> None:
     late = former.puller.get_late_files(NAME)
     (former.passive_root / name).write_text("late")
     (former.active_root / "gone").unlink()
@@ -44,7 +45,7 @@ def test_pull_leaves_a_late_file_alone_until_it_is_superseded(former: Gateway, n
     assert list(offers) == [name]
     late.record_receipts(offers)
     assert late.list_offers(former.tree.path) == {}
-    late.record_receipts({name: SUPERSEDED})
+    late.record_receipts({name: rejection})
     former.pull()
     assert former.archives() == [{name: "late"}]
 
@@ -66,25 +67,58 @@ def test_late_file_that_rsync_has_deleted_is_restored(former: Gateway, monkeypat
     assert (former.passive_root / "new").read_text() == "late"
 
 
+class Handover:
+    """The former active gateway's offers, after the app has saved the late file ``new``."""
+
+    def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.age_s = 0
+        monkeypatch.setattr(late_offers, "boot_time_s", lambda: self.age_s)
+        self.root = str(root)
+        self.state = SyncState(names=(NAME,))
+        self.offers = LateOffers(SimpleNamespace(worker=self), self.state)
+        self.offers.open_window()
+        self.late = LateFiles(lambda _path: False)
+        self.late.since_ns = 0
+        (root / "new").write_text("late")
+        self.late.hold(self.root, [b"new"])
+        os.utime(root / "new", ns=(1, 1))
+
+    def send(self, request: ExchangeLateFiles) -> LateVersions:
+        self.late.record_receipts(request.versions.get(NAME, {}))
+        offers = self.late.list_offers(self.root)
+        return {NAME: offers} if offers else {}
+
+
 @pytest.mark.parametrize(
     ("receipts", "after_s", "delivery"),
     [
         pytest.param({}, 5, None, id="under way"),
         pytest.param({NAME: {"new": "4 1"}}, 500, None, id="fetched"),
         pytest.param({NAME: {"new": SUPERSEDED}}, 500, None, id="superseded"),
+        pytest.param({NAME: {"new": DECLINED}}, 5, Delivery.DECLINED, id="overwritten in maintenance"),
         pytest.param({NAME: {"new": ""}}, 500, Delivery.TOO_LATE, id="not fetched in time"),
         pytest.param(None, 5, Delivery.REFUSED, id="the peer has an older version"),
     ],
 )
 def test_only_an_undelivered_late_file_is_reported(
-    monkeypatch: pytest.MonkeyPatch, receipts: LateVersions | None, after_s: int, delivery: Delivery | None
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, receipts: LateVersions | None, after_s: int, delivery: Delivery
 ) -> None:
-    monkeypatch.setattr(late_offers, "boot_time_s", mock.Mock(side_effect=[0, after_s]))
-    state = SyncState(names=(NAME,))
-    offers = LateOffers(mock.Mock(), state)
-    offers.open_window()
-    offers.record_receipts({NAME: {"new": "4 1"}}, receipts)
-    assert state.delivered.get(NAME) is delivery
+    handover = Handover(tmp_path, monkeypatch)
+    offers = handover.offers.list_offers(whole=())
+    assert offers == {NAME: {"new": "4 1"}}
+    handover.age_s = after_s
+    handover.offers.record_receipts(offers, receipts)
+    assert handover.state.delivered.get(NAME) is delivery
+
+
+def test_links_that_return_too_late_bring_an_alarm_and_no_offer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    handover = Handover(tmp_path, monkeypatch)
+    handover.age_s = 500
+    assert handover.offers.list_offers(whole=()) == {}
+    assert handover.offers.record_receipts({}, {}), "a pull is due"
+    assert handover.state.delivered == {NAME: Delivery.TOO_LATE}
 
 
 @pytest.mark.parametrize(("may_replace", "fetched"), [(True, ["new", "page"]), (False, ["new"])])
@@ -94,4 +128,4 @@ def test_gateway_in_maintenance_delivers_only_new_files(may_replace: bool, fetch
     offers = {NAME: dict.fromkeys(("new", "page", "same"), "4 1")}
     receipts = LateOffers(client, SyncState(names=(NAME,))).fetch(offers, may_replace)
     assert client.worker.send.call_args.args[0].trees == {NAME: fetched}
-    assert receipts[NAME] == {"new": "", "page": "3 0" if may_replace else SUPERSEDED, "same": "4 1"}
+    assert receipts[NAME] == {"new": "", "page": "3 0" if may_replace else DECLINED, "same": "4 1"}

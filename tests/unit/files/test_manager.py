@@ -126,6 +126,22 @@ def test_gateway_that_stops_offers_its_last_file_without_storing_the_offer(
     assert restarted.record_pull(["portal"], {}) == ([] if is_fetched else ["portal"])
 
 
+def test_gateway_that_stops_offers_a_late_file_until_it_has_a_receipt(
+    world: World, workers: list[OfflineWorker], tmp_path: Path
+) -> None:
+    former = start_manager(world.b, workers[1], tmp_path / "former")
+    former.offers.late.open_window()
+    late = {"portal": {"new": "1 1"}}
+    replies = [DigestsReply("active", {}, late={}), DigestsReply("active", {}, late=late)]
+    with (
+        mock.patch.object(workers[1], "send", side_effect=[late, late, {}, {}]) as to_worker,
+        mock.patch.object(world.b.agent.rpc, "send", side_effect=replies) as to_peer,
+    ):
+        former.offers.deliver_at_stop(world.b.agent.rpc.peer(), 60)
+    assert [call.args[0].late for call in to_peer.call_args_list] == [late, late]
+    assert [call.args[0].versions for call in to_worker.call_args_list] == [{}, {}, late, {}]
+
+
 def test_stop_without_time_for_a_scan_keeps_the_guard_against_restored_disks(
     world: World, workers: list[OfflineWorker], tmp_path: Path
 ) -> None:
