@@ -28,13 +28,13 @@ class LateOffers:
     def __init__(self, client: WorkerClient, state: SyncState) -> None:
         self._client = client
         self._state = state
-        self._handed_over_at = float("-inf")
+        self._counted_from = float("-inf")
         self._offered_whole: set[str] = set()
         #: For each tree in which late files are expected, the ``ctime`` after which a file is late.
         self.since_ns: dict[str, int] = {}
 
     def open_window(self) -> None:
-        self._handed_over_at = boot_time_s()
+        self._counted_from = boot_time_s()
         self._offered_whole = set()
         self.since_ns = dict.fromkeys(self._state.names, time.time_ns() - _FILE_CLOCK_LAG_NS)
 
@@ -42,15 +42,20 @@ class LateOffers:
         self.since_ns = {}
 
     def _is_time_up(self) -> bool:
-        return boot_time_s() - self._handed_over_at > LATE_WINDOW_S
+        return boot_time_s() - self._counted_from > LATE_WINDOW_S
 
     def list_offers(self, whole: Iterable[str]) -> LateVersions:
         """Return the late files to offer now. ``whole`` names the trees that the same request offers as a whole."""
         since_ns = self.since_ns
-        for name in (since_ns.keys() & whole) - self._offered_whole:  # That fetch covers whatever was saved until now.
+        if pending := since_ns.keys() & whole:
+            self._counted_from = boot_time_s()  # Late files must wait for that fetch, however long it takes.
+        for name in pending - self._offered_whole:  # That fetch covers whatever was saved until now.
             self._offered_whole.add(name)
             since_ns[name] = time.time_ns() - _FILE_CLOCK_LAG_NS
-        return self._client.worker.send(ExchangeLateFiles()) if since_ns and not self._is_time_up() else {}
+        return {} if self._is_time_up() else self.list_undelivered()
+
+    def list_undelivered(self) -> LateVersions:
+        return self._client.worker.send(ExchangeLateFiles()) if self.since_ns else {}
 
     def record_receipts(self, offers: LateVersions, receipts: LateVersions | None) -> bool:
         """Process the peer's answer, None if its version takes no late files. Return whether a pull is due."""
@@ -78,15 +83,15 @@ class LateOffers:
             return {}
         receipts = self._client.worker.send(ExchangeLateFiles(versions=offers, fetches=True))
         if not may_replace:
-            for name, paths in _list_undelivered(offers, receipts).items():
+            for name, paths in _select_wanted(offers, receipts).items():
                 own = receipts.get(name, {})
                 own.update({path: DECLINED for path in paths if own.get(path)})
-        if wanted := {name: paths for name, paths in _list_undelivered(offers, receipts).items() if name in receipts}:
+        if wanted := {name: paths for name, paths in _select_wanted(offers, receipts).items() if name in receipts}:
             self._client.worker.send(Pull(routes=self._client.list_addresses(), trees={**wanted}, fetches=True))
         return receipts
 
 
-def _list_undelivered(offers: LateVersions, receipts: LateVersions) -> dict[str, list[str]]:
+def _select_wanted(offers: LateVersions, receipts: LateVersions) -> dict[str, list[str]]:
     """Return the offered files that the active gateway has neither fetched nor rejected, by their tree."""
     undelivered: dict[str, list[str]] = {}
     for name, versions in offers.items():

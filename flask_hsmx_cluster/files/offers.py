@@ -190,6 +190,11 @@ class Offers(AgentPart):
             wait_until(lambda: self._offer_late_at_stop(peer, deadline), timeout_s, STOP_POLL_INTERVAL_S)
         self._own_changes.record_unscanned_at_stop()
 
+    def record_undelivered(self) -> None:
+        """At a stop or a restart: note the directories with late files that the peer has not fetched."""
+        with suppress(ClusterError):
+            self._own_changes.record_late_at_stop(self.late.list_undelivered())
+
     def _offer_at_stop(self, peer: Recipient, deadline: float) -> bool:
         """Exchange the digests once. Return whether there is nothing more to wait for."""
         changes = self._own_changes
@@ -220,7 +225,10 @@ class Offers(AgentPart):
             return True
         report = self._state.report
         request = ExchangeDigests(trees=report.digests, details=extract_tree_details(report), offers=(), late=late)
-        reply = self._rpc.send(request, left_s, peer)
+        try:
+            reply = self._rpc.send(request, left_s, peer)
+        except PeerUnavailable:
+            return False
         self.late.record_receipts(late, reply.late)
         return reply.role != "active"
 

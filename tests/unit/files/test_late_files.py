@@ -111,6 +111,15 @@ def test_only_an_undelivered_late_file_is_reported(
     assert handover.state.delivered.get(NAME) is delivery
 
 
+def test_slow_fetch_of_the_whole_tree_leaves_time_for_late_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    handover = Handover(tmp_path, monkeypatch)
+    handover.age_s = 500
+    handover.offers.record_receipts(handover.offers.list_offers(whole=[NAME]), {})
+    assert handover.offers.list_offers(whole=()) == {NAME: {"new": "4 1"}}
+
+
 def test_links_that_return_too_late_bring_an_alarm_and_no_offer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -132,7 +132,7 @@ def test_gateway_that_stops_offers_a_late_file_until_it_has_a_receipt(
     former = start_manager(world.b, workers[1], tmp_path / "former")
     former.offers.late.open_window()
     late = {"portal": {"new": "1 1"}}
-    replies = [DigestsReply("active", {}, late={}), DigestsReply("active", {}, late=late)]
+    replies = [PeerUnavailable("reloading"), DigestsReply("active", {}, late=late)]
     with (
         mock.patch.object(workers[1], "send", side_effect=[late, late, {}, {}]) as to_worker,
         mock.patch.object(world.b.agent.rpc, "send", side_effect=replies) as to_peer,
@@ -140,6 +140,23 @@ def test_gateway_that_stops_offers_a_late_file_until_it_has_a_receipt(
         former.offers.deliver_at_stop(world.b.agent.rpc.peer(), 60)
     assert [call.args[0].late for call in to_peer.call_args_list] == [late, late]
     assert [call.args[0].versions for call in to_worker.call_args_list] == [{}, {}, late, {}]
+
+
+@pytest.mark.parametrize("undelivered", [{"portal": {"new": "1 1"}}, {}])
+def test_late_file_that_a_restart_leaves_undelivered_is_reported_by_the_next_agent(
+    world: World, workers: list[OfflineWorker], tmp_path: Path, undelivered: dict[str, Any]
+) -> None:
+    start_manager(world.a, workers[0], tmp_path / "other")
+    former = start_manager(world.b, workers[1], tmp_path / "former")
+    assert within(20, lambda: former.comparer.compare() and get_tree_state(former) == "synchronised")
+    former.set_up()
+    former.offers.late.open_window()
+    with mock.patch.object(workers[1], "send", return_value=undelivered):
+        former.offers.record_undelivered()
+    restarted = OwnChanges(Path(world.b.config.state_dir, "files", DIGESTS_FILE))
+    own = {"portal": "1" * 64}
+    assert not restarted.list_changed(own)
+    assert restarted.record_pull(["portal"], own) == list(undelivered)
 
 
 def test_stop_without_time_for_a_scan_keeps_the_guard_against_restored_disks(
