@@ -1,6 +1,6 @@
 """Generated schemas go through a pair's life: form, write, part, write on both, join again in each way, compare.
 
-``HSMX_SCHEMAS=100:600`` tries these seeds; all but the first four are marked "thorough".
+``HSMX_SCHEMAS=100:600`` tries these seeds; all but the first two are marked "thorough".
 """
 
 from __future__ import annotations
