@@ -74,7 +74,8 @@ class Scheduler:
 
     def __init__(self, behind_s: float = 0.0) -> None:
         self.now = START_S
-        self.epoch = time.time() - behind_s - START_S
+        # With a fraction, the jobs' times would be rounded differently in each run, and the threads' order would vary.
+        self.epoch = math.floor(time.time() - behind_s) - START_S
         self._waiting: list[Task] = []
         self._frozen: list[Task] = []
         self._entrance = threading.Lock()
