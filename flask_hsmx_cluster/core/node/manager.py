@@ -109,7 +109,7 @@ class Manager:
         return ""
 
     def is_migrating(self) -> bool:
-        """Return whether a migration is running, or this passive gateway's firmware still needs one."""
+        """Return whether a migration or a restore is running, or this passive gateway's firmware needs a migration."""
         return False
 
     def declarations(self) -> Iterable[str]:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import threading
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, redirect_stdout
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, redirect_stdout, suppress
+from contextvars import copy_context
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -15,10 +17,12 @@ from typing import IO, TYPE_CHECKING, Any
 import click
 from flask.cli import ScriptInfo
 
-from ...core.cli.base import AS_APP_KEY, Output, echo, subcommand
-from ...errors import RequestRefused, cause_of
+from ...core.cli.base import AS_APP_KEY, Output, echo, send, subcommand
+from ...errors import ClusterError, RequestRefused, cause_of
 from ..cli import database
+from ..migration.api import ReportRestore
 from ..scope.host_app import host_database
+from ..storage.migration_config import RENEW_INTERVAL_S
 
 if TYPE_CHECKING:
     from .login import Login
@@ -89,8 +93,28 @@ def restore_file(file: str, local: bool, confirmed: bool) -> Output:
         if not confirmed:
             rows = "all shared rows, and this gateway's local data," if local else "all shared rows"
             click.confirm(f"Replace {rows} by those of {file}? Later changes are lost.", abort=True, err=True)
-        report = restore_backup(login, path, scope, local, as_superuser)
+        with report_restore_to_agent():
+            report = restore_backup(login, path, scope, local, as_superuser)
     return Output({"file": str(path or file), "local": local, **asdict(report)}, lambda _reply: _print_report(report))
+
+
+@contextmanager
+def report_restore_to_agent() -> Iterator[None]:
+    """Keep the agent from taking a web app that waits for the restore's locks for dead. A failover would abort it."""
+    ended = threading.Event()
+
+    def report() -> None:
+        while not ended.wait(RENEW_INTERVAL_S):
+            with suppress(ClusterError):  # a restore needs no agent
+                send(ReportRestore())
+
+    thread = threading.Thread(target=copy_context().run, args=(report,), daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
 
 
 def _print_report(report: Report) -> None:

@@ -48,6 +48,10 @@ class RunMigrationStep(ControlRequest[StepResult], name="migration", changes=Tru
     in_place: bool = False  # for ``begin``: the active gateway may migrate while it serves
 
 
+class ReportRestore(ControlRequest[None], name="restoring"):
+    """Tell the agent that a backup is still being restored. Like a migration, that can block the web app."""
+
+
 @dataclass(frozen=True)
 class Model:
     """The table and the columns of one of the host's SQLAlchemy models. The ``required`` ones are not nullable."""

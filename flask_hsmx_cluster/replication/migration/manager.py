@@ -38,6 +38,10 @@ class MigrationManager(AgentPart, Manager):
         self._stepped_at = boot_time_s()
         self._heartbeat.report_app(works=False)
 
+    @handles(api.ReportRestore)
+    def note_restore(self) -> None:
+        self._note_step()
+
     # -- on the gateway that migrates -------------------------------------------------------------------------
 
     @handles(api.RunMigrationStep)
