@@ -18,6 +18,7 @@ def register(agent: Agent) -> None:
     services = ServicesManager(agent.cluster, agent.config, agent.heartbeat, agent.rpc, worker, client)
     agent.add(services)
     if services.guest_monitor:
+        services.guest_monitor.is_migrating = lambda: any(manager.is_migrating() for manager in agent.managers)
         agent.add(services.guest_monitor)
     agent.add(ConntrackMonitor(agent, services.conntrack_status))
     if agent.config.conntrack:

@@ -71,6 +71,8 @@ class GuestMonitor:
         self._heartbeat = heartbeat
         self._rpc = rpc
         self._get_results = get_results
+        #: Returns whether a migration or a restore may block the portal. A failover would abort it.
+        self.is_migrating: Callable[[], bool] = lambda: False
         self._checks = {check.name: check for check in declared.guest_checks}
         self._role_moving_checks = declared.failover_check_names
         self._peer_results: Results = {}
@@ -137,6 +139,8 @@ class GuestMonitor:
         peer_result = self._peer_results.get(name)
         if check.moves_role is False:
             return CheckResult.PASSES, Sentence("this check only raises an alarm")
+        if check.kind == "portal" and self.is_migrating():
+            return CheckResult.PASSES, Sentence("a migration or a restore is running")
         if peer_result is None:
             return CheckResult.PASSES, Sentence("the other gateway is not ready, or does not have this check")
         if check.has_self_test and (state := peer_result["standby"]["state"]) != "good":

@@ -93,8 +93,7 @@ def restore_file(file: str, local: bool, confirmed: bool) -> Output:
         if not confirmed:
             rows = "all shared rows, and this gateway's local data," if local else "all shared rows"
             click.confirm(f"Replace {rows} by those of {file}? Later changes are lost.", abort=True, err=True)
-        with report_restore_to_agent():
-            report = restore_backup(login, path, scope, local, as_superuser)
+        report = restore_backup(login, path, scope, local, as_superuser, report_restore_to_agent)
     return Output({"file": str(path or file), "local": local, **asdict(report)}, lambda _reply: _print_report(report))
 
 

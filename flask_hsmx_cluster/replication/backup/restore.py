@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -68,12 +68,14 @@ def restore_backup(
     declared: Scope,
     local: bool = False,
     connect_as_superuser: Callable[[], Connection] | None = None,
+    while_locking: Callable[[], AbstractContextManager[None]] = nullcontext,
 ) -> Report:
     """Replace the shared rows by those of a backup.
 
     :param path: the backup, or None for the standard input.
     :param local: replace the local tables, rows and columns too.
     :param connect_as_superuser: lets the restore act as the owners of tables that are not the app's.
+    :param while_locking: a context around the steps during which the app's writes wait.
     :raises RequestRefused: the gateway is passive, or the backup is damaged or does not fit.
     :raises OSError: the file cannot be read.
     """
@@ -91,6 +93,7 @@ def restore_backup(
             staging.load()
         restored = staging.list_restorable_tables(is_whole=origin is not None)
         skipped = skip_orphaned_bulk_rows(owners, restored)
+        transaction.enter_context(while_locking())
         _lock(owners, restored)
         differences, notes = _compare(owners, restored, origin or staging.origin, member, local)
         _advance_sequences(owners, restored, staging.script.last_numbers)

@@ -105,6 +105,16 @@ def eager_pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
     return Pair(monkeypatch, moves_role=True)
 
 
+@pytest.mark.parametrize(("check", "moves_meanwhile"), [("portal", 0), ("dns", 1)])
+def test_a_restore_excuses_only_the_portal_and_only_while_it_runs(pair: Pair, check: str, moves_meanwhile: int) -> None:
+    restoring = pair.active
+    restoring.broken = {check}
+    restoring.monitor.is_migrating = lambda: True
+    assert pair.count_failovers_within(300) == moves_meanwhile
+    restoring.monitor.is_migrating = lambda: False
+    assert pair.count_failovers_within(60) == 1
+
+
 @pytest.mark.parametrize(
     ("active_faults", "passive_faults", "moves", "expected"),
     [
