@@ -16,7 +16,8 @@ from .sync_state import Delivery, SyncState
 from .worker_api import ExchangeLateFiles, Pull
 from .worker_client import WorkerClient
 
-#: Files count as late for this many seconds after a handover. Web servers usually end a request within half of that.
+#: Files count as late for this many seconds after a handover, or after the fetch of the whole tree that follows it.
+#: Web servers usually end a request within half of that.
 LATE_WINDOW_S = 120.0
 #: The clock that stamps files can be this far behind the wall clock.
 _FILE_CLOCK_LAG_NS = 10_000_000
@@ -28,13 +29,13 @@ class LateOffers:
     def __init__(self, client: WorkerClient, state: SyncState) -> None:
         self._client = client
         self._state = state
-        self._counted_from = float("-inf")
+        self._window_began_at = float("-inf")
         self._offered_whole: set[str] = set()
         #: For each tree in which late files are expected, the ``ctime`` after which a file is late.
         self.since_ns: dict[str, int] = {}
 
     def open_window(self) -> None:
-        self._counted_from = boot_time_s()
+        self._window_began_at = boot_time_s()
         self._offered_whole = set()
         self.since_ns = dict.fromkeys(self._state.names, time.time_ns() - _FILE_CLOCK_LAG_NS)
 
@@ -42,13 +43,13 @@ class LateOffers:
         self.since_ns = {}
 
     def _is_time_up(self) -> bool:
-        return boot_time_s() - self._counted_from > LATE_WINDOW_S
+        return boot_time_s() - self._window_began_at > LATE_WINDOW_S
 
     def list_offers(self, whole: Iterable[str]) -> LateVersions:
         """Return the late files to offer now. ``whole`` names the trees that the same request offers as a whole."""
         since_ns = self.since_ns
         if pending := since_ns.keys() & whole:
-            self._counted_from = boot_time_s()  # Late files must wait for that fetch, however long it takes.
+            self._window_began_at = boot_time_s()  # Late files must wait for that fetch, however long it takes.
         for name in pending - self._offered_whole:  # That fetch covers whatever was saved until now.
             self._offered_whole.add(name)
             since_ns[name] = time.time_ns() - _FILE_CLOCK_LAG_NS

@@ -99,7 +99,10 @@ def restore_file(file: str, local: bool, confirmed: bool) -> Output:
 
 @contextmanager
 def report_restore_to_agent() -> Iterator[None]:
-    """Keep the agent from taking a web app that waits for the restore's locks for dead. A failover would abort it."""
+    """Keep telling the agent that a restore is running.
+
+    The web app waits for the restore's locks, so it would count as dead, and the failover would abort the restore.
+    """
     ended = threading.Event()
 
     def report() -> None:

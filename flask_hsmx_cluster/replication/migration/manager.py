@@ -40,6 +40,7 @@ class MigrationManager(AgentPart, Manager):
 
     @handles(api.ReportRestore)
     def note_restore(self) -> None:
+        """Treat a restore as a migration, during which a blocked web app causes no failover."""
         self._note_step()
 
     # -- on the gateway that migrates -------------------------------------------------------------------------
