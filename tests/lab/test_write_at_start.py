@@ -6,10 +6,12 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.errors import AgentUnavailable
+from flask_hsmx_cluster.startup.loader import is_agent_waiting_for_app
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 
 from ..support.waiting import within
 from .hotel import needs_postgres
+from .stand_ins import service_manager
 
 pytestmark = needs_postgres
 NOTE_START = "INSERT INTO started DEFAULT VALUES"
@@ -38,11 +40,20 @@ def read_alarms(gateway: Gateway) -> dict[str, str]:
         return {"restart": ""}
 
 
+def is_settled(gateway: Gateway) -> bool:
+    """Return whether the agent runs, hears its peer, and is not about to restart with its app's new configuration."""
+    try:
+        status = gateway.call("status")
+    except AgentUnavailable:
+        return False
+    roles = {status["node"]["role"], status["peer"]["role"]}
+    return roles == {"active", "passive"} and not is_agent_waiting_for_app(status)
+
+
 def restart_agent(gateway: Gateway) -> None:
-    gateway.call("restart", within_s=60)
-    gateway.agent.wait(60)
-    gateway.start_agent()
-    gateway.wait_until_ready(60)
+    with service_manager(gateway):
+        gateway.call("restart", within_s=60)
+    assert within(20, lambda: is_settled(gateway))
 
 
 def test_join_names_the_table_and_only_its_fence_is_lifted_when_it_becomes_local() -> None:
@@ -66,6 +77,7 @@ def test_join_names_the_table_and_only_its_fence_is_lifted_when_it_becomes_local
         execute(lab.a, "INSERT INTO sale DEFAULT VALUES")
         unfinished = {"app_writes_at_start", "app_not_loaded", "scopes_differ", "restart"}
         assert within(40, lambda: unfinished.isdisjoint(read_alarms(lab.b)))
+        assert within(20, lambda: is_settled(lab.b) and is_settled(lab.a))  # the alarms end just before B's restart
         execute(lab.b, NOTE_START)
         assert within(10, lambda: execute(lab.b, "TABLE sale") == 1)
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
