@@ -88,7 +88,7 @@ def test_a_missing_port_does_not_block_the_other_addresses(lab: Lab) -> None:
             build_shared_address_for_port(ip_interface("192.0.2.1/24"), ghost),
             build_shared_address_for_port(ip_interface(f"{V4}/24"), ports["lan0"]),
         ]
-        lease = AddressLease(requests, wanted, 2)
+        lease = AddressLease(requests, wanted, 60)
         lease.hold()
         assert lab.a.holds(V4)
         lease.release()

@@ -162,6 +162,7 @@ def test_gateway_that_is_behind_fetches_rows_and_files_from_one_that_cannot_serv
     if history == "peer rebooted":
         lab.faults.reboot(newer)
         lab.faults.pull(newer, "lan")
+    wait_until(lambda: older.holds(lab.virtual_ip))  # the alarm comes with the role, before the addresses
     with connect(older) as connection:
         assert is_answered(lab)
         assert not writable(connection)

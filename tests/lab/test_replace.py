@@ -100,9 +100,9 @@ def test_new_machine_can_replace_a_dead_gateway(shared_hotel: Lab) -> None:
         wait_until(lambda: dead.role() == "standalone")
         print(f"two for {watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, met):.0f} ms")
     assert survivor.role() == "active"
-    assert "replaced" in alarms(dead)
     assert not dead.holds(lab.virtual_ip)
-    assert "was_replaced" in kinds(dead)
+    wait_until(lambda: "was_replaced" in kinds(dead))  # it gives up the role before it writes to its disk
+    wait_until(lambda: "replaced" in alarms(dead))
     for cable in ("sync", "backup"):
         lab.faults.plug(dead, cable)
     dead.cli("leave", "--force")

@@ -96,7 +96,7 @@ def test_shared_networks_move_to_the_new_active_gateway_on_failover(lab: Lab, ho
         else:
             at = time.monotonic()
             active.call("failover")
-        wait(at + 2)
+        wait(max(at + 2, time.monotonic()))  # during a slow request, the former gateway still answers
     assert held(other) == list(ALL)
     assert routes(other) == (True, True)
     if how == "power-off":

@@ -108,8 +108,9 @@ def test_only_an_answer_from_outside_that_reaches_the_guest_is_good_news(
     with changed(lab.a.namespace, change):
         connect(lab, version)
         wait_until(lambda: list_sets_with_guest(table, version) == sets, timeout_s=2)
+        changes = table.read_changes()  # without the fault, an answer that the server repeats would get through
     number = {4: 0, 6: 1}[version]
-    assert table.read_changes() == {number: {Kind.CONNECTION} if site == "healthy" else set()}
+    assert changes == {number: {Kind.CONNECTION} if site == "healthy" else set()}
 
 
 def open_udp(machine: Namespace, address: str, port: int = 0) -> socket.socket:

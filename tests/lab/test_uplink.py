@@ -79,6 +79,7 @@ def test_the_role_returns_from_a_gateway_that_drops_a_served_guest(own_wan: Lab)
     # The test packets use another port, so only the guest can show this fault.
     with changed(lab.other(active).namespace, rule("forward", "tcp dport 443 drop")):
         active.call("failover")
+        wait_until(lambda: lab.other(active).holds(lab.virtual_ip))  # until then, the guest uses the former gateway
         wait_until(lambda: browse(lab), timeout_s=TIMEOUT_S)
     assert (active.role(), get_term(active)) == ("active", term + 2)
     wait_until(lambda: lab.other(active).call("status")["readiness"]["ready"])
