@@ -73,8 +73,15 @@ def test_a_pair_is_formed_changed_and_failed_over_in_the_browser(context: Any, d
     assert not errors
 
 
+def wait_until_usable(page: Any, selector: str) -> None:
+    """Wait for an element of a new page, and for that page's scripts, which miss any input that comes before them."""
+    page.wait_for_selector(selector)
+    page.wait_for_load_state()
+
+
 def form(a: Any, b: Any) -> None:
     a.click("main >> a:text('Create a cluster')")
+    wait_until_usable(a, "#vip0-address")
     assert a.input_value("#vip0-port") == "lan0", "the port of this page is proposed"
     for kind, port in ENDS.items():
         a.select_option(f"#{kind}-mine-port", port)
@@ -87,7 +94,7 @@ def form(a: Any, b: Any) -> None:
     ):
         a.fill("#vip0-address", address)
         a.click("button:text('Create the cluster')")
-        a.wait_for_selector(f'#vip0-address-messages:has-text("{expected}")')
+        wait_until_usable(a, f'#vip0-address-messages:has-text("{expected}")')
         assert a.input_value("#vip0-address") == address
         kept = [a.input_value(f"#{kind}-mine-address") for kind in ENDS]
         assert kept == ["10.99.0.1/24", "10.98.0.1/24", "10.0.0.1/24"]
@@ -97,12 +104,13 @@ def form(a: Any, b: Any) -> None:
     code = a.inner_text(".hsmx-code")
 
     b.click("main >> a:text('Join a cluster')")
+    wait_until_usable(b, "#address")
     b.fill("#address", "10.99.0.1")
     b.fill("#code", "WRONG")
     for kind, port in ENDS.items():
         b.select_option(f"#{kind}-port", port)
     b.click("button:text('Join the cluster')")
-    b.wait_for_selector("#code-messages")
+    wait_until_usable(b, "#code-messages")
     b.fill("#code", code.lower())
     b.click("button:text('Join the cluster')")
     b.click("button:text('Replace the data and join')")
@@ -114,6 +122,7 @@ def change(a: Any, b: Any) -> None:
     """Change a setting on one gateway; it arrives on the other, whose columns are swapped."""
     for page in (a, b):
         page.click(".hsmx-nav >> text=Settings")
+    wait_until_usable(a, ".hsmx-fetch")
     a.click("summary:has-text('Advanced')")
     a.fill("#ping_pongs", "7")
     for kind in ENDS:
@@ -137,12 +146,12 @@ def set_own_addresses(a: Any, b: Any, demo: SimpleNamespace) -> None:
     assert a.input_value("#interfaces-0-other") == ""
     a.focus("button:text('Fetch own addresses of Gateway B')")
     a.keyboard.press("Enter")
-    a.get_by_text("Filled in: lan0. Nothing is saved yet.").wait_for()
+    wait_until_usable(a, "text=Filled in: lan0. Nothing is saved yet.")
     assert a.input_value("#interfaces-0-other").split() == own
     for typed, expected in (("10.0.0.1/24", "Gateway A has it on lan0"), ("10.0.0.22/16", "different subnets")):
         a.fill("#interfaces-0-other", "\n".join([*own, typed]))
         a.click("button:text-is('Save')")
-        a.wait_for_selector(f"#interfaces-0-other-messages:has-text('{expected}')")
+        wait_until_usable(a, f"#interfaces-0-other-messages:has-text('{expected}')")
         assert a.input_value("#interfaces-0-other").split() == [*own, typed]
     a.fill("#interfaces-0-other", "\n".join([*own, "10.0.0.22/24"]))
     save(a)
@@ -168,7 +177,7 @@ def fail_over(a: Any, virtual: Any) -> None:
 def press_fail_over(a: Any, name: str) -> None:
     done = a.get_by_text(f"{name} is active now.")
     refused = a.get_by_text("This was not done")
-    a.wait_for_selector(".hsmx-ready.hsmx-ok")  # else the data is not on both yet
+    wait_until_usable(a, ".hsmx-ready.hsmx-ok")  # else the data is not on both yet
     a.click("a:has-text('Fail over')")
     a.wait_for_selector(f"dialog[open]:has-text('{name} takes over 10.0.0.100')")
     a.click("dialog[open] button:has-text('Fail over')")
@@ -182,8 +191,10 @@ def bring_to_harm(lab: Any, a: Any, virtual: Any, demo: SimpleNamespace) -> None
     a.wait_for_selector("[data-part=alarms]:has-text('No heartbeats arrive over the sync link.')")
     a.wait_for_selector("[data-part=alarms]:has-text('Check the cable')")
     a.wait_for_selector(".hsmx-primary:has-text('Reconnect the sync cable')")
+    lab.wait_for_selector("#sync-a.pulled", state="attached")  # else the click pulls it again
     lab.click("#sync-a text")
     a.wait_for_selector("[data-part=alarms]:not(:has(.hsmx-alarm))", state="attached")
+    a.wait_for_selector(".hsmx-ready.hsmx-ok")  # the alarm can end before Gateway B has caught up
     lab.click("#card-a >> text=Power off")
     virtual.wait_for_selector(".served:has-text('Served by Gateway B')")
     virtual.wait_for_selector("[data-part=alarms]:has-text('Gateway A is unreachable')")
