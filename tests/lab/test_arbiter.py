@@ -95,7 +95,7 @@ def test_with_an_arbiter_only_one_partitioned_gateway_serves_and_the_other_takes
     lab.faults.kill_agent(active)
     assert within(20, lambda: other.role() == "active"), seen(lab)
     assert holders(lab) == [other.name]
-    assert "the arbiter allowed this gateway" in str(other.call("events", limit=20))
+    assert within(2, lambda: "the arbiter allowed this gateway" in str(other.call("events", limit=20)))
 
 
 @pytest.mark.thorough

@@ -136,8 +136,8 @@ def test_rebooted_passive_gateway_catches_up_on_missed_rows_automatically(lab: L
 def test_a_lost_passive_gateway_blocks_commits_only_briefly(lab: Lab, active: Gateway) -> None:
     with Writers(lab) as writers:
         time.sleep(0.5)
-        before = len(writers.acknowledged)
         lab.faults.power_off(lab.other(active))
+        before = len(writers.acknowledged)
         wait_until(lambda: len(writers.acknowledged) > before + 200)
     assert active.role() == "active"
     assert not synchronous(active)

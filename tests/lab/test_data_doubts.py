@@ -8,7 +8,7 @@ from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
 from tests.support.waiting import wait_until
 
-from .hotel import Writers, connect, needs_postgres, same, sell, synchronous, wait_for_ready_pair
+from .hotel import Writers, connect, needs_postgres, same, sell, synchronous, vouchers, wait_for_ready_pair
 
 pytestmark = needs_postgres
 
@@ -31,6 +31,7 @@ def restart_agent(lab: Lab, gateway: Gateway) -> None:
 def spoil_a_voucher(lab: Lab, active: Gateway) -> None:
     with connect(active) as connection:
         number = sell(connection)
+    wait_until(lambda: number in vouchers(lab.other(active)))  # a commit does not wait long for a stalled standby
     with lab.other(active).postgres_in_place().connect() as connection:
         connection.execute("SET session_replication_role = replica")
         connection.execute("UPDATE voucher SET note = 'spoilt' WHERE id = %s", (number,))
