@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 
 from . import manual_checks as check
 from .fields import fields
-from .hotel import connect, needs_postgres, sell, vouchers
+from .hotel import connect, needs_postgres, sell, vouchers, wait_until_in_step
 from .manual_checks import name
 from .manual_pair import (
     CLUSTER,
@@ -77,6 +77,7 @@ def test_two_gateways_form_a_pair_that_survives_a_power_cut(pair: Pair) -> None:
     active, passive = pair.both()
     admin = Visitor(pair.lab.client, VIRTUAL_IP)
     wait_until(lambda: check.sells(admin, active, "before"))
+    wait_until_in_step(pair.lab, active)
     pair.lab.faults.power_off(active)
     wait_until(lambda: check.sells(admin, passive, "after"))
     pair.machines.power_on(active)
@@ -372,6 +373,7 @@ def test_the_sync_link_works_without_the_lan(pair: Pair) -> None:
         expected = {"sync": "up", "backup": "up", "service": "down"}
         wait_until(lambda: check.states(active) == expected, lambda: str(check.states(active)))
         with connect(active) as connection:
+            wait_until(lambda: active.call("status")["data"]["synchronous"])
             number = sell(connection)
         assert number in vouchers(passive), "confirmed by both, without the guests' network"
     finally:
@@ -543,8 +545,11 @@ def test_a_page_lists_how_each_table_is_replicated(pair: Pair) -> None:
     Command: ``flask cluster coverage``
     """
     active, passive = pair.both()
-    assert "Every write is confirmed by both gateways." in pair.open(active).text
-    assert f"This gateway replicates from {name(active)}" in pair.open(passive).text
+    for gateway, summary in (
+        (active, "Every write is confirmed by both gateways."),
+        (passive, f"This gateway replicates from {name(active)}"),
+    ):
+        wait_until(lambda: summary in pair.open(gateway).text, lambda: pair.open(gateway).text)  # noqa: B023
     with connect(active) as connection:
         rows = connection.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'public'").fetchall()
     for gateway in (active, passive):

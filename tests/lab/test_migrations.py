@@ -99,6 +99,7 @@ def test_databases_that_are_prepared_after_forming_are_shared_without_a_restart(
         path.with_suffix(".away").rename(path)
     wait_until(lambda: synchronous(lab.a), described(lab))
     assert lab.a.role() == "active"
+    wait_for_roles(lab, active=lab.a)  # PostgreSQL shows the setting before its commits obey it
     with connect(lab.a) as connection:
         after = sell(connection)
     assert {before, after} <= vouchers(lab.b)
