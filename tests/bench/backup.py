@@ -2,13 +2,14 @@
 
 *Few*: one voucher in a hundred has changed since the backup. *All*: all of them were deleted. *Memory*: the peak of
 the command's largest process, which includes the app. *Server*: the peak of its database session's private memory.
+*Write wait*: the longest write at the database's socket. *Sale wait*: the longest time in which the web app answered
+no sale within 2 s.
 *In step*: from the command's end until the passive gateway has the rows, and commits wait for it again.
 """
 
 from __future__ import annotations
 
 import contextlib
-import itertools
 import sys
 import tempfile
 import time
@@ -80,10 +81,11 @@ def _restore(pair: Hotel, kind: str, file: Path) -> Figures:
             time.sleep(1)
         pair.wait_until_in_order(active, within_s=WITHIN_S)
         in_step_s = time.monotonic() - ended
+        pause_s = clients.measure_longest_pause_of_sales_s(WITHIN_S)
     if active.role() != "active":
         raise LabError("the role has moved")
-    pause_s = max(later.answered - sale.answered for sale, later in itertools.pairwise(clients.sales))
-    return {**figures, f"{case}_sale_wait": pause_s, f"{case}_in_step": in_step_s}
+    write_s = max(write.end - write.begin for write in clients.writers.acknowledged)
+    return {**figures, f"{case}_write_wait": write_s, f"{case}_sale_wait": pause_s, f"{case}_in_step": in_step_s}
 
 
 @contextlib.contextmanager
@@ -109,7 +111,7 @@ STAGES = (
         | {
             f"restore_1m_{kind}{figure}": unit
             for kind in _DAMAGE
-            for figure, unit in (_UNITS | {"_sale_wait": "s", "_in_step": "s"}).items()
+            for figure, unit in (_UNITS | {"_write_wait": "s", "_sale_wait": "s", "_in_step": "s"}).items()
         },
         _backup_and_restore,
         takes_long=True,

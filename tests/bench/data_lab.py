@@ -74,6 +74,12 @@ class _Clients:
         """Return the names of all that somebody was told is done."""
         return {f"b{each.row}" for each in self.writers.acknowledged} | {sale.name for sale in self.sales}
 
+    def measure_longest_pause_of_sales_s(self, timeout_s: float) -> float:
+        """Wait for one more sale, because a pause may still last, and return the longest time between two sales."""
+        now = time.monotonic()
+        _wait(lambda: self.seller.sales()[-1].sent > now, "sales do not resume", timeout_s)
+        return max(later.answered - sale.answered for sale, later in itertools.pairwise(self.seller.sales()))
+
 
 class Hotel:
     """A pair of gateways under a writing load."""

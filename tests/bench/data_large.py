@@ -8,7 +8,6 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import os
 import subprocess
 import sys
@@ -139,13 +138,13 @@ def _large_transaction(kind: str) -> Iterator[Run]:
                     time.sleep(0.2)
                 pair.wait_until_in_order(active)
                 in_step_s = time.monotonic() - committed
+                pause_s = clients.measure_longest_pause_of_sales_s(FORMED_WITHIN_S)
             passive = pair.lab.other(active)
             with server_of(active).connect() as here, server_of(passive).connect() as peer_connection:
                 wait_until(lambda: not differing(here, peer_connection))
             if active.role() != "active" or clients.acknowledged() - pair.names(passive, clients.writers.first):
                 raise LabError("the role has moved, or a sale is missing")
-            gaps = (later.answered - sale.answered for sale, later in itertools.pairwise(clients.sales))
-            return {f"sale_wait_5m_{kind}": max(gaps) * 1000, f"in_step_5m_{kind}": in_step_s}
+            return {f"sale_wait_5m_{kind}": pause_s * 1000, f"in_step_5m_{kind}": in_step_s}
 
     yield run
 
