@@ -63,6 +63,18 @@ def offers_fail_over(page: Page) -> bool:
     return any(each.text == "Fail over …" for each in guide.all("a"))
 
 
+def wait_for_offer(pair: Pair, gateway: Gateway) -> Page:
+    """Return the first guide that offers the failover. On a busy machine, the next one may not."""
+    guides = []
+
+    def is_offered() -> bool:
+        guides.append(pair.open(gateway, GUIDE))
+        return offers_fail_over(guides[-1])
+
+    wait_until(is_offered, lambda: guides[-1].text)
+    return guides[-1]
+
+
 def renew(pair: Pair) -> Renewal:
     """Renew both certificates with the guide."""
     second, first = pair.both()
@@ -74,10 +86,10 @@ def renew(pair: Pair) -> Renewal:
         progress.too_early = offers_fail_over(pair.open(second, GUIDE))
         pair.machines.reboot(first)
         progress.active.append(pair.both()[0])
-        wait_until(lambda: offers_fail_over(pair.open(second, GUIDE)), lambda: pair.open(second, GUIDE).text)
+        guide = wait_for_offer(pair, second)
         progress.rebooted = shown(pair)
         progress.offered = True
-        page = pair.open(second, GUIDE).follow("Fail over …").press("Fail over")
+        page = guide.follow("Fail over …").press("Fail over")
         assert "is active now" in page.text, page.text
         progress.active.append(pair.both()[0])
         progress.new[second.name] = install(pair, second)

@@ -112,8 +112,8 @@ def test_power_off_under_load_loses_nothing_that_was_acknowledged(lab: Lab, acti
     with Writers(lab) as writers:
         wait_until(lambda: len(writers.acknowledged) > 100)
         wait_until_in_step(lab, active)
-        before = len(writers.acknowledged)
         lab.faults.power_off(active)
+        before = len(writers.acknowledged)
         wait_until(lambda: survivor.role() == "active")
         wait_until(lambda: len(writers.acknowledged) > before + 50)
     assert before > 50

@@ -152,7 +152,7 @@ def test_synchronous_mode_is_reported_only_once_commits_wait(site: CommitTestPai
         assert not any(site.reports)
         assert [finding.key for finding in site.control.findings()] == ["database_commit_mode"]
     site.wait_until_seen(waited=True)
-    assert site.reports[-1]
+    wait_until(lambda: site.reports[-1])
     assert not list(site.control.findings())
 
 
