@@ -233,8 +233,8 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         Fault.BOOT_ALONE: (
             _("One gateway starts while the other gateway is down"),
             _(
-                "Counted from the start of its agent. If its data may be outdated, writes wait longer. A former "
-                "standby also waits until it hears a guest."
+                "Counted from the start of its agent. If its data may be outdated, writes wait longer. A gateway "
+                "that was passive also waits until it hears a guest."
             ),
         ),
         Fault.TAKE_OVER: (

@@ -95,7 +95,7 @@ class Watcher:
 
     def __enter__(self) -> Self:
         with tempfile.NamedTemporaryFile() as output:
-            # Open the file again, to get a read position that is independent of the writer's..
+            # Open the file again, to get a read position that is independent of the writer's.
             self._file = Path(output.name).open()
             self._process = subprocess.Popen(
                 [sys.executable, "-m", self.PROGRAM, *self._arguments],
