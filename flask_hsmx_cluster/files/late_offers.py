@@ -53,10 +53,13 @@ class LateOffers:
         for name in pending - self._offered_whole:  # That fetch covers whatever was saved until now.
             self._offered_whole.add(name)
             since_ns[name] = time.time_ns() - _FILE_CLOCK_LAG_NS
-        return {} if self._is_time_up() else self.list_undelivered()
+        undelivered = {} if self._is_time_up() else self.list_undelivered()
+        return {name: versions for name, versions in undelivered.items() if name not in pending}
 
     def list_undelivered(self) -> LateVersions:
-        return self._client.worker.send(ExchangeLateFiles()) if self.since_ns else {}
+        # The worker must notice late files during the fetch of their tree too, because a stop may follow at once.
+        since_ns = {name: ctime for name, ctime in self.since_ns.items() if name in self._offered_whole}
+        return self._client.worker.send(ExchangeLateFiles(since_ns=since_ns)) if self.since_ns else {}
 
     def record_receipts(self, offers: LateVersions, receipts: LateVersions | None) -> bool:
         """Process the peer's answer, None if its version takes no late files. Return whether a pull is due."""

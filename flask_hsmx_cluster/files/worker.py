@@ -249,6 +249,7 @@ class FilesWorker:
                 answers[tree.name] = self._fetcher.list_receipts(tree, versions)
             elif self._puller:
                 late = self._puller.get_late_files(tree.name)
+                late.since_ns = request.since_ns.get(tree.name, late.since_ns)
                 late.record_receipts(versions)
                 answers[tree.name] = late.list_offers(tree.path)
         return {name: versions for name, versions in answers.items() if versions}

@@ -72,6 +72,7 @@ class ExchangeLateFiles(WorkerRequest[dict[str, dict[str, str]]], name="late", t
 
     versions: Mapping[str, Mapping[str, str]] = MappingProxyType({})
     fetches: bool = False
+    since_ns: Mapping[str, int] = MappingProxyType({})  #: as in :class:`Pull`, for trees that are not pulled yet
 
 
 class RecordMergeBases(WorkerRequest[None], name="base"):

@@ -142,6 +142,19 @@ def test_gateway_that_stops_offers_a_late_file_until_it_has_a_receipt(
     assert [call.args[0].versions for call in to_worker.call_args_list] == [{}, {}, late, {}]
 
 
+def test_file_saved_during_the_fetch_of_its_tree_is_offered_afterwards_without_a_pull(
+    world: World, workers: list[OfflineWorker], tmp_path: Path
+) -> None:
+    former = start_manager(world.b, workers[1], tmp_path / "former")
+    assert within(20, lambda: former.comparer.compare() and former.status()["trees"][0]["files"] == 1)
+    late = former.offers.late
+    late.open_window()
+    late.list_offers(whole=["portal"])
+    (tmp_path / "former" / "new").write_text("x")
+    assert within(5, lambda: "new" in late.list_offers(whole=()).get("portal", {}))
+    assert late.list_offers(whole=["portal"]) == {}, "the fetch comes first"
+
+
 @pytest.mark.parametrize("undelivered", [{"portal": {"new": "1 1"}}, {}])
 def test_late_file_that_a_restart_leaves_undelivered_is_reported_by_the_next_agent(
     world: World, workers: list[OfflineWorker], tmp_path: Path, undelivered: dict[str, Any]
