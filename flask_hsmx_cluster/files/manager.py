@@ -190,6 +190,10 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             lambda: self._state.synchronised.issuperset(names), DELIVERY_TIMEOUT_S, DELIVERY_POLL_INTERVAL_S
         )
 
+    def prepare_maintenance(self, timeout_s: float) -> None:
+        """Wait for the peer's fetch, which would take an installer's files for this gateway's last uploads."""
+        wait_until(lambda: not self.offers.is_handing_over(), timeout_s, DELIVERY_POLL_INTERVAL_S)
+
     def are_files_under_way(self, since: float) -> bool:
         """Return whether the peer is still copying files that were saved up to ``since``, on the boot clock."""
         return any(self._state.is_under_way(name, since, boot_time_s()) for name in self._state.names)

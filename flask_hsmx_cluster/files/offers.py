@@ -135,6 +135,10 @@ class Offers(AgentPart):
 
     # -- on the former active gateway -------------------------------------------------------------------------
 
+    def is_handing_over(self) -> bool:
+        """Return whether the peer may yet fetch whole directories from a term that ended in sync."""
+        return self.is_term_open or bool(self._own_changes.list_handed_over())
+
     def list_changed(self, own: dict[str, str]) -> dict[str, str]:
         """Return the last common digest of each directory with own changes."""
         return self._own_changes.list_changed(own)

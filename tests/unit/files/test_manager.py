@@ -103,6 +103,7 @@ def test_file_saved_at_the_very_end_of_a_term_is_offered(
         assert former.offer_own_changes() is is_offered, "also before the worker has seen the file"
         assert within(20, lambda: former.comparer.compare() and former.status()["trees"][0]["files"] == 2)
         assert former.offer_own_changes() is is_offered
+        assert former.offers.is_handing_over() is standing.served_in_sync
 
 
 @pytest.mark.parametrize("is_fetched", [True, False])
