@@ -30,6 +30,7 @@ IDLE_INTERVAL_S = 5.0
 PEER_POLL_INTERVAL_S = 10.0
 #: At most this many seconds pass between a probe on one gateway and the evaluation of its result on the other.
 MAX_LAG_S = 3.0
+_WAIT_FOR_MIGRATION = Sentence("A migration or a restore is running. Wait for its end: a failover would abort it.")
 #: A fault that follows the role to this gateway shows within this many seconds.
 FOLLOWS_WITHIN_S = 60.0
 
@@ -140,7 +141,7 @@ class GuestMonitor:
         if check.moves_role is False:
             return CheckResult.PASSES, Sentence("this check only raises an alarm")
         if check.kind == "portal" and self.is_migrating():
-            return CheckResult.PASSES, Sentence("a migration or a restore is running")
+            return CheckResult.PASSES, _WAIT_FOR_MIGRATION
         if peer_result is None:
             return CheckResult.PASSES, Sentence("the other gateway is not ready, or does not have this check")
         if check.has_self_test and (state := peer_result["standby"]["state"]) != "good":
@@ -184,7 +185,10 @@ class GuestMonitor:
         faults = find_failing_guest_checks(own_results, self._peer_results)
         for name, fault in faults.items():
             check = self._checks[name]
-            if why := self._judge(name, faults, own_results)[1]:
+            why = self._judge(name, faults, own_results)[1]
+            if why is _WAIT_FOR_MIGRATION:
+                remedy = _WAIT_FOR_MIGRATION
+            elif why:
                 remedy = Sentence(
                     "%(remedy)s There is no automatic failover: %(why)s. You can fail over manually.",
                     remedy=_REMEDIES[check.kind],

@@ -111,6 +111,9 @@ def test_a_restore_excuses_only_the_portal_and_only_while_it_runs(pair: Pair, ch
     restoring.broken = {check}
     restoring.monitor.is_migrating = lambda: True
     assert pair.count_failovers_within(300) == moves_meanwhile
+    if check == "portal":
+        (alarm,) = restoring.monitor.alarms()
+        assert "Wait for its end" in alarm.remedy
     restoring.monitor.is_migrating = lambda: False
     assert pair.count_failovers_within(60) == 1
 
