@@ -17,11 +17,16 @@ from contextlib import suppress
 from itertools import islice
 from urllib.parse import quote, unquote_to_bytes
 
+from ..core.linux.clock import boot_time_s
 from . import moves
 from .archive import is_from_rsync
+from .config import Tree, compile_exclusions
 from .modes import pin
 from .peer_api import MAX_LATE_FILES, REJECTIONS
 from .walk import walk
+
+#: A search for late files ends after this many seconds, because the agent is stopping.
+SEARCH_TIMEOUT_S = 1.0
 
 
 def read_portable_version(root: str, path: bytes) -> str:
@@ -53,6 +58,18 @@ class LateFiles:
         with self._lock:
             self._receipts |= {path: None for path in late if self._receipts.get(path) not in REJECTIONS}
             return {path for path, receipt in self._receipts.items() if receipt not in REJECTIONS}
+
+    def search(self, tree: Tree, since_ns: int, deadline: float) -> None:
+        """Note the late files that no pull has come across yet. The ``deadline`` is on the boot clock."""
+        self.since_ns = since_ns
+        found = []
+        for path, entry in walk(tree.path, compile_exclusions(tree.exclude).fullmatch):
+            with suppress(OSError):  # The mtime leaves out files whose owner or mode an installer has merely set again.
+                if path not in self._receipts and entry.stat(follow_symlinks=False).st_mtime_ns > since_ns:
+                    found.append(path)
+            if boot_time_s() > deadline:
+                break
+        self.hold(tree.path, found)
 
     def _is_late(self, root: str, path: bytes, since_ns: int) -> bool:
         with suppress(OSError):

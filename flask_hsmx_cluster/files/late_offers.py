@@ -53,13 +53,14 @@ class LateOffers:
         for name in pending - self._offered_whole:  # That fetch covers whatever was saved until now.
             self._offered_whole.add(name)
             since_ns[name] = time.time_ns() - _FILE_CLOCK_LAG_NS
-        undelivered = {} if self._is_time_up() else self.list_undelivered()
-        return {name: versions for name, versions in undelivered.items() if name not in pending}
+        return self._client.worker.send(ExchangeLateFiles()) if since_ns and not self._is_time_up() else {}
 
-    def list_undelivered(self) -> LateVersions:
-        # The worker must notice late files during the fetch of their tree too, because a stop may follow at once.
-        since_ns = {name: ctime for name, ctime in self.since_ns.items() if name in self._offered_whole}
-        return self._client.worker.send(ExchangeLateFiles(since_ns=since_ns)) if self.since_ns else {}
+    def list_offers_at_stop(self) -> LateVersions:
+        return {} if self._is_time_up() else self.find_undelivered()
+
+    def find_undelivered(self) -> LateVersions:
+        """Search the trees for late files that the peer lacks. When the agent ends, no pull follows to find them."""
+        return self._client.worker.send(ExchangeLateFiles(search_since_ns=self.since_ns)) if self.since_ns else {}
 
     def record_receipts(self, offers: LateVersions, receipts: LateVersions | None) -> bool:
         """Process the peer's answer, None if its version takes no late files. Return whether a pull is due."""

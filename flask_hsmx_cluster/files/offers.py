@@ -137,7 +137,7 @@ class Offers(AgentPart):
 
     def is_handing_over(self) -> bool:
         """Return whether the peer may yet fetch whole directories from a term that ended in sync."""
-        return self.is_term_open or bool(self._own_changes.list_handed_over())
+        return self._cluster.role() == "passive" and (self.is_term_open or bool(self._own_changes.list_handed_over()))
 
     def list_changed(self, own: dict[str, str]) -> dict[str, str]:
         """Return the last common digest of each directory with own changes."""
@@ -197,7 +197,7 @@ class Offers(AgentPart):
     def record_undelivered(self) -> None:
         """At a stop or a restart: note the directories with late files that the peer has not fetched."""
         with suppress(ClusterError):
-            self._own_changes.record_late_at_stop(self.late.list_undelivered())
+            self._own_changes.record_late_at_stop(self.late.find_undelivered())
 
     def _offer_at_stop(self, peer: Recipient, deadline: float) -> bool:
         """Exchange the digests once. Return whether there is nothing more to wait for."""
@@ -225,7 +225,7 @@ class Offers(AgentPart):
 
     def _offer_late_at_stop(self, peer: Recipient, deadline: float) -> bool:
         """Offer the late files once. Return whether there is nothing more to wait for."""
-        if (left_s := deadline - boot_time_s()) <= 0 or not (late := self.late.list_offers(whole=())):
+        if (left_s := deadline - boot_time_s()) <= 0 or not (late := self.late.list_offers_at_stop()):
             return True
         report = self._state.report
         request = ExchangeDigests(trees=report.digests, details=extract_tree_details(report), offers=(), late=late)
@@ -233,6 +233,8 @@ class Offers(AgentPart):
             reply = self._rpc.send(request, left_s, peer)
         except PeerUnavailable:
             return False
+        if reply.late is None:  # Its version takes no late files. They stay undelivered, for the next agent to report.
+            return True
         self.late.record_receipts(late, reply.late)
         return reply.role != "active"
 

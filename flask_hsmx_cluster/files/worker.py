@@ -31,6 +31,7 @@ from ..errors import ClusterError
 from ..services.subprocesses import start_process
 from .config import STEPS_SOCKET, Files, select_changed_paths_for_peer
 from .fetcher import Fetcher
+from .late_files import SEARCH_TIMEOUT_S
 from .puller import MAX_CONCURRENT_PASSES, Puller
 from .rsync import Source, build_daemon_command
 from .ssh import build_ssh_command_for_rsync, find_ssh_program
@@ -243,13 +244,15 @@ class FilesWorker:
     @handles(ExchangeLateFiles)
     def exchange_late_files(self, request: ExchangeLateFiles) -> dict[str, dict[str, str]]:
         answers = {}
+        deadline = boot_time_s() + SEARCH_TIMEOUT_S
         for tree in self._files.trees if self._files else ():
             versions = request.versions.get(tree.name, {})
             if request.fetches and self._fetcher:
                 answers[tree.name] = self._fetcher.list_receipts(tree, versions)
             elif self._puller:
                 late = self._puller.get_late_files(tree.name)
-                late.since_ns = request.since_ns.get(tree.name, late.since_ns)
+                if tree.name in request.search_since_ns:
+                    late.search(tree, request.search_since_ns[tree.name], deadline)
                 late.record_receipts(versions)
                 answers[tree.name] = late.list_offers(tree.path)
         return {name: versions for name, versions in answers.items() if versions}

@@ -72,7 +72,8 @@ class ExchangeLateFiles(WorkerRequest[dict[str, dict[str, str]]], name="late", t
 
     versions: Mapping[str, Mapping[str, str]] = MappingProxyType({})
     fetches: bool = False
-    since_ns: Mapping[str, int] = MappingProxyType({})  #: as in :class:`Pull`, for trees that are not pulled yet
+    #: The trees to search for late files first, each with the time after which a file is late.
+    search_since_ns: Mapping[str, int] = MappingProxyType({})
 
 
 class RecordMergeBases(WorkerRequest[None], name="base"):

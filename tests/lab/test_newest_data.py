@@ -271,9 +271,10 @@ def test_file_that_is_overwritten_in_maintenance_is_archived_with_an_alarm(lab: 
         wait_until(lambda: len(confirmed) >= 10)
         former.call("maintenance", on=True)
     assert all((new.files / "portal" / name).exists() for name in confirmed), "the request waits for the fetch"
-    put(former.files / "portal" / "logo.png", b"the installer's")
     put(former.files / "portal" / "menu.png", b"new")
     wait_until((new.files / "portal" / "menu.png").exists)
+    wait_until(lambda: former.call("status")["files"]["trees"][0]["state"] == "synchronised")
+    put(former.files / "portal" / "logo.png", b"the installer's")
     wait_until(lambda: "files_unfetched_portal" in list_alarms(former))
     former.cli("maintenance", "off")
     assert served.read_bytes() == b"the hotel's"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator
 from dataclasses import replace
@@ -143,17 +144,27 @@ def test_gateway_that_stops_offers_a_late_file_until_it_has_a_receipt(
     assert [call.args[0].versions for call in to_worker.call_args_list] == [{}, {}, late, {}]
 
 
-def test_file_saved_during_the_fetch_of_its_tree_is_offered_afterwards_without_a_pull(
-    world: World, workers: list[OfflineWorker], tmp_path: Path
+@pytest.mark.parametrize("takes_late_files", [True, False])
+def test_gateway_that_stops_finds_a_file_that_was_saved_during_the_fetch_of_its_tree(
+    world: World, workers: list[OfflineWorker], tmp_path: Path, takes_late_files: bool
 ) -> None:
-    former = start_manager(world.b, workers[1], tmp_path / "former")
-    assert within(20, lambda: former.comparer.compare() and former.status()["trees"][0]["files"] == 1)
-    late = former.offers.late
-    late.open_window()
-    late.list_offers(whole=["portal"])
-    (tmp_path / "former" / "new").write_text("x")
-    assert within(5, lambda: "new" in late.list_offers(whole=()).get("portal", {}))
-    assert late.list_offers(whole=["portal"]) == {}, "the fetch comes first"
+    root = tmp_path / "former"
+    former = start_manager(world.b, workers[1], root)
+    former.offers.late.open_window()
+    former.offers.late.list_offers(whole=["portal"])
+    former.offers.late.since_ns["portal"] = 1  # whatever the resolution of the files' clock
+    os.utime(root / "page", (0, 0))
+    (root / "january").mkdir()
+    (root / "january" / "new").write_text("x")
+
+    def reply(request: Any, *_: object) -> DigestsReply:
+        return DigestsReply("active", {}, late=request.late if takes_late_files else None)
+
+    with mock.patch.object(world.b.agent.rpc, "send", side_effect=reply) as to_peer:
+        former.offers.deliver_at_stop(world.b.agent.rpc.peer(), 60)
+    (offered,) = (call.args[0].late for call in to_peer.call_args_list)
+    assert list(offered["portal"]) == ["january/new"]
+    assert former.offers.late.find_undelivered() == ({} if takes_late_files else offered)
 
 
 @pytest.mark.parametrize("undelivered", [{"portal": {"new": "1 1"}}, {}])
