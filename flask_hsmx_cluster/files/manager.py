@@ -191,7 +191,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         )
 
     def prepare_maintenance(self, timeout_s: float) -> None:
-        """Wait for the peer's fetch, which would take an installer's files for this gateway's last uploads."""
+        """Wait for the peer's fetch, which cannot tell an installer's files from the last uploads."""
         wait_until(lambda: not self.offers.is_handing_over(), timeout_s, DELIVERY_POLL_INTERVAL_S)
 
     def are_files_under_way(self, since: float) -> bool:

@@ -233,7 +233,7 @@ class Offers(AgentPart):
             reply = self._rpc.send(request, left_s, peer)
         except PeerUnavailable:
             return False
-        if reply.late is None:  # Its version takes no late files. They stay undelivered, for the next agent to report.
+        if reply.late is None:  # The peer is too old to fetch late files, so the next agent must report them.
             return True
         self.late.record_receipts(late, reply.late)
         return reply.role != "active"

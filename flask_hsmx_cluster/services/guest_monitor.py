@@ -30,9 +30,10 @@ IDLE_INTERVAL_S = 5.0
 PEER_POLL_INTERVAL_S = 10.0
 #: At most this many seconds pass between a probe on one gateway and the evaluation of its result on the other.
 MAX_LAG_S = 3.0
-_WAIT_FOR_MIGRATION = Sentence("A migration or a restore is running. Wait for its end: a failover would abort it.")
 #: A fault that follows the role to this gateway shows within this many seconds.
 FOLLOWS_WITHIN_S = 60.0
+#: This replaces an alarm's usual remedy, which suggests a failover.
+_WAIT_FOR_MIGRATION = Sentence("A migration or a restore is running. Wait for its end: a failover would abort it.")
 
 #: A gateway's guest check results, keyed by the name of the check.
 Results = Mapping[str, GuestCheckStatus]
