@@ -45,6 +45,15 @@ from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
 """,
+    "0.7.0": """
+from flask_hsmx_cluster.replication.failover import write_fence
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.prepare.prepare import create_roles
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import schema
+from flask_hsmx_cluster.replication.streams.publications import publish
+from flask_hsmx_cluster.replication.streams.slots import create_slots
+""",
 }
 IMPORTS["0.6.0"] = IMPORTS["0.5.0"] = IMPORTS["0.4.0"] = IMPORTS["0.3.0"]
 #: The start-up steps of a released replicator.
