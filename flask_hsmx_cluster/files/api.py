@@ -108,8 +108,8 @@ declare_alarms(
     AlarmKind("files_failed_*", _DIRECTORY, caused_by=(*PEER_ABSENT, "files", "disk", NO_CABLE)),
     #: The passive gateway's copy stays out of date, or can't be compared. Fix: Check the links and both agents' logs.
     AlarmKind("files_behind_*", _DIRECTORY, delay_s=20, caused_by=(*PEER_ABSENT, "files", NO_CABLE)),
-    #: The passive gateway's last changes were archived. It was stopped before they were fetched, or they were saved
-    #: too long after a failover, or during maintenance. Or the active one has those files open, or an older version.
+    #: A gateway's last changes as the active one were archived, and may exist nowhere else. It failed or was stopped
+    #: before they were fetched. Or the other one has those files open, or an older version.
     #: Fix: Copy what you need to the active gateway, and remove the archive.
     AlarmKind("files_unfetched_*", _DIRECTORY),
     #: Many deletions await approval. Fix: If they are intended, run ``flask cluster files allow-deletions NAME`` on the

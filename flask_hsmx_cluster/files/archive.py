@@ -76,7 +76,7 @@ class Archive:
         """
         with suppress(OSError):
             status = os.lstat(_full_path(root, path))
-            if is_from_rsync(status) and status.st_ctime_ns >= since_ns:
+            if _is_from_rsync(status) and status.st_ctime_ns >= since_ns:
                 self._replicas[path] = make_file_stamp(status)
 
     def list_copies(self) -> dict[bytes, FileVersionStamp | None]:
@@ -154,7 +154,7 @@ class Archive:
         return str(self._directory)
 
 
-def is_from_rsync(status: os.stat_result) -> bool:
+def _is_from_rsync(status: os.stat_result) -> bool:
     """Return whether rsync wrote a file last. Its copies belong to the agent's user, and have a backdated ``mtime``."""
     return status.st_uid == os.geteuid() and status.st_mtime_ns != status.st_ctime_ns
 

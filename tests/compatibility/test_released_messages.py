@@ -17,6 +17,8 @@ RECORDS = Path(__file__).parent
 #: The sender adds this key to a rehearsal's logbook, and the receiver turns it into translatable texts.
 TRANSLATION_KEYS = "sentences"
 CHANNELS = {"control": ControlRequest, "peer": PeerRequest}
+#: Only version 0.7.0 offers single files after the fetch. These fields are accepted, and ignored.
+IGNORED = {"files_state": {"late"}, "pull": {"late_since_ns"}, "late": {"versions", "fetches", "search_since_ns"}}
 
 
 def read_recorded_messages():
@@ -52,10 +54,15 @@ def contains(written, recorded):
     return written == recorded
 
 
+def select_used_fields(message, part):
+    return {key: value for key, value in message[part].items() if key not in IGNORED.get(message["verb"], ())}
+
+
 @pytest.mark.parametrize("message", list(read_recorded_messages()))
 def test_message_of_a_released_version_round_trips_unchanged(message):
     request = find_declaration(message).from_json(message["arguments"])
-    assert contains(request.to_json(), message["arguments"])
-    assert request.to_json().keys() == message["arguments"].keys()
+    arguments = select_used_fields(message, "arguments")
+    assert contains(request.to_json(), arguments)
+    assert request.to_json().keys() == arguments.keys()
     if message["channel"] == "peer":
-        assert contains(values.write(request.read_reply(message["reply"])) or {}, message["reply"])
+        assert contains(values.write(request.read_reply(message["reply"])) or {}, select_used_fields(message, "reply"))

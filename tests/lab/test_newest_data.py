@@ -224,18 +224,16 @@ def test_confirmed_uploads_survive_a_handover(lab: Lab, event: str) -> None:
         shutil.rmtree(former.state / "files" / "aside")
 
 
-def test_upload_that_is_saved_after_a_failover_is_delivered(lab: Lab) -> None:
-    former = wait_until_ready(lab)
-    new = lab.other(former)
-    former.cli("failover")
-    wait_until(lambda: new.role() == "active")
-    assert wait_until_ready(lab) is new
-    put(former.files / "portal" / "late.jpg", b"late")
-    served = new.files / "portal" / "late.jpg"
-    wait_until(lambda: served.exists() and served.read_bytes() == b"late")
-    served.unlink()
-    wait_until(lambda: not (former.files / "portal" / "late.jpg").exists())
-    assert "files_unfetched_portal" not in list_alarms(former)
+def assert_installer_changes_nothing(spare: Gateway, active: Gateway) -> None:
+    """Write a firmware's default pages on the passive gateway, and see them go to its archive."""
+    for name in ("logo.png", "sample.html"):
+        put(spare.files / "portal" / name, b"the installer's")
+    archive = spare.state / "files" / "aside"
+    wait_until(lambda: {"logo.png", "sample.html"} <= {path.name for path in archive.rglob("*")})
+    assert (active.files / "portal" / "logo.png").read_bytes() == b"the hotel's"
+    assert not (active.files / "portal" / "sample.html").exists()
+    assert "files_unfetched_portal" not in list_alarms(spare)
+    shutil.rmtree(archive)
 
 
 def test_a_fetch_leaves_the_file_that_another_users_server_has_just_opened(lab: Lab) -> None:
@@ -255,8 +253,7 @@ def test_a_fetch_leaves_the_file_that_another_users_server_has_just_opened(lab: 
     assert "files_unfetched_portal" not in list_alarms(former)
 
 
-@pytest.mark.thorough
-def test_file_that_is_overwritten_in_maintenance_is_archived_with_an_alarm(lab: Lab) -> None:
+def test_installer_in_maintenance_leaves_the_hotels_files_alone(lab: Lab) -> None:
     former = wait_until_ready(lab)
     new = lab.other(former)
     served = new.files / "portal" / "logo.png"
@@ -271,16 +268,8 @@ def test_file_that_is_overwritten_in_maintenance_is_archived_with_an_alarm(lab: 
         wait_until(lambda: len(confirmed) >= 10)
         former.call("maintenance", on=True)
     assert all((new.files / "portal" / name).exists() for name in confirmed), "the request waits for the fetch"
-    put(former.files / "portal" / "menu.png", b"new")
-    wait_until((new.files / "portal" / "menu.png").exists)
-    wait_until(lambda: former.call("status")["files"]["trees"][0]["state"] == "synchronised")
-    put(former.files / "portal" / "logo.png", b"the installer's")
-    wait_until(lambda: "files_unfetched_portal" in list_alarms(former))
-    former.cli("maintenance", "off")
-    assert served.read_bytes() == b"the hotel's"
-    archive = former.state / "files" / "aside"
-    assert b"the installer's" in [path.read_bytes() for path in archive.rglob("logo.png")]
-    shutil.rmtree(archive)
+    assert_installer_changes_nothing(former, new)
+    former.call("maintenance", on=False)
 
 
 @pytest.mark.thorough

@@ -67,7 +67,7 @@ DATA_LOSS_TESTS = {
     "a migration in the wrong order": "lab/test_migrations.py::test_migrating_the_active_gateway_first",
     "deleted files": "lab/test_files.py::test_mass_deletions",
     "an upload during a handover": "lab/test_newest_data.py::test_confirmed_uploads",
-    "an upload that is saved after a handover": "lab/test_newest_data.py::test_upload_that_is_saved_after",
+    "an installer on the spare": "lab/test_newest_data.py::test_installer_in_maintenance",
 }
 
 
