@@ -10,6 +10,7 @@ from flask_hsmx_cluster.core.heartbeat.interface import Standing
 from flask_hsmx_cluster.core.node.newest_data import NewestDataManager, Rows
 from flask_hsmx_cluster.core.node.peer import Recipient
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
+from flask_hsmx_cluster.errors import ClusterError
 
 ALONE = Standing(is_lossless=True, served_alone=True)
 IN_SYNC = Standing(is_lossless=True, served_in_sync=True)
@@ -72,3 +73,16 @@ def test_gateway_that_stops_delivers_its_files_if_the_peer_has_its_rows(
     manager.prepare_stop(5.0)
     manager.finish_stop()
     assert deliver.called is delivers
+
+
+@pytest.mark.parametrize("standing", [IN_SYNC, ALONE])
+def test_files_do_not_wait_for_a_dead_database_if_the_peer_has_the_rows(standing: Standing) -> None:
+    agent = mock.Mock()
+    agent.heartbeat.read_standing.return_value = standing
+    manager = NewestDataManager(agent)
+    manager.compare_rows = mock.Mock(side_effect=ClusterError("PostgreSQL does not answer."))
+    manager.offer_files = offer = mock.Mock()
+    for own, peer in (("active", "passive"), ("passive", "active")):
+        agent.heartbeat.snapshot.return_value = {"node": {"role": own, "term": 1}, "peer": {"role": peer}}
+        manager.compare()
+    assert (manager.may_follow(), offer.called) == (False, standing.served_in_sync)
