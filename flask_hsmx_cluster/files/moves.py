@@ -6,7 +6,6 @@ another name. Each arrival accounts for one file, so one new empty file does not
 
 from __future__ import annotations
 
-import ctypes
 import os
 import stat
 from collections import defaultdict
@@ -16,17 +15,6 @@ from contextlib import suppress
 from .manifest import hash_file
 from .modes import open_subdirectory
 from .walk import walk
-
-#: The flags of renameat2(2).
-NO_REPLACE = 1
-EXCHANGE = 2
-_AT_FDCWD = -100
-
-
-def rename(source: bytes, target: bytes, flag: int) -> None:
-    """Rename a file atomically. If the target exists, ``NO_REPLACE`` fails, and ``EXCHANGE`` swaps the two files."""
-    if ctypes.CDLL(None, use_errno=True).renameat2(_AT_FDCWD, source, _AT_FDCWD, target, flag):
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
 def read_ctime_ns(root: str, path: bytes) -> int:
