@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from ..core.health.alarm_kinds import (
     NO_CABLE,
@@ -64,6 +64,8 @@ class FilesStatus(TypedDict):
     problem: str
     remedy: str
     progress: CopyProgress | None
+    #: The active gateway has yet to fetch the other one's last changes. Versions up to 0.7.0 omit it.
+    fetch_pending: NotRequired[bool]
     trees: list[TreeStatus]
 
 

@@ -190,9 +190,14 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             lambda: self._state.synchronised.issuperset(names), DELIVERY_TIMEOUT_S, DELIVERY_POLL_INTERVAL_S
         )
 
-    def prepare_maintenance(self, timeout_s: float) -> None:
+    def prepare_maintenance(self, timeout_s: float) -> bool:
         """Wait for the peer's fetch, which cannot tell an installer's files from the last uploads."""
-        wait_until(lambda: not self.offers.is_handing_over(), timeout_s, DELIVERY_POLL_INTERVAL_S)
+
+        def is_fetch_over_or_peer_gone() -> bool:
+            return not self.offers.is_fetch_pending() or self._heartbeat.peer_revision() is None
+
+        wait_until(is_fetch_over_or_peer_gone, timeout_s, DELIVERY_POLL_INTERVAL_S)
+        return not self.offers.is_fetch_pending()
 
     def are_files_under_way(self, since: float) -> bool:
         """Return whether the peer is still copying files that were saved up to ``since``, on the boot clock."""
@@ -286,6 +291,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             "problem": problem.message if problem else "",
             "remedy": problem.remedy if problem else "",
             "progress": _extract_progress(self._state.report),
+            "fetch_pending": self.offers.is_fetch_pending(),
             "trees": [
                 build_tree_status(tree.name, tree.path, role, self._state, boot_time_s()) for tree in self._files.trees
             ],

@@ -8,13 +8,15 @@ from dataclasses import dataclass
 from ..core.health.status import Status
 from ..core.health.text import SIGNS, Kind, Row, describe_separation
 from ..core.i18n.formats import format_size
-from ..core.i18n.sentence import join_sentences
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import ngettext, number
 from .api import STATUS, CopyProgress, FilesStatus, TreeStatus
 
 #: While no link joins the gateways, these states are out of date, and "waiting" is shown instead.
 _NEED_A_LINK = ("synchronised", "copying", "behind", "failed")
+FETCH_PENDING = Sentence("The last files of the gateway in maintenance have not been fetched yet.")
+FETCH_ADVICE = Sentence("Do not install anything there yet, or its files may replace those that guests see.")
 
 
 @dataclass(frozen=True)
@@ -78,6 +80,24 @@ def describe(status: Status) -> FilesSummary | None:
         _describe_progress(progress) if progress and progress["of_files"] else "",
         files["role"] == "passive",
     )
+
+
+def is_fetch_pending(status: Status) -> bool:
+    files = STATUS.of(status)
+    return files is not None and files.get("fetch_pending", False)
+
+
+def describe_pending_fetch(status: Status) -> str:
+    """Return the warning for a maintenance that began before the fetch was over, or "".
+
+    Both gateways show it, because a browser on the virtual IP reaches the other one after the failover.
+    """
+    peer = status["peer"]
+    if status["node"]["role"] == "active":
+        is_maintenance = peer is not None and peer["maintenance"] and peer["role"] == "passive"
+    else:
+        is_maintenance = status["node"]["maintenance_left_s"] is not None
+    return f"{_(FETCH_PENDING)} {_(FETCH_ADVICE)}" if is_maintenance and is_fetch_pending(status) else ""
 
 
 def _describe_headline(files: FilesStatus, peer: str, separation: str) -> tuple[Kind, str, str]:

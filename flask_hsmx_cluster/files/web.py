@@ -31,7 +31,7 @@ def register(blueprint: Blueprint) -> None:
 
 
 def _build_status_context(status: Status) -> dict[str, object]:
-    return {"files": text.describe(status)}
+    return {"files": text.describe(status), "pending_fetch": text.describe_pending_fetch(status)}
 
 
 def _has_files(status: Status | None) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 
 import click
 
@@ -26,6 +27,7 @@ from ..core.node.api import FailOver, GetStatus, MaintenanceResult, SetMaintenan
 from ..core.rpc.request import get_arguments
 from ..core.web.state import is_development_pair
 from ..errors import AgentUnavailable, ClusterError, PeerUnavailable, RequestRefused
+from ..files.text import FETCH_ADVICE, FETCH_PENDING, is_fetch_pending
 from ..settings.cli_options import DurationType
 from . import guarantees, nagios, text
 from .terminal import print_status
@@ -114,7 +116,12 @@ def take_over(by: str, yes: bool) -> Output:
     help="From {minimum} to {maximum} s.".format_map(get_arguments(SetMaintenance)["duration_s"].schema),
 )
 @_force_option
-@click.option("--wait", is_flag=True, help=f"Try again while it is refused, for up to {WAIT_TIMEOUT_S // 60} minutes.")
+@click.option(
+    "--wait",
+    is_flag=True,
+    help="Try again while it is refused, and wait until the other gateway has fetched the last files, "
+    f"for up to {WAIT_TIMEOUT_S // 60} minutes in all.",
+)
 def maintenance(switch: str, duration_s: int, force: bool, wait: bool) -> Output:
     """Switch maintenance on or off.
 
@@ -127,16 +134,21 @@ def maintenance(switch: str, duration_s: int, force: bool, wait: bool) -> Output
         request = SetMaintenance(on=True, duration_s=duration_s, force=True)
     else:
         request = SetMaintenance(on=True, duration_s=duration_s)
-    reply = _send_until_accepted(request) if wait else send(request)
+    deadline = boot_time_s() + WAIT_TIMEOUT_S
+    reply = _send_until_accepted(request, deadline) if wait else send(request)
+    if reply.get("fetch_pending"):
+        if wait and _wait_for_fetch(deadline):
+            del reply["fetch_pending"]
+        else:
+            echo(f"Warning: {FETCH_PENDING} {FETCH_ADVICE}", err=True)
     if not reply["on"]:
         return Output(reply, "Maintenance is off.")
     return Output(reply, f"Maintenance is on for {format_duration(reply['left_s'])}.")
 
 
-def _send_until_accepted(request: SetMaintenance) -> MaintenanceResult:
+def _send_until_accepted(request: SetMaintenance, deadline: float) -> MaintenanceResult:
     """Repeat a request while the pair is not ready for it, and say why."""
     refuse_development_pair()
-    deadline = boot_time_s() + WAIT_TIMEOUT_S
     reason = ""
     while True:
         try:
@@ -148,6 +160,25 @@ def _send_until_accepted(request: SetMaintenance) -> MaintenanceResult:
                 echo(f"Waiting: {error.message}", err=True)
             reason = error.message
         time.sleep(WAIT_INTERVAL_S)
+
+
+def _wait_for_fetch(deadline: float) -> bool:
+    """Wait until the other gateway has fetched the last files. Return False if that gateway is gone.
+
+    :raises ClusterError: the time is up. A script must not go on to its installer then.
+    """
+    echo(f"Waiting: {FETCH_PENDING}", err=True)
+    while boot_time_s() <= deadline:
+        with suppress(AgentUnavailable):
+            status = send(GetStatus())
+            if not status["peer"] or status["peer"]["role"] != "active":
+                return False
+            if not is_fetch_pending(status):
+                return True
+        time.sleep(WAIT_INTERVAL_S)
+    raise ClusterError(
+        f"Maintenance is on. {FETCH_PENDING}", "Run `flask cluster files status` on the active gateway to see why."
+    )
 
 
 @command(HelpSection.STATE, order=80)

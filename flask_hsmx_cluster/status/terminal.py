@@ -42,6 +42,8 @@ def print_status(status: Status) -> None:
     _print_alarms(raised)
     if (active := status.get("active")) and (why_stays := active.get("why_stays")):
         print_line(why_stays)
+    if pending_fetch := files_text.describe_pending_fetch(status):
+        print_line(pending_fetch)
     if last_served := status_text.describe_last_served(status)[0]:
         print_line(last_served)
     click.echo()

@@ -112,6 +112,8 @@ class TakeOver(ControlRequest[TakeoverResult], name="take_over", changes=True, r
 class MaintenanceResult(TypedDict):
     on: bool
     left_s: float
+    #: Present while the active gateway has yet to fetch this one's last files. It would take an installer's too.
+    fetch_pending: NotRequired[bool]
 
 
 class SetMaintenance(

@@ -87,8 +87,9 @@ class Manager:
     def prepare_handover(self) -> None:
         """Do preparatory work that shortens the handover. Raise :class:`.RequestRefused` if data would be lost."""
 
-    def prepare_maintenance(self, timeout_s: float) -> None:
-        """Wait until work on this gateway, which has become passive, can no longer affect the active one."""
+    def prepare_maintenance(self, timeout_s: float) -> bool:
+        """Wait until the active gateway fetches nothing more from this one. Return False if it still may."""
+        return True
 
     def find_failback_obstacle(self) -> str:
         """Return why the preferred gateway must not take over now, or an empty string if nothing prevents it."""
