@@ -76,7 +76,9 @@ def _install(environment_files: tuple[str, ...], pppoe: bool) -> Output:
 
 
 @subcommand(agent_group)
-@click.option("--purge", is_flag=True, help="Also remove the agent's user, group and state directory.")
+@click.option(
+    "--purge", is_flag=True, help="Also remove the agent's user, group and state directory. Archived files are kept."
+)
 @click.option("--force", is_flag=True, help="With --purge: even if this gateway has not left its cluster.")
 def _uninstall(purge: bool, force: bool) -> Output:
     """Stop the agent and remove its unit.

@@ -23,6 +23,8 @@ STAGING = ".hsmx-staging"
 HOLDING = ".hsmx-displaced.bak"
 #: Files that the active gateway fetches after a failover wait in this directory until they are moved into place.
 FETCHED = ".hsmx-fetched.bak"
+#: The archives of all trees, below the agent's state directory.
+ARCHIVES = "files/aside"
 #: Names that are never replicated: backups, certificates with their keys, and the licence belong to one gateway.
 ALWAYS_EXCLUDED = (
     "backup",

@@ -9,6 +9,7 @@ import os
 import pwd
 import shutil
 import sys
+import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -23,6 +24,7 @@ from ..core.linux.ports import write_sysctl
 from ..core.node.api import GetStatus
 from ..dhcp.config import get_script_path
 from ..errors import AgentUnavailable, ConfigError, RequestRefused
+from ..files.config import ARCHIVES
 from ..pppoe import pppd
 from . import environment_file, unit
 from .processes import find_entry
@@ -171,7 +173,7 @@ class Installer:
     def uninstall(self, purge: bool = False, force: bool = False) -> None:
         """Stop the agent and remove the files that :meth:`install` wrote.
 
-        :param purge: True also removes the agent's user, group and state directory.
+        :param purge: True also removes the agent's user, group and state directory. Archived files are kept.
         :param force: purge even if this gateway is still in a cluster, which it then cannot resume.
         :raises ClusterError: the gateway is still in a cluster, or a program failed.
         """
@@ -203,6 +205,7 @@ class Installer:
 
     def _purge_user_and_state(self) -> None:
         state_dir = Path(self._config.state_dir)
+        self._keep_archived_files(state_dir.resolve())
         # Do not trust this link's target, because the unprivileged agent user has written the link.
         memory = (state_dir / MEMORY_LINK).resolve()
         for directory in (memory, state_dir):
@@ -214,6 +217,18 @@ class Installer:
             if find_entry(pwd.getpwnam, name) if kind == "user" else find_entry(grp.getgrnam, name):
                 self._run(f"{kind}del", name)
                 self._record_change(f"{kind} {name}", "removed")
+
+    def _keep_archived_files(self, state_dir: Path) -> None:
+        """Move the archives beside the state directory, because they may have a file's only copy."""
+        archives = state_dir / ARCHIVES
+        if archives.resolve() != archives or not any(archives.glob("*/*")):  # the purge follows no link
+            return
+        kept = Path(tempfile.mkdtemp(prefix=f"{state_dir.name}-archive-", dir=state_dir.parent))
+        for tree in archives.iterdir():
+            shutil.move(tree, kept)
+        for path in kept.rglob("*"):  # another user may get the agent's id
+            os.lchown(path, os.geteuid(), os.getegid())
+        self._record_change(str(kept), "keeps the archived files, readable by root alone")
 
     def _record_change(self, what: str, now: str) -> None:
         self.changes.append((what, now))

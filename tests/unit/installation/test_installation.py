@@ -310,6 +310,19 @@ def test_purge_removes_state_and_shared_memory_directories(root: Path, monkeypat
         assert memory.exists() is (target is other)
 
 
+def test_purge_keeps_archived_files_for_root_alone_and_says_where(root: Path) -> None:
+    for content in ("first installation", "second installation"):
+        upload = root / "state/files/aside/portal/000001-/menu.pdf"
+        upload.parent.mkdir(parents=True)
+        upload.write_text(content)
+        installer = machine.Installer(config(HSMX_CLUSTER_STATE_DIR=str(root / "state")), mock.Mock(return_value=""))
+        installer.uninstall(purge=True)
+        (kept,) = (Path(what) for what, now in installer.changes if "archived files" in now)
+        assert (kept / "portal/000001-/menu.pdf").read_text() == content
+        assert kept.stat().st_mode & 0o777 == 0o700
+    assert len(list(root.rglob("menu.pdf"))) == 2
+
+
 def test_purging_the_state_of_a_cluster_member_requires_force(root: Path) -> None:
     state_dir = root / "state"
     store = NodeStore(state_dir / "node.sqlite")
