@@ -15,8 +15,9 @@ from ..core.node.part import AgentCore, AgentPart
 from ..errors import ClusterError
 from .config import Files, Transport
 from .preflight import LOGIN_REMEDY, find_ssh_login_problem, host_key
+from .state_files import StateFiles
 from .sync_state import SyncState
-from .tree_alarms import build_tree_alarms
+from .tree_alarms import build_archive_alarm, build_tree_alarms
 
 #: Once a copy has run for this many seconds, a failed readiness check is expected and raises no alarm.
 LONG_PASS_S = 5.0
@@ -27,6 +28,7 @@ class FileAlarms(AgentPart):
         super().__init__(core)
         self._files = files
         self._state = state
+        self._state_files = StateFiles(core.config.state_dir)
 
     def build(self, problem: ClusterError | None, transport: Transport, proofs: list[Proof]) -> Iterator[Alarm]:
         """Yield the alarms that hold now. ``problem`` is why the worker could not be set up."""
@@ -45,6 +47,7 @@ class FileAlarms(AgentPart):
         for tree in self._files.trees:
             alarms = list(build_tree_alarms(tree, self._cluster.role(), self._state))
             yield from alarms
+            yield from build_archive_alarm(tree.name, self._state, self._state_files.find_unfetched_archive(tree.name))
             yield from self._build_unverified_sync_alarm(
                 tree.name, by_key.get(f"files_{tree.name}"), bool(problem or alarms)
             )

@@ -42,10 +42,17 @@ class Archive:
         self._replicas: dict[bytes, FileVersionStamp] = {}
         self._listed: set[bytes] = set()  # further files that the peer has, in a version that is not known
         self._directory: Path | None = None
+        self._is_unfetched = False
 
     def start_new_archive(self) -> None:
         """Start a new archive directory, into which files are archived from now on."""
         self._directory = None
+
+    def set_unfetched(self, is_unfetched: bool) -> None:
+        """Say whether the next files may be uploads that never reached the peer. They get an archive of their own."""
+        if is_unfetched != self._is_unfetched:
+            self._is_unfetched = is_unfetched
+            self.start_new_archive()
 
     def confirm(self, stamps: Mapping[bytes, FileVersionStamp], during_pass: bool) -> None:
         """Record that the peer has identical copies of these files, so they need not be archived when replaced.
@@ -144,7 +151,7 @@ class Archive:
             return ""
         try:
             if self._directory is None or _is_parent_path_a_file_or_link(self._directory, path):
-                self._directory = self._state.choose_archive_path(self._name)
+                self._directory = self._state.choose_archive_path(self._name, self._is_unfetched)
                 file_io.make_directory(self._directory)
                 self._state.prune_archives(self._name)
             _move_into_archive(displaced, _choose_unused_version_name(_full_path(str(self._directory), path)), status)

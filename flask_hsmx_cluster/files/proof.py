@@ -123,6 +123,11 @@ class SyncEvidence:
         return Pass.REPAIR
 
     @property
+    def is_complete(self) -> bool:
+        """Whether the last full pass copied everything."""
+        return self._last is not None and self._last.complete
+
+    @property
     def can_delay_next_comparison(self) -> bool:
         """Whether the directory is known to be up to date, so that the next comparison need not be made early."""
         last = self._last

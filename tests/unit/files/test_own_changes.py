@@ -8,6 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.files.own_changes import NO_COPY, OwnChanges
 from flask_hsmx_cluster.files.peer_api import TreeDetails
+from flask_hsmx_cluster.files.proof import Comparison, SyncEvidence
 from flask_hsmx_cluster.files.sync_state import SyncState
 from flask_hsmx_cluster.files.worker_api import Summary, WorkerReport
 
@@ -125,3 +126,20 @@ def test_files_that_were_restored_after_a_stop_are_not_offered(tmp_path: Path, a
     restarted.offer({})
     assert restarted.list_offered({"portal": "restored"}) == []
     assert bool(restarted.list_offered({"portal": at_stop})) is (at_stop == "new")
+
+
+@pytest.mark.parametrize(
+    ("end", "expected"), [("power cut", ("portal",)), ("handover", ()), ("fetch", ()), ("pull", ())]
+)
+def test_term_counts_as_unfetched_until_a_fetch_or_a_complete_pull(tmp_path: Path, end: str, expected: object) -> None:
+    changes = OwnChanges(tmp_path / "digests.json")
+    state = make_state("common", "common")
+    changes.record(state, is_active=True, is_alone=False)
+    if end == "handover":
+        changes.record_end_of_term(state, is_in_sync=True)
+    elif end == "fetch":
+        changes.release("portal")
+    state.evidence["portal"] = SyncEvidence("portal")
+    state.evidence["portal"].record_comparison(Comparison(0, complete=end == "pull"), 0)
+    changes.record(state, is_active=False, is_alone=False)
+    assert OwnChanges(tmp_path / "digests.json").list_unfetched() == expected

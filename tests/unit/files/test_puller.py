@@ -17,6 +17,8 @@ from flask_hsmx_cluster.files import puller as pullers
 from flask_hsmx_cluster.files.config import STAGING, Tree
 from flask_hsmx_cluster.files.puller import Puller
 from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES, StateFiles
+from flask_hsmx_cluster.files.sync_state import SyncState
+from flask_hsmx_cluster.files.tree_alarms import build_archive_alarm
 from tests.support.waiting import within
 
 from .gateway import NAME, RSYNC, Gateway
@@ -260,3 +262,29 @@ def test_changed_file_is_pulled_while_its_tree_is_being_compared(
     assert within(5, lambda: not gateway.puller.busy)
     assert len(commands) == 2
     assert not gateway.puller.results[NAME].error
+
+
+@pytest.mark.parametrize(
+    ("was_active", "is_new", "is_on_peer", "warns"),
+    [
+        pytest.param(True, True, False, True, id="a last upload"),
+        pytest.param(True, False, False, False, id="deleted by the peer"),
+        pytest.param(True, True, True, False, id="overwritten"),
+        pytest.param(False, True, False, False, id="work on the spare"),
+    ],
+)
+def test_first_pass_warns_of_what_may_be_the_only_copy_of_an_upload(
+    tmp_path: Path, was_active: bool, is_new: bool, is_on_peer: bool, warns: bool
+) -> None:
+    gateway = Gateway(tmp_path)
+    upload = gateway.passive_root / "menu"
+    upload.write_text("ours")
+    if is_on_peer:
+        (gateway.active_root / "menu").write_text("theirs")
+    gateway.puller.common_ns = {NAME: upload.stat().st_ctime_ns - is_new}
+    gateway.puller.unfetched = (NAME,) if was_active else ()
+    gateway.puller.allow(NAME, 1)
+    archive = gateway.pull().aside
+    assert gateway.archives() == [{"menu": "ours"}]
+    alarms = build_archive_alarm(NAME, SyncState(), gateway.state_files.find_unfetched_archive(NAME))
+    assert [archive in alarm.remedy for alarm in alarms] == [True] * warns
