@@ -3,6 +3,9 @@
 The code runs in two processes. The agent decides what to copy and talks to the peer: begin with :mod:`.manager`. Its
 child, the files worker, watches the directories and runs rsync: begin with :mod:`.worker`.
 
+The agent's parts are in ``control/``. The worker's are in ``tracking/`` and ``copying/``, which build on ``transport/``
+and ``disk/``.
+
 These words are used throughout, beside those of the manual's glossary:
 
 - A *tree* is one declared directory with all that it contains. Its *digest* is a hash of its files' names and contents.

@@ -28,13 +28,16 @@ from ..core.settings.model import Settings
 from ..errors import RequestRefused
 from ..services.planner import ParticipantPlan
 from . import api
-from .alarms import FileAlarms
-from .change_feed import ChangeFeed
-from .comparer import RECHECK_INTERVAL_S, Comparer
 from .config import STEPS_SOCKET, Files
-from .jobs import CHANGES_JOB, COMPARE_JOB, FULL_PASS_JOB, SET_UP_JOB
-from .keys import KeyExchange, has_file_sync_keys
-from .offers import Offers
+from .control.alarms import FileAlarms
+from .control.change_feed import ChangeFeed
+from .control.comparer import RECHECK_INTERVAL_S, Comparer
+from .control.jobs import CHANGES_JOB, COMPARE_JOB, FULL_PASS_JOB, SET_UP_JOB
+from .control.keys import KeyExchange, has_file_sync_keys
+from .control.offers import Offers
+from .control.proof import MAX_LAG_S, SyncEvidence
+from .control.sync_state import SyncState, build_tree_status
+from .control.worker_client import WorkerClient
 from .peer_api import (
     CredentialsReply,
     DigestsReply,
@@ -43,9 +46,7 @@ from .peer_api import (
     PullChanges,
 )
 from .process import FilesProcess
-from .proof import MAX_LAG_S, SyncEvidence
 from .steps import request_step
-from .sync_state import SyncState, build_tree_status
 from .worker_api import (
     AllowDeletions,
     FileSyncSetup,
@@ -53,7 +54,6 @@ from .worker_api import (
     RevokeAccess,
     WorkerReport,
 )
-from .worker_client import WorkerClient
 
 SET_UP_INTERVAL_S = 1.0
 #: The interval of the job that reports changes, in seconds. It can be long, because each change wakes the job.

@@ -16,9 +16,9 @@ from ..core.agent_config import AgentConfig
 from ..core.i18n.sentence import Sentence
 from ..errors import Finding, RequestRefused
 from .config import Files, compile_exclusions, read_files_config
-from .ssh import parse_public_key
-from .sync_state import ACCESS_REMEDY
-from .walk import walk
+from .control.sync_state import ACCESS_REMEDY
+from .disk.walk import walk
+from .transport.ssh import parse_public_key
 
 #: Counting stops at this number of files, so that it takes a second or so.
 MAX_COUNTED_FILES = 100_000

@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 
-from flask_hsmx_cluster.files.puller import Puller
+from flask_hsmx_cluster.files.copying.puller import Puller
 
 
 @pytest.fixture(autouse=True)

@@ -9,10 +9,10 @@ from pathlib import Path
 
 from flask_hsmx_cluster.core.values import read, write
 from flask_hsmx_cluster.files.config import Tree, render_exclude_rules
-from flask_hsmx_cluster.files.puller import Puller
-from flask_hsmx_cluster.files.rsync import Source, render_rsyncd_config
-from flask_hsmx_cluster.files.ssh import build_ssh_forced_command
+from flask_hsmx_cluster.files.copying.puller import Puller
 from flask_hsmx_cluster.files.state_files import StateFiles
+from flask_hsmx_cluster.files.transport.rsync import Source, render_rsyncd_config
+from flask_hsmx_cluster.files.transport.ssh import build_ssh_forced_command
 from flask_hsmx_cluster.files.worker_api import PullResult, WorkerReport
 
 RSYNC = shutil.which("rsync") or ""

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.files import archive
 from flask_hsmx_cluster.files.config import HOLDING
-from flask_hsmx_cluster.files.manifest import Manifest
+from flask_hsmx_cluster.files.copying import archive
 from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES
+from flask_hsmx_cluster.files.tracking.manifest import Manifest
 
 from .gateway import NAME, RSYNC, Gateway
 

@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.files import dry_run
 from flask_hsmx_cluster.files.config import Tree
-from flask_hsmx_cluster.files.manifest import Manifest
-from flask_hsmx_cluster.files.puller import MAX_PATHS, Puller, merge_queued_paths
-from flask_hsmx_cluster.files.rsync import Source
-from flask_hsmx_cluster.files.ssh import build_ssh_forced_command
+from flask_hsmx_cluster.files.copying.puller import MAX_PATHS, Puller, merge_queued_paths
 from flask_hsmx_cluster.files.state_files import StateFiles
+from flask_hsmx_cluster.files.tracking.manifest import Manifest
+from flask_hsmx_cluster.files.transport import dry_run
+from flask_hsmx_cluster.files.transport.rsync import Source
+from flask_hsmx_cluster.files.transport.ssh import build_ssh_forced_command
 from flask_hsmx_cluster.files.worker_api import PeerKeys, PullResult
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.files import peer_client
 from flask_hsmx_cluster.files.config import MAX_LINKS, Tree
+from flask_hsmx_cluster.files.control import peer_client
+from flask_hsmx_cluster.files.control.sync_state import SyncState
+from flask_hsmx_cluster.files.control.tree_alarms import build_tree_alarms
 from flask_hsmx_cluster.files.state_files import StateFiles
-from flask_hsmx_cluster.files.sync_state import SyncState
-from flask_hsmx_cluster.files.tracker import Tracker
-from flask_hsmx_cluster.files.tree_alarms import build_tree_alarms
+from flask_hsmx_cluster.files.tracking.tracker import Tracker
 from flask_hsmx_cluster.files.worker_api import WorkerReport
 
 

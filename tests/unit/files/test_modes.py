@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.files.config import Tree
-from flask_hsmx_cluster.files.manifest import Manifest
-from flask_hsmx_cluster.files.modes import apply_file_permissions
+from flask_hsmx_cluster.files.disk.modes import apply_file_permissions
+from flask_hsmx_cluster.files.tracking.manifest import Manifest
 from flask_hsmx_cluster.files.worker_api import Summary
 
 from .gateway import RSYNC, Gateway

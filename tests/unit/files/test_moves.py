@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.files import moves
+from flask_hsmx_cluster.files.copying import moves
 from tests.support.waiting import wait_until
 
 from .gateway import NAME, RSYNC, Gateway

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.files.own_changes import NO_COPY, OwnChanges
+from flask_hsmx_cluster.files.control.own_changes import NO_COPY, OwnChanges
+from flask_hsmx_cluster.files.control.proof import Comparison, SyncEvidence
+from flask_hsmx_cluster.files.control.sync_state import SyncState
 from flask_hsmx_cluster.files.peer_api import TreeDetails
-from flask_hsmx_cluster.files.proof import Comparison, SyncEvidence
-from flask_hsmx_cluster.files.sync_state import SyncState
 from flask_hsmx_cluster.files.worker_api import Summary, WorkerReport
 
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from flask_hsmx_cluster.files.proof import MAX_LAG_S, PROBE_AGE_S, Comparison, Pass, SyncEvidence
+from flask_hsmx_cluster.files.control.proof import MAX_LAG_S, PROBE_AGE_S, Comparison, Pass, SyncEvidence
 
 EQUAL = Comparison(at=100.0, equal=True, pulled_at=95.0, complete=True)
 LATER = 101.0 + MAX_LAG_S

@@ -12,13 +12,14 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.files import dry_run, sync_pass
-from flask_hsmx_cluster.files import puller as pullers
 from flask_hsmx_cluster.files.config import STAGING, Tree
-from flask_hsmx_cluster.files.puller import Puller
+from flask_hsmx_cluster.files.control.sync_state import SyncState
+from flask_hsmx_cluster.files.control.tree_alarms import build_archive_alarm
+from flask_hsmx_cluster.files.copying import puller as pullers
+from flask_hsmx_cluster.files.copying import sync_pass
+from flask_hsmx_cluster.files.copying.puller import Puller
 from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES, StateFiles
-from flask_hsmx_cluster.files.sync_state import SyncState
-from flask_hsmx_cluster.files.tree_alarms import build_archive_alarm
+from flask_hsmx_cluster.files.transport import dry_run
 from tests.support.waiting import within
 
 from .gateway import NAME, RSYNC, Gateway

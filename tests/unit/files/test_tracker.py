@@ -11,10 +11,10 @@ from unittest.mock import patch
 
 import pytest
 
-from flask_hsmx_cluster.files import manifest, tracker
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.state_files import StateFiles
-from flask_hsmx_cluster.files.tracker import Tracker
+from flask_hsmx_cluster.files.tracking import manifest, tracker
+from flask_hsmx_cluster.files.tracking.tracker import Tracker
 from flask_hsmx_cluster.files.worker_api import Summary
 
 LEASES = {b"leases"}

@@ -14,7 +14,7 @@ import pytest
 from flask_hsmx_cluster.core.rpc.worker import AgentSocket
 from flask_hsmx_cluster.files import participant, worker
 from flask_hsmx_cluster.files.config import STEPS_SOCKET, Files, Tree
-from flask_hsmx_cluster.files.manifest import Manifest
+from flask_hsmx_cluster.files.tracking.manifest import Manifest
 from flask_hsmx_cluster.files.worker import FilesWorker
 from flask_hsmx_cluster.files.worker_api import Configure, GetReport, PeerKeys
 from flask_hsmx_cluster.services.interface import Transition

@@ -17,9 +17,9 @@ from flask_hsmx_cluster.core.rpc.envelope import open_answer, seal_request
 from flask_hsmx_cluster.core.rpc.worker_process import WorkerDown, WorkerProcess
 from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import PairingFailed
-from flask_hsmx_cluster.files import dry_run
 from flask_hsmx_cluster.files.config import Tree
-from flask_hsmx_cluster.files.manifest import Manifest
+from flask_hsmx_cluster.files.tracking.manifest import Manifest
+from flask_hsmx_cluster.files.transport import dry_run
 from flask_hsmx_cluster.membership import pairing
 from flask_hsmx_cluster.membership.introduction import describe_this_gateway
 from flask_hsmx_cluster.membership.join import JoinManager, _PairingClient

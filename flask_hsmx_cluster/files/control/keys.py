@@ -8,24 +8,24 @@ from __future__ import annotations
 import logging
 from pathlib import Path
 
-from ..core.i18n.sentence import Sentence
-from ..core.linux.clock import boot_time_s
-from ..core.node.part import AgentCore, AgentPart
-from ..core.node.peer import UnreadableReply
-from ..errors import PeerUnavailable, RequestRefused
-from .config import Files
-from .jobs import SET_UP_JOB
-from .peer_api import (
+from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s
+from ...core.node.part import AgentCore, AgentPart
+from ...core.node.peer import UnreadableReply
+from ...errors import PeerUnavailable, RequestRefused
+from ..config import Files
+from ..peer_api import (
     Credentials,
     CredentialsReply,
     ExchangeCredentials,
 )
-from .peer_client import ask_peer
-from .preflight import host_key
-from .sync_state import SyncState
-from .worker_api import (
+from ..preflight import host_key
+from ..worker_api import (
     OwnKeys,
 )
+from .jobs import SET_UP_JOB
+from .peer_client import ask_peer
+from .sync_state import SyncState
 
 log = logging.getLogger(__name__)
 #: Seconds between requests for the peer's keys: once the keys are known, and while they are still unknown.

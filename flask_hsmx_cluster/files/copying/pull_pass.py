@@ -10,10 +10,11 @@ import contextlib
 import os
 from collections.abc import Callable, Iterable
 
-from ..core.linux.clock import boot_time_s
-from . import dry_run, moves
-from .config import compile_exclusions
-from .rsync import pull
+from ...core.linux.clock import boot_time_s
+from ..config import compile_exclusions
+from ..transport import dry_run
+from ..transport.rsync import pull
+from . import moves
 from .sync_pass import SyncPass, remove_staging_directories, require_free_disk_space
 
 #: Runs the command of a dry run, and returns the changes that it lists.

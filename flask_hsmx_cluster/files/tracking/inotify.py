@@ -15,8 +15,8 @@ import weakref
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from ..core.i18n.sentence import Sentence
-from ..errors import ClusterError, cause_of
+from ...core.i18n.sentence import Sentence
+from ...errors import ClusterError, cause_of
 
 _CLOSE_WRITE = 0x8
 _MOVED_FROM = 0x40

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from ..core.linux.clock import boot_time_s
-from ..core.node.peer import PeerRPC
-from ..core.rpc.dispatch import UnknownRequest
-from ..core.rpc.request import PeerRequest, Reply
-from ..errors import RequestRefused
-from .peer_api import (
+from ...core.linux.clock import boot_time_s
+from ...core.node.peer import PeerRPC
+from ...core.rpc.dispatch import UnknownRequest
+from ...core.rpc.request import PeerRequest, Reply
+from ...errors import RequestRefused
+from ..peer_api import (
     TreeDetails,
+)
+from ..worker_api import (
+    WorkerReport,
 )
 from .proof import Comparison
 from .sync_state import SyncState
-from .worker_api import (
-    WorkerReport,
-)
 
 
 def ask_peer(rpc: PeerRPC, state: SyncState, request: PeerRequest[Reply]) -> Reply:

@@ -14,9 +14,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from ..core.backoff import Backoff
-from ..core.health.proofs import Proof
-from ..core.i18n.sentence import Sentence
+from ...core.backoff import Backoff
+from ...core.health.proofs import Proof
+from ...core.i18n.sentence import Sentence
 
 #: The maximum time for a change to reach the passive gateway, in seconds.
 MAX_LAG_S = 3.0

@@ -9,11 +9,11 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from ..core.i18n.sentence import Sentence
-from .api import LastSyncPass, TreeStatus
-from .peer_api import TreeDetails
+from ...core.i18n.sentence import Sentence
+from ..api import LastSyncPass, TreeStatus
+from ..peer_api import TreeDetails
+from ..worker_api import PullResult, Summary, WorkerReport
 from .proof import SyncEvidence
-from .worker_api import PullResult, Summary, WorkerReport
 
 #: The web app gets this many seconds to share its private files with the agent.
 SHARING_TIMEOUT_S = 3.0

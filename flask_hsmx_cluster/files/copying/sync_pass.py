@@ -11,19 +11,20 @@ import shutil
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from ..core.i18n.sentence import Sentence, join_sentences
-from ..errors import ClusterError, cause_of
-from . import dry_run, moves
+from ...core.i18n.sentence import Sentence, join_sentences
+from ...errors import ClusterError, cause_of
+from ..config import FETCHED, STAGING, TEMPORARY, Tree
+from ..control.sync_state import ACCESS_REMEDY
+from ..disk.modes import apply_file_permissions
+from ..disk.walk import walk
+from ..state_files import StateFiles
+from ..transport import dry_run
+from ..transport.rsync import Source, pull
+from ..transport.rsync_runner import RsyncRunner, SourceUnreachable, SyncPassAborted
+from ..worker_api import PullProgress, PullResult
+from . import moves
 from .archive import create_private_directory
-from .config import FETCHED, STAGING, TEMPORARY, Tree
-from .modes import apply_file_permissions
-from .rsync import Source, pull
-from .rsync_runner import RsyncRunner, SourceUnreachable, SyncPassAborted
-from .state_files import StateFiles
-from .sync_state import ACCESS_REMEDY
 from .tree_state import TreeState
-from .walk import walk
-from .worker_api import PullProgress, PullResult
 
 #: A dry run must list every deletion, so it gets a limit that no tree reaches.
 _ALL_DELETIONS = 10**9

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from ..core.health.alarms import Alarm
-from ..core.i18n.sentence import Sentence, join_sentences
-from ..core.linux.clock import boot_time_s
-from .config import Tree
-from .dry_run import MAX_DELETED_FRACTION, MAX_DELETIONS
-from .peer_api import TreeDetails
+from ...core.health.alarms import Alarm
+from ...core.i18n.sentence import Sentence, join_sentences
+from ...core.linux.clock import boot_time_s
+from ..config import Tree
+from ..peer_api import TreeDetails
+from ..transport.dry_run import MAX_DELETED_FRACTION, MAX_DELETIONS
+from ..worker_api import PullResult, Summary
 from .sync_state import ACCESS_REMEDY, Delivery, SyncState, build_tree_status
-from .worker_api import PullResult, Summary
 
 
 def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[Alarm]:

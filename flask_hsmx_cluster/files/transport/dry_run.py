@@ -10,7 +10,7 @@ import stat
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 
-from ..core.i18n.sentence import replace_unprintable
+from ...core.i18n.sentence import replace_unprintable
 
 #: Deleting more files than this needs approval.
 MAX_DELETIONS = 1000

@@ -9,12 +9,12 @@ import os
 import threading
 from collections.abc import Iterable, Mapping
 
-from ..core.linux.clock import boot_time_s
-from . import dry_run
+from ...core.linux.clock import boot_time_s
+from ..config import Tree
+from ..state_files import StateFiles
+from ..tracking.manifest import FileVersionStamp
+from ..transport import dry_run
 from .archive import Archive
-from .config import Tree
-from .manifest import FileVersionStamp
-from .state_files import StateFiles
 
 
 class TreeState:

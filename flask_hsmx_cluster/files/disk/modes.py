@@ -12,7 +12,7 @@ import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from .config import TEMPORARY
+from ..config import TEMPORARY
 
 #: rsync's ``--chmod`` rule: owner and group may read and write each copy, and others may not write.
 RSYNC_CHMOD = "ug+rwX,o-w"

@@ -22,11 +22,11 @@ from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import quote
 
-from ..core.linux import file_io
-from .config import MAX_LINKS, Tree, compile_exclusions, is_inside_directory, is_system_path
-from .dry_run import printable_path
-from .modes import compute_permissions_of_copy
-from .worker_api import Summary
+from ...core.linux import file_io
+from ..config import MAX_LINKS, Tree, compile_exclusions, is_inside_directory, is_system_path
+from ..disk.modes import compute_permissions_of_copy
+from ..transport.dry_run import printable_path
+from ..worker_api import Summary
 
 #: A file that is read within this time after a change may change again without getting a new timestamp.
 _TIMESTAMP_RESOLUTION_NS = 50_000_000

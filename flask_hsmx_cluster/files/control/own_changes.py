@@ -15,11 +15,11 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from ..core import values
-from ..core.linux import file_io
-from ..core.logs import FailureLog
-from ..errors import cause_of
-from .peer_api import TreeDetails
+from ...core import values
+from ...core.linux import file_io
+from ...core.logs import FailureLog
+from ...errors import cause_of
+from ..peer_api import TreeDetails
 from .sync_state import SyncState
 
 log = logging.getLogger(__name__)

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from .config import STAGING, TEMPORARY, Tree
-from .modes import RSYNC_CHMOD
+from ..config import STAGING, TEMPORARY, Tree
+from ..disk.modes import RSYNC_CHMOD
 
 #: The daemon's login name; not a system account.
 USER = "hsmx-cluster"

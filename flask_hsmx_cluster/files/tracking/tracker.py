@@ -15,13 +15,13 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 
-from ..core.linux.clock import boot_time_s
-from ..errors import ClusterError
-from .config import Tree
+from ...core.linux.clock import boot_time_s
+from ...errors import ClusterError
+from ..config import Tree
+from ..state_files import StateFiles
+from ..worker_api import Summary
 from .inotify import Changes, Inotify
 from .manifest import FileVersionStamp, Manifest
-from .state_files import StateFiles
-from .worker_api import Summary
 
 #: Each poll checks the timestamps of this many recently opened files, and as many others in rotation.
 POLL_BATCH_SIZE = 16

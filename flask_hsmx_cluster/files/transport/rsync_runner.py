@@ -10,11 +10,11 @@ import tempfile
 import threading
 from collections.abc import Generator, Iterator
 
-from ..core.i18n.sentence import Sentence, replace_unprintable
-from ..errors import ClusterError
-from ..services.subprocesses import signal_process_group, start_process
-from .config import HOLDING
-from .worker_api import PullResult
+from ...core.i18n.sentence import Sentence, replace_unprintable
+from ...errors import ClusterError
+from ...services.subprocesses import signal_process_group, start_process
+from ..config import HOLDING
+from ..worker_api import PullResult
 
 #: rsync's exit codes.
 _OK = 0

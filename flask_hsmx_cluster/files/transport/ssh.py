@@ -11,8 +11,8 @@ import shlex
 import shutil
 from collections.abc import Sequence
 
-from ..core.i18n.sentence import Sentence
-from ..errors import ClusterError, RequestRefused
+from ...core.i18n.sentence import Sentence
+from ...errors import ClusterError, RequestRefused
 
 #: Accepted key types.
 _KEY = re.compile(r"(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa) ([A-Za-z0-9+/]{40,2000}={0,2})", re.ASCII)

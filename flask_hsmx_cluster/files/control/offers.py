@@ -18,26 +18,26 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from ..core.heartbeat.interface import Standing
-from ..core.linux.clock import boot_time_s, wait_until
-from ..core.node.part import AgentCore, AgentPart
-from ..core.node.peer import Recipient
-from ..errors import ClusterError, PeerUnavailable
-from .config import DIGESTS_FILE
-from .jobs import FULL_PASS_JOB
-from .own_changes import OwnChanges
-from .peer_api import (
+from ...core.heartbeat.interface import Standing
+from ...core.linux.clock import boot_time_s, wait_until
+from ...core.node.part import AgentCore, AgentPart
+from ...core.node.peer import Recipient
+from ...errors import ClusterError, PeerUnavailable
+from ..config import DIGESTS_FILE
+from ..peer_api import (
     DigestsReply,
     ExchangeDigests,
 )
-from .peer_client import extract_tree_details
-from .state_files import StateFiles
-from .sync_state import Delivery, SyncState
-from .worker_api import (
+from ..state_files import StateFiles
+from ..worker_api import (
     LAST_SAVE_S,
     Pull,
     RecordMergeBases,
 )
+from .jobs import FULL_PASS_JOB
+from .own_changes import OwnChanges
+from .peer_client import extract_tree_details
+from .sync_state import Delivery, SyncState
 from .worker_client import WorkerClient
 
 #: A fetch compares contents in a directory of up to this many bytes. In a larger one, sizes and times must do.

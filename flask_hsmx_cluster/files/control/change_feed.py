@@ -7,19 +7,19 @@ from __future__ import annotations
 
 from collections import deque
 
-from ..core.linux.clock import boot_time_s
-from ..core.node.part import AgentCore, AgentPart
-from ..errors import PeerUnavailable
+from ...core.linux.clock import boot_time_s
+from ...core.node.part import AgentCore, AgentPart
+from ...errors import PeerUnavailable
+from ..peer_api import (
+    PullChanges,
+)
+from ..worker_api import (
+    PullResult,
+)
 from .jobs import CHANGES_JOB
 from .keys import KeyExchange
 from .offers import Offers
-from .peer_api import (
-    PullChanges,
-)
 from .sync_state import SyncState
-from .worker_api import (
-    PullResult,
-)
 
 #: At most this many changes wait to be reported. A full synchronisation makes up for any that are dropped.
 MAX_PENDING_CHANGES = 50

@@ -21,18 +21,20 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from ..core.i18n.sentence import Sentence
-from ..errors import ClusterError, cause_of
-from . import dry_run, moves, renames
+from ...core.i18n.sentence import Sentence
+from ...errors import ClusterError, cause_of
+from ..config import FETCHED, TEMPORARY, Tree
+from ..disk import renames
+from ..disk.modes import apply_file_permissions, compute_permissions_of_copy, pin
+from ..tracking.manifest import flush_file_system
+from ..transport import dry_run
+from ..transport.rsync import Source, pull
+from ..worker_api import PullResult
+from . import moves
 from .archive import create_private_directory
-from .config import FETCHED, TEMPORARY, Tree
-from .manifest import flush_file_system
 from .merge_base import Copies, MergeBase, read_version
-from .modes import apply_file_permissions, compute_permissions_of_copy, pin
 from .puller import Puller
-from .rsync import Source, pull
 from .sync_pass import SyncPass, require_free_disk_space
-from .worker_api import PullResult
 
 #: Held while a merge base is recorded or loaded, so that a fetch waits for the record.
 _recording = threading.Lock()

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ..core.health.alarms import Alarm
-from ..core.health.proofs import Proof
-from ..core.i18n.sentence import Sentence
-from ..core.linux.clock import boot_time_s
-from ..core.node.part import AgentCore, AgentPart
-from ..errors import ClusterError
-from .config import Files, Transport
-from .preflight import LOGIN_REMEDY, find_ssh_login_problem, host_key
-from .state_files import StateFiles
+from ...core.health.alarms import Alarm
+from ...core.health.proofs import Proof
+from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s
+from ...core.node.part import AgentCore, AgentPart
+from ...errors import ClusterError
+from ..config import Files, Transport
+from ..preflight import LOGIN_REMEDY, find_ssh_login_problem, host_key
+from ..state_files import StateFiles
 from .sync_state import SyncState
 from .tree_alarms import build_archive_alarm, build_tree_alarms
 

@@ -14,10 +14,10 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from ..core import values
-from ..core.linux import file_io
-from .config import Tree, compile_exclusions
-from .manifest import FileVersionStamp, make_file_stamp
+from ...core import values
+from ...core.linux import file_io
+from ..config import Tree, compile_exclusions
+from ..tracking.manifest import FileVersionStamp, make_file_stamp
 from .moves import list_files_changed_since
 
 #: The files that came from the peer, each with the version that was copied, if that is known.

@@ -12,9 +12,9 @@ from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import suppress
 
-from .manifest import hash_file
-from .modes import open_subdirectory
-from .walk import walk
+from ..disk.modes import open_subdirectory
+from ..disk.walk import walk
+from ..tracking.manifest import hash_file
 
 
 def read_ctime_ns(root: str, path: bytes) -> int:

@@ -17,13 +17,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from ..core.i18n.sentence import Sentence
-from ..core.linux import file_io
-from ..errors import ClusterError
-from .config import HOLDING
-from .dry_run import has_space
-from .manifest import FileVersionStamp, make_file_stamp
-from .state_files import StateFiles
+from ...core.i18n.sentence import Sentence
+from ...core.linux import file_io
+from ...errors import ClusterError
+from ..config import HOLDING
+from ..state_files import StateFiles
+from ..tracking.manifest import FileVersionStamp, make_file_stamp
+from ..transport.dry_run import has_space
 
 log = logging.getLogger(__name__)
 #: An archive keeps at most this many versions of one file. A further version replaces the newest one.

@@ -10,28 +10,28 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 
-from ..core.i18n.sentence import Sentence
-from ..core.linux.clock import boot_time_s, wall_time
-from ..core.node.api import Ping
-from ..core.node.part import AgentCore, AgentPart
-from ..errors import ClusterError, PeerUnavailable, RequestRefused
-from .jobs import COMPARE_JOB
-from .keys import KeyExchange
-from .offers import Offers
-from .own_changes import NO_COPY
-from .peer_api import (
+from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s, wall_time
+from ...core.node.api import Ping
+from ...core.node.part import AgentCore, AgentPart
+from ...errors import ClusterError, PeerUnavailable, RequestRefused
+from ..peer_api import (
     DigestsReply,
     ExchangeDigests,
     TreeDetails,
 )
-from .peer_client import ask_peer, extract_tree_details
-from .proof import Comparison, Pass, SyncEvidence
-from .sync_state import SHARING_TIMEOUT_S, SyncState
-from .worker_api import (
+from ..worker_api import (
     GetReport,
     PullResult,
     WorkerReport,
 )
+from .jobs import COMPARE_JOB
+from .keys import KeyExchange
+from .offers import Offers
+from .own_changes import NO_COPY
+from .peer_client import ask_peer, extract_tree_details
+from .proof import Comparison, Pass, SyncEvidence
+from .sync_state import SHARING_TIMEOUT_S, SyncState
 from .worker_client import WorkerClient
 
 COMPARE_INTERVAL_S = 15.0

@@ -14,19 +14,19 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import TypeVar
 
-from ..core.i18n.sentence import Sentence, join_sentences
-from ..core.linux.clock import boot_time_s
-from ..errors import ClusterError, cause_of
-from . import dry_run
-from .config import Tree
-from .manifest import FileVersionStamp
+from ...core.i18n.sentence import Sentence, join_sentences
+from ...core.linux.clock import boot_time_s
+from ...errors import ClusterError, cause_of
+from ..config import Tree
+from ..state_files import StateFiles
+from ..tracking.manifest import FileVersionStamp
+from ..transport import dry_run
+from ..transport.rsync import Source
+from ..transport.rsync_runner import RsyncRunner, SourceUnreachable, SyncPassAborted
+from ..worker_api import PullProgress, PullResult, WorkerReport
 from .pull_pass import PullPass
-from .rsync import Source
-from .rsync_runner import RsyncRunner, SourceUnreachable, SyncPassAborted
-from .state_files import StateFiles
 from .sync_pass import SyncPass, prepare_tree
 from .tree_state import TreeState
-from .worker_api import PullProgress, PullResult, WorkerReport
 
 log = logging.getLogger(__name__)
 _Pass = TypeVar("_Pass", bound=SyncPass)

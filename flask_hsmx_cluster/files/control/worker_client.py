@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
-from ..core.i18n.sentence import Sentence
-from ..core.linux.clock import boot_time_s
-from ..core.node.part import AgentCore, AgentPart
-from ..core.node.peer import list_peer_routes
-from ..core.rpc.http_client import PeerRoute
-from ..core.settings.model import DIRECT_LINKS
-from ..core.values import read
-from .config import Transport, choose_transport
-from .peer_api import (
+from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s
+from ...core.node.part import AgentCore, AgentPart
+from ...core.node.peer import list_peer_routes
+from ...core.rpc.http_client import PeerRoute
+from ...core.settings.model import DIRECT_LINKS
+from ...core.values import read
+from ..config import Transport, choose_transport
+from ..peer_api import (
     Credentials,
 )
-from .process import FilesProcess, FilesWorkerDown
-from .sync_state import SyncState
-from .worker_api import (
+from ..process import FilesProcess, FilesWorkerDown
+from ..worker_api import (
     Configure,
     GetReport,
     OwnKeys,
     PeerKeys,
     WorkerReport,
 )
+from .sync_state import SyncState
 
 #: The worker's configuration is resent at this interval, in seconds, which also restarts a dead rsync daemon.
 RECONFIGURE_INTERVAL_S = 10.0

@@ -1,0 +1,1 @@
+"""File operations that are safe while the app uses the directory."""
