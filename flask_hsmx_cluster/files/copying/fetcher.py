@@ -208,8 +208,7 @@ def _install(
         elif _is_idle(place, base.versions[path]):
             with pin(root, os.path.join(holding, path), create=True) as held:
                 os.rename(fetched, held)
-                if renames.exchange(held, place) and not _is_idle(held, base.versions[path]):
-                    renames.exchange(held, place)  # a program has opened or changed it since the check
+                renames.exchange(held, place, lambda name: _is_idle(name, base.versions[path]))
         if base.is_unchanged(path):
             return False
         base.versions[path] = version

@@ -1,4 +1,4 @@
-"""Renames files in a directory that the app is using, so that no file is overwritten and no path is ever empty.
+"""Renames files in a directory that the app is using, so that the replaced file is kept and no path is ever empty.
 
 The flags of renameat2(2) do that in one step. NFS and ZFS before 2.2 lack them, so a hard link takes their place there.
 """
@@ -9,6 +9,7 @@ import ctypes
 import errno
 import os
 import shutil
+from collections.abc import Callable
 
 _AT_FDCWD = -100
 _NO_REPLACE = 1
@@ -30,20 +31,24 @@ def rename_without_replacing(source: bytes, target: bytes) -> None:
         os.rename(source, target)
 
 
-def exchange(private: bytes, public: bytes) -> bool:
-    """Swap a file that nobody else uses with one that the app may use. A crash leaves both on the disk.
+def exchange(private: bytes, public: bytes, is_untouched: Callable[[bytes], bool]) -> None:
+    """Swap a file that nobody else uses with a public one, unless the app touches that. A crash leaves both on disk.
 
-    Return whether ``private`` now names the very file that was public. Without hard links, it is only a copy.
+    :param is_untouched: tests the public file, under whichever name it has by then.
     """
     if _try_rename(private, public, _EXCHANGE):
-        return True
+        if not is_untouched(private):
+            _try_rename(private, public, _EXCHANGE)
+        return
     directory, name = os.path.split(private)
     parked = os.path.join(directory, name[:_MAX_STEM] + b".~old~")
     if not (is_linked := _try_link(public, parked)):
         shutil.copy2(os.fsdecode(public), os.fsdecode(parked), follow_symlinks=False)
+    if not is_untouched(public):
+        os.unlink(parked)
+        return
     os.rename(private, public)
-    os.rename(parked, private)
-    return is_linked
+    os.rename(parked, public if is_linked and not is_untouched(parked) else private)
 
 
 def _try_rename(source: bytes, target: bytes, flag: int) -> bool:
