@@ -35,6 +35,8 @@ from .terminal import print_status
 #: How long and how often ``maintenance --wait`` tries, in seconds.
 WAIT_TIMEOUT_S = 1800
 WAIT_INTERVAL_S = 2.0
+#: After a shorter silence, as at a restart of its agent, the other gateway's fetch is still awaited.
+PEER_GONE_MS = 10_000
 
 
 class _NagiosCommand(Command):
@@ -171,7 +173,8 @@ def _wait_for_fetch(deadline: float) -> bool:
     while boot_time_s() <= deadline:
         with suppress(AgentUnavailable):
             status = send(GetStatus())
-            if not status["peer"] or status["peer"]["role"] != "active":
+            heard_ms = status["peer"]["heard_ms"] if status["peer"] else None
+            if status["node"]["role"] != "passive" or heard_ms is None or heard_ms > PEER_GONE_MS:
                 return False
             if not is_fetch_pending(status):
                 return True
