@@ -149,7 +149,7 @@ def build_archive_alarm(name: str, sync_state: SyncState, unfetched: Path | None
         archive = str(unfetched)
         text = Sentence(
             "After a failover, new files in directory %(name)s were archived, because the active gateway lacked them. "
-            "The archive may have their only copy.",
+            "The archive may have their only copy. Its other files may be outdated.",
             name=name,
         )
     elif delivery is not Delivery.FETCHED and archive and Path(archive).is_dir():

@@ -12,7 +12,7 @@ import pytest
 
 from flask_hsmx_cluster.files.config import HOLDING
 from flask_hsmx_cluster.files.copying import archive
-from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES
+from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES, StateFiles
 from flask_hsmx_cluster.files.tracking.manifest import Manifest
 
 from .gateway import NAME, RSYNC, Gateway
@@ -154,3 +154,11 @@ def test_archiving_never_uses_an_archived_symlink_or_file_as_a_parent_directory(
     assert not list(elsewhere.iterdir())
     assert os.path.lexists(first / "uploads")
     assert (second / "uploads" / "photo").read_text() == "own photo"
+
+
+def test_ordinary_archives_do_not_push_out_one_that_may_have_an_only_copy(tmp_path: Path) -> None:
+    files = StateFiles(str(tmp_path))
+    for number in range(12):
+        files.choose_archive_path("portal", is_unfetched=number == 0).mkdir()
+        files.prune_archives("portal")
+    assert sorted(int(path.name[:6]) for path in (files.archives / "portal").iterdir()) == [1, *range(3, 13)]
