@@ -160,6 +160,16 @@ def write(value: Any) -> Any:
     return value.hex() if isinstance(value, bytes) else [write(item) for item in value]
 
 
+def list_paths(data: object, path: str = "") -> set[str]:
+    """Return the path of each key in JSON data, such as ``pppoe[].mtu``."""
+    if isinstance(data, list):
+        return {inner for item in data for inner in list_paths(item, f"{path}[]")}
+    if isinstance(data, dict):
+        items = {f"{path}.{key}".lstrip("."): item for key, item in data.items()}
+        return set(items).union(*(list_paths(item, inner) for inner, item in items.items()))
+    return set()
+
+
 class JsonConfig:
     """The base of a dataclass that the agent gets as JSON text."""
 

@@ -6,10 +6,9 @@ from sqlalchemy import delete
 
 from .. import models
 from ..core.i18n.sentence import Sentence
-from ..core.store.records import from_rows, to_rows
 from ..core.store.sqlite import StoreFile, damaged
-from ..core.values import write
-from .steps import Renewal
+from ..core.values import read, write
+from .steps import GatewayStateBeforeRenewal, Kind, Renewal
 
 
 class RenewalStore:
@@ -24,9 +23,8 @@ class RenewalStore:
             row = session.get(models.Guide, 1)
             if row is None:
                 return None
-            [data] = from_rows(models.Guide, [row])
             try:
-                return Renewal.from_dict({**data, "before": data["gateways"]})
+                return Renewal.from_dict(write(_renewal_from_row(row)))
             except ValueError:
                 raise damaged(self._file.path, Sentence("a renewal cannot be read")) from None
 
@@ -34,6 +32,46 @@ class RenewalStore:
         """Replace the stored renewal."""
         with self._file.session() as session:
             session.execute(delete(models.Guide))
-            data = write(renewal)
-            data["gateways"] = data.pop("before")
-            session.add_all(to_rows(models.Guide, [data]))
+            session.add(_renewal_to_row(renewal))
+
+
+def _renewal_to_row(renewal: Renewal) -> models.Guide:
+    gateways = [
+        models.GuideGateway(
+            node_id=gateway.node_id,
+            name=gateway.name,
+            boot=gateway.boot,
+            fingerprint=gateway.fingerprint,
+            not_after=gateway.not_after,
+            firmware=gateway.firmware,
+            version=gateway.version,
+            names="\n".join(gateway.names),
+        )
+        for gateway in renewal.before
+    ]
+    return models.Guide(
+        number=renewal.number,
+        kind=renewal.kind,
+        began_at=renewal.began_at,
+        by=renewal.by,
+        ended_at=renewal.ended_at,
+        gateways=gateways,
+    )
+
+
+def _renewal_from_row(row: models.Guide) -> Renewal:
+    """Return the renewal in a row, whose values are still unchecked."""
+    first, second = (
+        GatewayStateBeforeRenewal(
+            node_id=gateway.node_id,
+            name=gateway.name,
+            boot=gateway.boot,
+            fingerprint=gateway.fingerprint,
+            not_after=gateway.not_after,
+            firmware=gateway.firmware,
+            version=gateway.version,
+            names=tuple(gateway.names.split("\n")) if gateway.names else (),
+        )
+        for gateway in row.gateways
+    )
+    return Renewal(row.number, read(Kind, row.kind), row.began_at, row.by, (first, second), row.ended_at)

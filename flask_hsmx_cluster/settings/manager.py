@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
@@ -122,8 +123,7 @@ class SettingsManager(AgentPart, Manager):
 
     @handles(api.GetFormerSettings)
     def get_former_settings(self) -> api.FormerSettings:
-        digest = self._read_stored_revision_digests().get(self._cluster.require_revision_state().applied.number - 1)
-        former = self._store.revisions.revision(digest) if digest else None
+        former = self._find_revision(self._cluster.require_revision_state().applied.number - 1)
         return {"settings": strip_passwords(to_dict(former.settings)) if former else None}
 
     @handles(api.ListPeerPorts)
@@ -176,13 +176,12 @@ class SettingsManager(AgentPart, Manager):
     def restore_revision(self, request: api.RestoreRevision) -> api.SaveResult:
         """Save the settings of an earlier revision, including its passwords, as a new revision."""
         present = self._cluster.require_revision_state().applied
-        digests = self._read_stored_revision_digests()
-        if request.revision not in digests:
+        wanted = self._find_revision(request.revision)
+        if wanted is None:
             raise RequestRefused(
                 Sentence("This gateway does not have revision %(n)s.", n=request.revision),
                 Sentence("Choose one from the list of revisions."),
             )
-        wanted = self._store.revisions.revision(digests[request.revision])
         if obstacle := _describe_why_not_restorable(wanted, present):
             raise RequestRefused(obstacle, Sentence("Choose a later revision, or enter its values in the settings."))
         base_revision = present.number if request.base_revision is None else request.base_revision
@@ -199,7 +198,7 @@ class SettingsManager(AgentPart, Manager):
         numbers = sorted(
             (number for number in digests if request.before is None or number < request.before), reverse=True
         )
-        newest = [self._store.revisions.revision(digests[number]) for number in numbers[: request.limit + 1]]
+        newest = list(islice(self._store.revisions.readable(digests[number] for number in numbers), request.limit + 1))
         summaries: list[api.RevisionSummary] = []
         for revision, older in zip(newest[: request.limit], [*newest[1:], None], strict=False):
             origin = self._store.revisions.origin(revision.digest)
@@ -219,7 +218,11 @@ class SettingsManager(AgentPart, Manager):
                     ),
                 }
             )
-        return {"revisions": summaries, "more": len(numbers) > request.limit}
+        return {"revisions": summaries, "more": len(newest) > request.limit}
+
+    def _find_revision(self, number: int) -> Revision | None:
+        digest = self._read_stored_revision_digests().get(number)
+        return next(self._store.revisions.readable([digest]), None) if digest else None
 
     def _read_stored_revision_digests(self) -> dict[int, str]:
         revision_state = self._cluster.require_revision_state()

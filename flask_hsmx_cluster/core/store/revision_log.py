@@ -1,8 +1,10 @@
-"""The part of the node store that holds former revisions, who made them, and the revisions on trial."""
+"""The part of the node store that holds the revisions, who made them, and the revisions on trial."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from sqlalchemy import select
@@ -11,9 +13,18 @@ from sqlalchemy.orm import Session
 from ... import models as m
 from ..i18n.sentence import Sentence
 from ..rpc import user
-from ..settings.revisions import Revision
-from .records import clear_optional_table, insert_into_optional_table, read_rows_of_optional_table, revision_from_row
-from .sqlite import StoreFile, damaged
+from ..settings.json_form import SettingsJson
+from ..settings.model import to_dict
+from ..settings.revisions import Revision, RevisionRefused
+from .records import (
+    clear_optional_table,
+    has_columns_for,
+    insert_into_optional_table,
+    read_rows_of_optional_table,
+    revision_from_row,
+    revision_to_row,
+)
+from .sqlite import StoreFile, StoreTooNew, damaged, from_later_version
 
 
 @dataclass(frozen=True)
@@ -28,10 +39,25 @@ class Origin:
 
 
 class RevisionLog:
-    """Reads the stored settings revisions, and stores their unsigned metadata."""
+    """Stores and reads the settings revisions, and their unsigned metadata."""
 
     def __init__(self, file: StoreFile) -> None:
         self._file = file
+
+    @staticmethod
+    def add(session: Session, revision: Revision) -> None:
+        """Store a revision. If it uses a setting that has no column, its settings are stored as JSON too.
+
+        :raises RevisionRefused: reading it back would report a damaged store.
+        """
+        row = revision_to_row(revision)
+        settings = None if _is_read_whole(row) else to_dict(revision.settings)
+        if settings and (has_columns_for(row, settings) or not _is_read_whole(row, settings)):
+            raise RevisionRefused("malformed", Sentence("These settings cannot be stored as they are."))
+        session.add(row)
+        session.flush()
+        if settings:
+            insert_into_optional_table(session, m.REVISION_JSON, revision=row.digest, settings=json.dumps(settings))
 
     def list_stored_revisions(self, digests: Sequence[str]) -> dict[int, str]:
         """Return the digest of each stored revision, by revision number.
@@ -48,12 +74,22 @@ class RevisionLog:
         with self._file.session() as session:
             return self.read(session, digest)
 
+    def readable(self, digests: Iterable[str]) -> Iterator[Revision]:
+        """Yield stored revisions, except those that use a later version's setting. They remain after going back."""
+        for digest in digests:
+            with suppress(StoreTooNew):
+                yield self.revision(digest)
+
     def read(self, session: Session, digest: str) -> Revision:
         row = session.get(m.SettingsRevision, digest)
         if row is None:
             raise damaged(self._file.path, Sentence("a settings revision is missing"))
+        as_json = read_rows_of_optional_table(session, m.REVISION_JSON, m.REVISION_JSON.c.revision == digest)
         try:
-            revision = revision_from_row(row)
+            settings = json.loads(as_json[0].settings) if as_json else None
+            if settings and not _is_read_whole(row, settings):
+                raise from_later_version(self._file.path)
+            revision = revision_from_row(row, settings)
         except ValueError as error:
             raise damaged(
                 self._file.path, Sentence("a settings revision cannot be read: %(error)s", error=error)
@@ -98,3 +134,11 @@ class RevisionLog:
             clear_optional_table(session, m.SETTINGS_TRIAL)
             for trial in trials:
                 insert_into_optional_table(session, m.SETTINGS_TRIAL, trial=trial)
+
+
+def _is_read_whole(row: m.SettingsRevision, settings: SettingsJson | None = None) -> bool:
+    """Return whether reading loses nothing. The digest tells, because it covers every setting."""
+    try:
+        return revision_from_row(row, settings).digest == row.digest
+    except ValueError:
+        return False

@@ -36,8 +36,6 @@ from .records import (
     events_from_rows,
     insert_into_optional_table,
     read_rows_of_optional_table,
-    revision_from_row,
-    revision_to_row,
     store_event_details,
 )
 from .revision_log import RevisionLog
@@ -291,14 +289,7 @@ class NodeStore:
             revision_state.there,
         ):
             if revision is not None and session.get(m.SettingsRevision, revision.digest) is None:
-                row = revision_to_row(revision)
-                try:
-                    intact = revision_from_row(row).digest == revision.digest
-                except ValueError:
-                    intact = False
-                if not intact:  # Refuse these settings, because reading them back would report a damaged store.
-                    raise RevisionRefused("malformed", Sentence("These settings cannot be stored as they are."))
-                session.add(row)
+                RevisionLog.add(session, revision)
                 RevisionLog.store_current_user_as_author(session, revision)
         session.flush()
         session.merge(
@@ -363,8 +354,7 @@ class NodeStore:
         """Store the join that both gateways have agreed on, before the final confirmation is sent to the peer."""
         self.forget_cluster()
         with self.file.open_cache_clearing_session() as session:
-            session.add(revision_to_row(revision))
-            session.flush()
+            RevisionLog.add(session, revision)
             session.add(m.RevisionHead(id=1, applied=None, prepared=revision.digest, conflict=None))
             session.add(m.Joining(id=1, address=address, http_port=http_port))
             self._write_data_freshness(session, JUST_JOINED)
