@@ -1,4 +1,9 @@
-"""The Flask extension: connects an app to this gateway's agent."""
+"""The Flask extension: connects an app to this gateway's agent.
+
+:class:`HSMXCluster` adds the pages and commands to an app, and collects what the app declares: tables, hooks and health
+checks. It decides nothing. The *agent*, a daemon beside the app, does the work and answers on its control socket.
+:func:`agent_config` is what the agent learns from the app. The *host* is the app that uses the extension.
+"""
 
 from __future__ import annotations
 
@@ -146,7 +151,7 @@ class HSMXCluster:
             if not former.is_implicit:
                 raise ConfigError("HSMXCluster.init_app was called twice for this app.", "Call it once.")
             self._gateways.pop(former.config.control_socket, None)
-        app_state = self._build_state(app, db, permission, metadata, user)
+        app_state = self._build_state(app, db, permission=permission, metadata=metadata, user=user)
         self._attach(app, app_state)
         if self._register_blueprint and app.blueprints.get(self.blueprint.name) is not self.blueprint:
             app.register_blueprint(self.blueprint, url_prefix=app_state.config.url_prefix)
@@ -177,6 +182,7 @@ class HSMXCluster:
         self,
         app: Flask,
         db: Any = None,
+        *,
         permission: Permission | None = None,
         metadata: MetaData | None = None,
         user: UserName | None = None,
@@ -196,27 +202,24 @@ class HSMXCluster:
             app.config, firmware_version=self._firmware_version, register_blueprint=self._register_blueprint
         )
         database = HostDatabase(
-            _validate_database(self._db if db is None else db),
-            _validate_metadata(self._metadata if metadata is None else metadata),
-            self._scopes.begin_app(),
-            config.database_url,
-            config.local_interfaces,
+            db=_validate_database(self._db if db is None else db),
+            metadata=_validate_metadata(self._metadata if metadata is None else metadata),
+            declarations=self._scopes.begin_app(),
+            configured_url=config.database_url,
+            local_interfaces=config.local_interfaces,
         )
-        parts = (database, config.files, HostFirewall(self._firewall_rules))
         client = ControlClient(config.control_socket)
-        events = EventFeed(client, EVENTS_AT_ONCE)
-        role = RoleCache(config.control_socket)
         return _State(
-            config,
-            client,
-            events,
-            None if permission is None else writers.run_as(Writer.PERMISSION)(permission),
-            user,
-            parts,
-            lambda: agent_config(None),
-            partial(writers.run_as, Writer.VIEW_OR_RECEIVER),
-            self._hooks.begin_app(),
-            role.get,
+            config=config,
+            client=client,
+            event_feed=EventFeed(client, EVENTS_AT_ONCE),
+            permission=None if permission is None else writers.run_as(Writer.PERMISSION)(permission),
+            user=user,
+            parts=(database, config.files, HostFirewall(self._firewall_rules)),
+            agent_config=lambda: agent_config(hook_runner=None),
+            receiver_context=partial(writers.run_as, Writer.VIEW_OR_RECEIVER),
+            declared_hooks=self._hooks.begin_app(),
+            get_role=RoleCache(config.control_socket).get,
         )
 
     def _attach(self, app: Flask, app_state: _State) -> None:
@@ -283,7 +286,7 @@ class HSMXCluster:
         :raises ConfigError: an argument is invalid.
         """
         function, command = (check, ()) if callable(check) else (None, tuple(check))
-        stated = Check(name, every_s, limit_s, moves_role, command, -1 if command else 0)
+        stated = Check(name, every_s, limit_s, moves_role, command, number=-1 if command else 0)
         self._hooks.add(f"check {name}", Registered(function, stated))
 
     def firewall_rules(self, function: FirewallRules) -> FirewallRules:
@@ -440,7 +443,11 @@ def _serialise_services(app_state: _State, hook_runner: Sequence[str] | None) ->
     checks = [entry for entry in registered if isinstance(entry, Check)]
     config = app_state.config
     services = ServicesConfig(
-        config.services, (*config.hooks, *hooks), tuple(checks), tuple(hook_runner or ()), config.guest_checks
+        services=config.services,
+        hooks=(*config.hooks, *hooks),
+        checks=tuple(checks),
+        runner=tuple(hook_runner or ()),
+        guest_checks=config.guest_checks,
     )
     return services.to_json() if services else ""
 

@@ -1,4 +1,9 @@
-"""Synchronises settings between the agents: a two-phase commit, or a later delivery if the peer is away."""
+"""Synchronises settings between the agents: a two-phase commit, or a later delivery if the peer is away.
+
+``propose`` checks a change, prepares it on both gateways, and then applies it on both. The methods with ``@handles``
+answer the requests for that. ``deliver`` is the periodic job that brings a returning gateway up to date.
+This file sends and stores; :mod:`..core.settings.revisions` decides which revision wins.
+"""
 
 from __future__ import annotations
 

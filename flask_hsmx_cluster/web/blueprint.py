@@ -1,4 +1,7 @@
-"""The blueprint: puts views, REST API and the other gateway's endpoints together."""
+"""The blueprint: puts views, REST API and the other gateway's endpoints together.
+
+The views are in each feature's ``web.py``, such as :mod:`..settings.web`, whose ``register`` adds its routes.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,10 @@ from .template_names import build_template_context
 
 
 class _ClusterBlueprint(Blueprint):
-    """A function of ``Blueprint.record`` would run too late to choose the prefix of the static files."""
+    """A blueprint that sets the extension up when an app registers it.
+
+    A function of ``Blueprint.record`` would run too late to choose the prefix of the static files.
+    """
 
     before_register: Callable[[Flask, dict[str, Any]], None]
 
@@ -42,6 +48,7 @@ def create_blueprint(before_register: Callable[[Flask, dict[str, Any]], None]) -
     blueprint.before_request(api.check_query)
     blueprint.after_request(_add_security_headers)
     layout.add_template_names(blueprint, build_template_context)
+    # Importing these files declares each feature's requests and the titles of its events.
     features.load("api")
     features.load("titles")
     for module in (*features.load("web"), api, openapi, monitoring, relay):

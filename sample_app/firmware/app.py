@@ -1,4 +1,4 @@
-"""The application factory."""
+"""The application factory of the sample firmware. :func:`create_app` shows how an app adds the cluster."""
 
 from __future__ import annotations
 
@@ -54,10 +54,12 @@ def create_app(config: Mapping[str, Any] | None = None) -> Flask:
     if app.config["FIRMWARE_SERVICES"]:
         app.config.setdefault("HSMX_CLUSTER_SERVICES", services.SERVICES)
         app.config.setdefault("HSMX_CLUSTER_HOOKS", services.HOOKS)
-    cluster = HSMXCluster(permission=permits, user=user_name)
-    cluster.init_app(app, db)
+
+    cluster = HSMXCluster(db=db, permission=permits, user=user_name)
+    app.register_blueprint(cluster.blueprint)  # at /network/cluster/
     cluster.firewall_rules(lambda: firewall.export_allow_rules(db.session.scalars(_RULES)))
     app.extensions["firmware_cluster"] = cluster
+
     app.register_error_handler(HTTPException, _show_error)
     app.context_processor(_build_template_context)
     app.add_template_filter(_format_date, "day")

@@ -1,4 +1,8 @@
-"""The page Network / Cluster settings of a formed cluster."""
+"""The page Network / Cluster settings of a formed cluster, through Flask's test client.
+
+``paired``, ``editable`` and the other fixtures of ``conftest.py`` put a simulated pair with real agents behind the app.
+``GOOD`` is the form as a browser would send it.
+"""
 
 from __future__ import annotations
 
@@ -7,11 +11,12 @@ from html import unescape
 from typing import Any
 
 import pytest
+from flask.testing import FlaskClient
+from werkzeug.test import TestResponse
 
 from flask_hsmx_cluster import Finding, PeerUnavailable
+from flask_hsmx_cluster.core.settings.model import from_dict
 from flask_hsmx_cluster.errors import ChecksFailed
-from flask_hsmx_cluster.status import text as words
-from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX, REDIRECT, fetch_revision
 from .examples import GOOD
@@ -27,37 +32,20 @@ from .replies import (
 )
 
 
-def save(client: Any, **changes: str) -> Any:
-    data = {
-        **GOOD,
-        "base_revision": fetch_revision(client),
-        **{name.replace("__", "-"): text for name, text in changes.items()},
-    }
-    return client.post(PREFIX + "/", data=data)
+def test_a_saved_setting_is_in_force_on_both_gateways(client: FlaskClient, editable: RealAgent) -> None:
+    form = {**GOOD, "base_revision": editable.revision, "boot_hold_s": "1min"}
+
+    response = client.post("/network/cluster/", data=form, follow_redirects=True)
+
+    assert response.status_code == 200
+    assert "in force on both gateways" in response.text
+    assert editable.pair.b.call("settings")["settings"]["advanced"]["boot_hold_s"] == 60
 
 
 # ---- looking ----
 
 
-def test_guest_network_is_not_shown_as_disconnected_when_the_peer_is_powered_off(paired: RealAgent) -> None:
-    status = paired.status()
-    status["paths"] = [{"name": "service", "kind": "service", "port": "lan0", "state": "down", "rtt_ms": None}]
-    status["peer"]["role"] = "unknown"
-    drawn = draw_diagram(status)["network"]
-    assert (drawn["state"], drawn["peer_state"]) == ("up", "down")
-    status["peer"]["role"] = "passive"  # heartbeats arrive on a direct cable, but the network between them is cut
-    assert draw_diagram(status)["network"]["state"] == "down"
-
-
-def test_virtual_ip_that_the_kernel_refused_is_not_shown_as_reachable(paired: RealAgent) -> None:
-    vips = [{"address": "10.0.0.100/24", "reading": "held"}, {"address": "fd00::100/64", "reading": "refused"}]
-    vips = [vip | {"port": "lan0"} for vip in vips]
-    status = paired.status() | {"virtual_ips": vips}
-    assert "gateway-a answers on 10.0.0.100." in words.list_headline_details(status)
-    assert "gateway-a answers on no virtual IP." in words.list_headline_details({**status, "virtual_ips": vips[1:]})
-
-
-def test_page_shows_the_cluster_state(client: Any, paired: RealAgent) -> None:
+def test_page_shows_the_cluster_state(client: FlaskClient, paired: RealAgent) -> None:
     page = client.get(PREFIX + "/").text
     for text in (
         "gateway-a answers on 10.0.0.100.",
@@ -72,26 +60,26 @@ def test_page_shows_the_cluster_state(client: Any, paired: RealAgent) -> None:
             assert value(page, name) == text, name
 
 
-def test_page_on_the_passive_gateway_shows_the_same_cluster_state(client: Any, passive: RealAgent) -> None:
+def test_page_on_the_passive_gateway_shows_the_same_cluster_state(client: FlaskClient, passive: RealAgent) -> None:
     assert "gateway-b answers on 10.0.0.100 and 2001:db8::5." in client.get(PREFIX + "/").text
 
 
-def test_page_shows_that_the_peer_is_unreachable(client: Any, peer_off: RealAgent) -> None:
+def test_page_shows_that_the_peer_is_unreachable(client: FlaskClient, peer_off: RealAgent) -> None:
     assert "is unreachable" in client.get(PREFIX + "/").text
 
 
-def test_page_shows_that_the_peer_is_in_maintenance(client: Any, paired: RealAgent) -> None:
+def test_page_shows_that_the_peer_is_in_maintenance(client: FlaskClient, paired: RealAgent) -> None:
     paired.pair.b.call("maintenance", on=True)
     paired.pair.wait_until(lambda: paired.call("status")["peer"]["maintenance"])
     assert "is in maintenance" in client.get(PREFIX + "/").text
 
 
-def test_page_shows_that_the_peer_is_active_too(client: Any, paired: RealAgent) -> None:
+def test_page_shows_that_the_peer_is_active_too(client: FlaskClient, paired: RealAgent) -> None:
     paired.amend("status", peer={"role": "active"})
     assert "reports that it is active too" in client.get(PREFIX + "/").text
 
 
-def test_page_shows_alarms_and_cut_links(client: Any, sync_cut: RealAgent) -> None:
+def test_page_shows_alarms_and_cut_links(client: FlaskClient, sync_cut: RealAgent) -> None:
     sync_cut.amend(
         "status",
         alarms=[
@@ -114,7 +102,7 @@ def test_page_shows_alarms_and_cut_links(client: Any, sync_cut: RealAgent) -> No
     assert "✕" in page
 
 
-def test_hostile_names_are_escaped(client: Any, paired: RealAgent) -> None:
+def test_hostile_names_are_escaped(client: FlaskClient, paired: RealAgent) -> None:
     bad = "<script>alert(1)</script>{{7*7}}"
     paired.amend("status", peer={"name": bad})
     paired.amend("ports", ports=[port("x'\"><b>{0}")])
@@ -124,7 +112,7 @@ def test_hostile_names_are_escaped(client: Any, paired: RealAgent) -> None:
         assert "'\"><b>" not in text
 
 
-def test_settings_form_offers_the_existing_ports(client: Any, paired: RealAgent) -> None:
+def test_settings_form_offers_the_existing_ports(client: FlaskClient, paired: RealAgent) -> None:
     page = client.get(PREFIX + "/").text
     offered = re.search(r'<select[^>]*name="vip0-port"[^>]*>(.*?)</select>', page, re.S)
     assert offered
@@ -133,7 +121,7 @@ def test_settings_form_offers_the_existing_ports(client: Any, paired: RealAgent)
     assert 'href="/network/settings"' in page
 
 
-def test_page_reports_an_absent_agent(client: Any) -> None:
+def test_page_reports_an_absent_agent(client: FlaskClient) -> None:
     (client.application.extensions["hsmx_cluster"].config.state_dir / "agent.lock").touch()
     for path in ("/", "/events", "/failover", "/create", "/join", "/conflict"):
         answer = client.get(PREFIX + path)
@@ -146,7 +134,17 @@ def test_page_reports_an_absent_agent(client: Any) -> None:
 # ---- saving ----
 
 
-def test_settings_form_saves_the_settings(client: Any, editable: RealAgent) -> None:
+def save(client: FlaskClient, **changes: str) -> TestResponse:
+    """Post the form with some fields changed. ``vip1__port`` stands for the field ``vip1-port``."""
+    data = {
+        **GOOD,
+        "base_revision": fetch_revision(client),
+        **{name.replace("__", "-"): text for name, text in changes.items()},
+    }
+    return client.post(PREFIX + "/", data=data)
+
+
+def test_settings_form_saves_the_settings(client: FlaskClient, editable: RealAgent) -> None:
     expected = editable.settings
     revision = editable.revision
     answer = save(
@@ -158,15 +156,15 @@ def test_settings_form_saves_the_settings(client: Any, editable: RealAgent) -> N
         references="10.0.0.254, 10.0.0.253",
     )
     assert answer.status_code == 303
-    expected["advanced"] |= {"stale_wait_s": 60, "heartbeat_ms": 200, "references": ["10.0.0.254", "10.0.0.253"]}
+    expected["advanced"] |= {"heartbeat_ms": 200, "references": ["10.0.0.254", "10.0.0.253"]}
     expected["virtual_ips"].append(
         {"address": "10.0.0.101/24", "port": "lan0", "off_subnet": False, "virtual_mac": True}
     )
-    assert editable.calls[-1] == ("propose", {"settings": expected, "base_revision": revision})
+    assert from_dict(editable.settings) == from_dict(expected)
     assert f"Saved as revision {revision + 1} and in force on both gateways." in client.get(PREFIX + "/").text
 
 
-def test_saving_settings_reports_that_the_peer_is_unreachable(client: Any, paired: RealAgent) -> None:
+def test_saving_settings_reports_that_the_peer_is_unreachable(client: FlaskClient, paired: RealAgent) -> None:
     paired.dictate(propose=SAVED | {"delivered": False})
     paired.amend("status", cluster={"pending": True})
     save(client)
@@ -228,7 +226,9 @@ FIELD_CHECKS = [
 
 
 @pytest.mark.parametrize(("name", "text", "message"), FIELD_CHECKS)
-def test_field_errors_keep_the_input(client: Any, paired: RealAgent, name: str, text: str, message: str) -> None:
+def test_field_errors_keep_the_input(
+    client: FlaskClient, paired: RealAgent, name: str, text: str, message: str
+) -> None:
     typed = {name.replace("-", "__"): text, "vip1__address": "10.0.0.77/24", "vip1__port": "lan0"}
     answer = save(client, **typed)
     assert answer.status_code == 422
@@ -255,7 +255,7 @@ WHOLE_FORM_CHECKS = [
 
 @pytest.mark.parametrize(("changes", "name", "message"), WHOLE_FORM_CHECKS)
 def test_cross_field_errors_are_shown_beside_the_field(
-    client: Any, editable: RealAgent, changes: Any, name: str, message: str
+    client: FlaskClient, editable: RealAgent, changes: Any, name: str, message: str
 ) -> None:
     answer = save(client, **changes)
     assert answer.status_code == 422
@@ -264,11 +264,13 @@ def test_cross_field_errors_are_shown_beside_the_field(
         assert value(answer.text, changed.replace("__", "-")) == text
 
 
-def test_address_outside_the_subnet_is_allowed_if_the_checkbox_is_ticked(client: Any, editable: RealAgent) -> None:
+def test_address_outside_the_subnet_is_allowed_if_the_checkbox_is_ticked(
+    client: FlaskClient, editable: RealAgent
+) -> None:
     assert save(client, vip0__address="10.9.0.100/24", vip0__off_subnet="y").status_code == 303
 
 
-def test_agent_findings_are_shown_beside_the_field(client: Any, paired: RealAgent) -> None:
+def test_agent_findings_are_shown_beside_the_field(client: FlaskClient, paired: RealAgent) -> None:
     findings = [
         Finding("virtual_ip_in_use", "02:11 answers for 10.0.0.100.", "Find it.", "virtual_ips.0.address"),
         Finding("x", "The other end is odd.", "", f"links.sync.{PEER_ID}.address"),
@@ -282,13 +284,13 @@ def test_agent_findings_are_shown_beside_the_field(client: Any, paired: RealAgen
     assert find_field_messages(answer.text, "sync-mine-address") == ""
 
 
-def test_error_is_shown_at_the_second_virtual_ip_if_the_first_is_empty(client: Any, paired: RealAgent) -> None:
+def test_error_is_shown_at_the_second_virtual_ip_if_the_first_is_empty(client: FlaskClient, paired: RealAgent) -> None:
     answer = save(client, vip0__address="", vip0__port="", vip1__address="10.0.0.5/24", vip1__port="lan0")
     assert "Enter the virtual IP" in find_field_messages(answer.text, "vip0-address")
     assert value(answer.text, "vip1-address") == "10.0.0.5/24"
 
 
-def test_settings_page_shows_the_agents_refusal(client: Any, paired: RealAgent) -> None:
+def test_settings_page_shows_the_agents_refusal(client: FlaskClient, paired: RealAgent) -> None:
     paired.dictate(propose=PeerUnavailable("gateway-b did not confirm.", "Try again."))
     answer = save(client, heartbeat_ms="150")
     assert answer.status_code == 502
@@ -296,7 +298,7 @@ def test_settings_page_shows_the_agents_refusal(client: Any, paired: RealAgent) 
     assert value(answer.text, "heartbeat_ms") == "150"
 
 
-def test_concurrent_settings_change_is_reported(client: Any, editable: RealAgent) -> None:
+def test_concurrent_settings_change_is_reported(client: FlaskClient, editable: RealAgent) -> None:
     outdated = editable.revision
     editable.save(virtual_ips=[{"address": "10.0.0.200/24", "port": "lan0"}])
     answer = save(client, base_revision=str(outdated))
@@ -310,12 +312,12 @@ def test_concurrent_settings_change_is_reported(client: Any, editable: RealAgent
 
 
 @pytest.mark.parametrize("revision", ["", "-1", "1e3", "9" * 5000, "<b>"])
-def test_invalid_base_revision_is_refused(client: Any, paired: RealAgent, revision: str) -> None:
+def test_invalid_base_revision_is_refused(client: FlaskClient, paired: RealAgent, revision: str) -> None:
     assert save(client, base_revision=revision).status_code == 409
     assert "propose" not in dict(paired.calls)
 
 
-def test_check_button_of_the_settings_form_does_not_save_the_settings(client: Any, paired: RealAgent) -> None:
+def test_check_button_of_the_settings_form_does_not_save_the_settings(client: FlaskClient, paired: RealAgent) -> None:
     answer = save(client, action="check", heartbeat_ms="150")
     assert paired.call("preflight")["checked"][0]["text"] in unescape(answer.text)
     assert value(answer.text, "heartbeat_ms") == "150"
@@ -328,7 +330,7 @@ def test_check_button_of_the_settings_form_does_not_save_the_settings(client: An
     assert "propose" not in dict(paired.calls)
 
 
-def test_disabling_cluster_mode_asks_for_confirmation(client: Any, paired: RealAgent) -> None:
+def test_disabling_cluster_mode_asks_for_confirmation(client: FlaskClient, paired: RealAgent) -> None:
     data = {name: text for name, text in GOOD.items() if name != "enabled"}
     answer = client.post(PREFIX + "/", data=data)
     assert answer.status_code == REDIRECT
@@ -339,7 +341,7 @@ def test_disabling_cluster_mode_asks_for_confirmation(client: Any, paired: RealA
 # ---- the virtual IP moves while the page is open ----
 
 
-def test_settings_form_rendered_by_the_peer_has_its_columns_swapped(client: Any, paired: RealAgent) -> None:
+def test_settings_form_rendered_by_the_peer_has_its_columns_swapped(client: FlaskClient, paired: RealAgent) -> None:
     answer = save(
         client,
         node=PEER_ID,
@@ -356,7 +358,7 @@ def test_settings_form_rendered_by_the_peer_has_its_columns_swapped(client: Any,
     assert value(answer.text, "vip0-address") == "10.0.0.77/24"
 
 
-def test_failover_dialog_shows_whether_the_peer_is_ready(client: Any, paired: RealAgent) -> None:
+def test_failover_dialog_shows_whether_the_peer_is_ready(client: FlaskClient, paired: RealAgent) -> None:
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
     assert "would not work now" not in parts["plan_failover"]
     paired.amend("status", readiness=make_unready_status(proof("data", "Data", "failed", "The data is behind.")))
@@ -364,7 +366,7 @@ def test_failover_dialog_shows_whether_the_peer_is_ready(client: Any, paired: Re
     assert "A failover would not work now" in parts["plan_failover"]
 
 
-def test_disconnected_link_shows_no_outdated_measurements(client: Any, sync_cut: RealAgent) -> None:
+def test_disconnected_link_shows_no_outdated_measurements(client: FlaskClient, sync_cut: RealAgent) -> None:
     page = client.get(PREFIX + "/").text
     row = page[page.index('<th scope="row">Sync link') :]
     assert "%" not in row[: row.index("</tr>")]
@@ -373,7 +375,9 @@ def test_disconnected_link_shows_no_outdated_measurements(client: Any, sync_cut:
 # ---- fetching the other gateway's addresses ----
 
 
-def test_fetch_button_fills_peer_addresses_only_for_ports_with_identical_names(client: Any, paired: RealAgent) -> None:
+def test_fetch_button_fills_peer_addresses_only_for_ports_with_identical_names(
+    client: FlaskClient, paired: RealAgent
+) -> None:
     paired.amend("peer_ports", ports=[port("sync0", "192.168.254.2/30"), port("backup1", "172.31.0.2/30")])
     answer = save(
         client,
@@ -390,7 +394,7 @@ def test_fetch_button_fills_peer_addresses_only_for_ports_with_identical_names(c
     assert value(answer.text, "vip0-address") == "half typed"
 
 
-def test_fetch_button_picks_the_peer_address_in_the_local_subnet(client: Any, paired: RealAgent) -> None:
+def test_fetch_button_picks_the_peer_address_in_the_local_subnet(client: FlaskClient, paired: RealAgent) -> None:
     paired.amend("ports", ports=[port("lan0", "10.0.0.1/24", "fd00::1/64")])
     paired.amend("peer_ports", ports=[port("lan0", "10.0.0.2/24", "fd00::2/64", "fe80::2/64")])
     for mine, other in (("10.0.0.1/24", "10.0.0.2/24"), ("fd00::1/64", "fd00::2/64")):
@@ -401,7 +405,7 @@ def test_fetch_button_picks_the_peer_address_in_the_local_subnet(client: Any, pa
     assert "lan0" in client.get(PREFIX + "/peer-ports", query_string={"lan0": "<nonsense>"}).json["unmatched"]
 
 
-def test_peer_ports_are_served_as_json(client: Any, paired: RealAgent) -> None:
+def test_peer_ports_are_served_as_json(client: FlaskClient, paired: RealAgent) -> None:
     ports = [port("lan0", "10.1.0.2/24", "10.0.0.2/24"), port("sync0", "10.5.0.1/24", "10.6.0.1/24"), port("backup1")]
     paired.amend("peer_ports", ports=ports)
     result = client.get(PREFIX + "/peer-ports").json
@@ -410,7 +414,7 @@ def test_peer_ports_are_served_as_json(client: Any, paired: RealAgent) -> None:
     assert result["only_there"] == ["backup1"]
 
 
-def test_fetch_button_reports_an_absent_peer(client: Any, paired: RealAgent) -> None:
+def test_fetch_button_reports_an_absent_peer(client: FlaskClient, paired: RealAgent) -> None:
     paired.dictate(peer_ports=PeerUnavailable("gateway-b does not answer.", "Check the cable."))
     assert "gateway-b does not answer. Check the cable." in save(client, action="fetch").text
     answer = client.get(PREFIX + "/peer-ports", headers={"Accept": "application/json"})
@@ -421,7 +425,7 @@ def test_fetch_button_reports_an_absent_peer(client: Any, paired: RealAgent) -> 
 # ---- actions ----
 
 
-def test_failover_dialog_describes_the_effect(client: Any, editable: RealAgent) -> None:
+def test_failover_dialog_describes_the_effect(client: FlaskClient, editable: RealAgent) -> None:
     editable.amend("failover", took_ms=6.2)
     page = client.get(PREFIX + "/failover").text
     assert "gateway-a releases 10.0.0.100" in page
@@ -430,13 +434,13 @@ def test_failover_dialog_describes_the_effect(client: Any, editable: RealAgent) 
     assert "gateway-b is active now. It took 6.2 ms." in client.get(PREFIX + "/").text
 
 
-def test_refused_failover_is_shown(client: Any, alone: RealAgent) -> None:
+def test_refused_failover_is_shown(client: FlaskClient, alone: RealAgent) -> None:
     answer = client.post(PREFIX + "/failover")
     assert answer.status_code == 409
     assert "There is no other gateway in the cluster yet." in answer.text
 
 
-def test_maintenance_is_switched_on_and_off(client: Any, editable: RealAgent) -> None:
+def test_maintenance_is_switched_on_and_off(client: FlaskClient, editable: RealAgent) -> None:
     assert "gateway-b takes over 10.0.0.100 first" in client.get(PREFIX + "/maintenance").text
     client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "900"})
     assert ("maintenance", {"on": True, "duration_s": 900}) in editable.calls
@@ -447,7 +451,7 @@ def test_maintenance_is_switched_on_and_off(client: Any, editable: RealAgent) ->
     assert client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "1e99"}).status_code == 409
 
 
-def test_gateway_leaves_the_cluster(client: Any, paired: RealAgent) -> None:
+def test_gateway_leaves_the_cluster(client: FlaskClient, paired: RealAgent) -> None:
     assert "gateway-b continues alone" in client.get(PREFIX + "/leave").text
     paired.dictate(leave={"left": True, "peer_informed": False})
     client.post(PREFIX + "/leave", data={"force": "y"})
@@ -457,7 +461,7 @@ def test_gateway_leaves_the_cluster(client: Any, paired: RealAgent) -> None:
 
 @pytest.mark.parametrize(("progress", "warned"), [({"under_way": True}, True), ({"error": "Lost."}, True), ({}, False)])
 def test_leaving_the_cluster_during_the_initial_database_copy_shows_a_warning(
-    client: Any, passive: RealAgent, progress: Any, warned: bool
+    client: FlaskClient, passive: RealAgent, progress: Any, warned: bool
 ) -> None:
     passive.dictate(leave={"left": True, "peer_informed": True})
     passive.amend("status", data=make_follower_status(copying=True, **progress))
@@ -467,14 +471,14 @@ def test_leaving_the_cluster_during_the_initial_database_copy_shows_a_warning(
     assert ("may be empty or partial" in client.get(PREFIX + "/").text) == warned
 
 
-def test_leave_page_suggests_replacing_a_dead_peer(client: Any, peer_off: RealAgent) -> None:
+def test_leave_page_suggests_replacing_a_dead_peer(client: FlaskClient, peer_off: RealAgent) -> None:
     page = unescape(client.get(PREFIX + "/leave").text)
     assert "If it is off, no gateway answers on 10.0.0.100 any more" in page
     assert "continues alone" not in page
     assert f'href="{PREFIX}/replace"' in page
 
 
-def test_unapplied_settings_are_reported(client: Any, paired: RealAgent) -> None:
+def test_unapplied_settings_are_reported(client: FlaskClient, paired: RealAgent) -> None:
     paired.amend("status", node={"role": "standalone"})
     paired.amend("status", peer=None, active=None, paths=[], readiness=make_unready_status())
     paired.amend(
@@ -497,7 +501,7 @@ def test_unapplied_settings_are_reported(client: Any, paired: RealAgent) -> None
     assert "tried again every few seconds" in page
 
 
-def test_settings_conflict_is_shown_and_resolved(client: Any, paired: RealAgent) -> None:
+def test_settings_conflict_is_shown_and_resolved(client: FlaskClient, paired: RealAgent) -> None:
     theirs = paired.settings
     theirs["advanced"]["heartbeat_ms"] = 250
     paired.amend("settings", conflict=make_conflict_of_settings(theirs))
@@ -516,7 +520,7 @@ def test_settings_conflict_is_shown_and_resolved(client: Any, paired: RealAgent)
 
 
 @pytest.mark.parametrize("mine", [True, False])
-def test_settings_conflict_columns_match_their_gateways(client: Any, paired: RealAgent, mine: bool) -> None:
+def test_settings_conflict_columns_match_their_gateways(client: FlaskClient, paired: RealAgent, mine: bool) -> None:
     """A passive gateway applies the peer's settings, and keeps its own as the conflicting version."""
     beside = paired.settings
     beside["advanced"]["heartbeat_ms"] = 250
@@ -535,15 +539,15 @@ def test_element_ids_are_unique_on_a_page(make_app: Any, paired: RealAgent) -> N
         assert "csrf_token" in page or path == "/events"
 
 
-def test_the_other_column_offers_the_other_gateways_interfaces(client: Any, paired: RealAgent) -> None:
+def test_the_other_column_offers_the_other_gateways_interfaces(client: FlaskClient, paired: RealAgent) -> None:
     paired.amend("peer_ports", ports=[port("enp3s0", "192.168.254.2/30")])
     menu = client.get(PREFIX + "/?tab=settings").text.partition('name="sync-other-port"')[2].partition("</select>")[0]
     assert re.findall(r">([^<]+)</option>", menu)[1:] == ["enp3s0 · 192.168.254.2/30", "sync0 (not found)"]
 
 
-def test_check_finds_an_interface_that_the_other_gateway_lacks(client: Any, paired: RealAgent) -> None:
+def test_check_finds_an_interface_that_the_other_gateway_lacks(client: FlaskClient, paired: RealAgent) -> None:
     assert "gateway-b has no interface eth9" in save(client, action="check", sync__other__port="eth9").text
 
 
-def test_check_says_if_it_could_not_ask_the_other_gateway(client: Any, peer_off: RealAgent) -> None:
+def test_check_says_if_it_could_not_ask_the_other_gateway(client: FlaskClient, peer_off: RealAgent) -> None:
     assert "interfaces were not checked" in save(client, action="check").text

@@ -128,6 +128,26 @@ def test_status_diagram_marks_an_unplugged_cable_at_the_affected_gateway(scene: 
     assert (drawn["own_state"], drawn["state"], drawn["peer_state"]) == ("down", "up", "up")
 
 
+def test_guest_network_is_not_shown_as_disconnected_when_the_peer_is_powered_off(paired: RealAgent) -> None:
+    status = paired.status()
+    status["paths"] = [{"name": "service", "kind": "service", "port": "lan0", "state": "down", "rtt_ms": None}]
+    status["peer"]["role"] = "unknown"
+    drawn = draw_diagram(status)["network"]
+    assert (drawn["state"], drawn["peer_state"]) == ("up", "down")
+    status["peer"]["role"] = "passive"  # heartbeats arrive on a direct cable, but the network between them is cut
+    assert draw_diagram(status)["network"]["state"] == "down"
+
+
+def test_virtual_ip_that_the_kernel_refused_is_not_shown_as_reachable(paired: RealAgent) -> None:
+    vips = [{"address": "10.0.0.100/24", "reading": "held"}, {"address": "fd00::100/64", "reading": "refused"}]
+    vips = [vip | {"port": "lan0"} for vip in vips]
+    status = paired.status() | {"virtual_ips": vips}
+    assert "gateway-a answers on 10.0.0.100." in status_text.list_headline_details(status)
+    assert "gateway-a answers on no virtual IP." in status_text.list_headline_details(
+        {**status, "virtual_ips": vips[1:]}
+    )
+
+
 def test_alarms_are_sorted_by_severity_and_have_remedy_and_link(client: Any, paired: RealAgent) -> None:
     paired.amend(
         "status",

@@ -1,9 +1,21 @@
 """Renders a page in the host's layout, and keeps the names of the two apart.
 
-Jinja gives a page and its layout one namespace. The layout's imports, macros and variables would hide the page's, and
-the page's would hide those of the host's context processors. Only the blocks ``hsmx_*`` have the page's names, so a
-page defines its macros inside them. The common names, such as ``_``, are ours in every template under
-``hsmx_cluster/``. Any other template gets only those that the host has not defined.
+Jinja gives a page and the layout that it extends one namespace. Suppose that both use the name ``status``::
+
+    the host's layout   {% set status = "Open" %} <nav>{{ status }}</nav> {% block content %}{% endblock %}
+    our page            {% block hsmx_content %}{{ status.node.name }}{% endblock %}
+    our view            render_page("settings", status=agent_status)
+
+With plain ``render_template``, our page would get "Open". If the host's ``status`` came from a context processor
+instead, its menu would show ours. Here each gets its own, in three steps:
+
+1. Before rendering, :func:`_add_page_variables` adds our names, and saves the host's values that they hide.
+2. Before the layout runs, ``_page.html`` calls ``hsmx_isolate()``, which is :func:`_bind_blocks_to_page_variables`.
+   It remembers our names, and puts the host's values back.
+3. The layout's block ``content`` calls our blocks ``hsmx_*``, which run in a new context with the remembered names.
+
+Only those blocks have the page's names, so a page defines its macros inside them. The *common names*, such as ``_``,
+are ours in every template under ``hsmx_cluster/``. Any other template gets only those that the host has not defined.
 """
 
 from __future__ import annotations
@@ -77,7 +89,7 @@ def _add_page_variables(app: Flask, template: Template, context: dict[str, Any],
     host_names = ChainMap(context, app.jinja_env.globals)
     hidden = {name: host_names[name] for name in names if host_names.get(name, names[name]) is not names[name]}
     context.update(names if is_ours else names | hidden)
-    if str(context.get("hsmx_base")).startswith(_FOLDER):
+    if str(context.get("hsmx_base")).startswith(_FOLDER):  # Our own layout needs our common names.
         hidden = {name: value for name, value in hidden.items() if name not in common}
     context.update(
         hsmx_names=names, hsmx_common=common, hsmx_hidden=hidden, hsmx_isolate=_bind_blocks_to_page_variables
@@ -92,6 +104,7 @@ def _bind_blocks_to_page_variables(context: Context) -> Callable[..., TemplateRe
     """
     page_names = _drop_optional_template_variables(context.get_all()) | context["hsmx_names"] | context.vars
     context.vars.update(context["hsmx_hidden"])
+    # An overridden page may fill a block of the layout, such as ``title``. It needs our common names there too.
     if contested := {name: page_names[name] for name in context["hsmx_common"] if name in context["hsmx_hidden"]}:
         inherited = context.environment.get_template(context["hsmx_base"]).blocks
         for name, chain in context.blocks.items():
