@@ -25,7 +25,7 @@ from ..core.cli.base import (
 from ..core.cli.options import make_int_range, yes_option
 from ..core.rpc.request import get_arguments
 from ..core.settings.json_form import AdvancedSettingsJson, LinkJson, SettingsJson
-from ..core.settings.model import CONFIRM_WITHIN_S, LinkKind, from_dict
+from ..core.settings.model import CONFIRM_WITHIN_S, NUMBERS, LinkKind, from_dict
 from ..core.values import read
 from ..errors import ChecksFailed, Finding
 from . import api, differences, exported, fields, parsing
@@ -55,11 +55,9 @@ class _CommandGroup(Command, AppGroup):
     "edits",
     multiple=True,
     metavar="KEY=VALUE",
-    help="heartbeat_ms, ping_pongs, lease_s, boot_hold_s, announce_refresh_s, "
-    "stale_wait_s (or never), preferred (a gateway's name, or none), preferred_delay_min, references, "
-    "virtual_ip.1, "
+    help=f"{', '.join(NUMBERS)}, preferred (a gateway's name, or none), references, virtual_ip.1, "
     "virtual_ip.2, or sync., backup., service. with a gateway's name. May be repeated. "
-    "A time may have its unit: 200ms.",
+    "A time may have its unit: 200ms. stale_wait_s may be never.",
 )
 @click.option(
     "--keep",
@@ -223,10 +221,8 @@ def apply_key_value_edit(settings: SettingsJson, edit: str) -> None:
     try:
         if not equals:
             raise ValueError("Write KEY=VALUE.")
-        if key in parsing.UNITS:
-            settings["advanced"] |= read(AdvancedSettingsJson, {key: parsing.parse_time(value, parsing.UNITS[key])})
-        elif key == "stale_wait_s":
-            settings["advanced"]["stale_wait_s"] = parsing.parse_stale_data_wait(value)
+        if key in NUMBERS:
+            settings["advanced"] |= read(AdvancedSettingsJson, {key: parsing.parse_number(key, value)})
         elif key == "preferred":
             settings["advanced"]["preferred"] = "" if value == "none" else _find_node_id(settings, value)
         elif key == "references":

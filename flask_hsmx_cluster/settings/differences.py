@@ -16,7 +16,7 @@ from ..core.settings.json_form import (
     SettingsJson,
     VirtualIPJson,
 )
-from ..core.settings.model import STALE_WAIT_S
+from ..core.settings.model import NUMBERS, STALE_WAIT_S
 from ..core.settings.notify import mask_address
 from ..errors import RequestRefused
 from .api import ConflictingRevision, CurrentSettings, DifferenceList
@@ -319,13 +319,11 @@ def _describe_advanced_settings(settings: SettingsJson) -> Iterator[tuple[str, s
     none = Sentence("none")
     wait_s = advanced.get("stale_wait_s", STALE_WAIT_S.default)
     preferred = advanced.get("preferred")
-    yield Sentence("Heartbeat interval"), f"{advanced['heartbeat_ms']} ms"
-    yield Sentence("Failed probes before failover"), str(advanced["ping_pongs"])
-    yield Sentence("Address lease"), f"{advanced['lease_s']} s"
-    yield Sentence("Start-up delay"), f"{advanced['boot_hold_s']} s"
-    yield Sentence("Announcement interval"), f"{advanced['announce_refresh_s']} s"
+    for name, number in NUMBERS.items():
+        if name not in ("stale_wait_s", "preferred_delay_min"):  # These have their own wording below.
+            yield number.label, number.format(advanced.get(name, number.limits.default))
     yield (
-        Sentence("Extra wait with outdated data"),
+        NUMBERS["stale_wait_s"].label,
         (Sentence("until an operator takes over") if wait_s is None else _format_duration(wait_s) if wait_s else none),
     )
     yield Sentence("Reference addresses"), ", ".join(advanced["references"]) or none

@@ -1,4 +1,9 @@
-"""The form of the settings page, and the base of all forms that change the settings."""
+"""The form of the settings page, and the base of all forms that change the settings.
+
+:func:`build_form_data` fills :class:`SettingsForm` from the settings, and ``to_settings`` reads them back. The form
+checks single fields. :mod:`.rules` checks the settings as a whole, and its findings are shown beside their fields.
+Labels and hints are in the template ``_settings_fields.html``. A *port* is a network interface.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,8 @@ from ..core.settings.json_form import (
     SettingsJson,
     VirtualIPJson,
 )
-from ..core.settings.model import LINK_KINDS
+from ..core.settings.model import LINK_KINDS, NUMBERS
+from ..core.values import read
 from ..core.web.form_fields import ChoiceField, Ports, clean, make_parser_validator, make_trim_filter
 from ..core.web.forms import ClusterForm
 from . import fields, parsing
@@ -33,6 +39,8 @@ from .form_fields import PortField, build_number_field, validate_stale_data_wait
 
 #: Maximum length of an address list that the form shows again, in characters. The longest valid list fits.
 MAX_ADDRESSES_LENGTH = 1024
+#: The wait with outdated data is chosen from a list instead.
+_TYPED_NUMBERS = [name for name in NUMBERS if name != "stale_wait_s"]
 
 
 class PortAndAddressForm(Form):
@@ -128,7 +136,15 @@ class BaseRevisionForm(ClusterForm):
     base_revision = HiddenField(default="0")
 
 
-class SettingsForm(BaseRevisionForm):
+class NumbersForm(BaseRevisionForm):
+    """A field for each advanced setting that is typed as a number, such as ``heartbeat_ms``."""
+
+
+for _name in _TYPED_NUMBERS:
+    setattr(NumbersForm, _name, build_number_field(NUMBERS[_name].limits, NUMBERS[_name].unit))
+
+
+class SettingsForm(NumbersForm):
     """The form of *Network / Cluster settings*. It has a column for each gateway."""
 
     #: The node id of the gateway that is shown in the form's first column.
@@ -140,11 +156,6 @@ class SettingsForm(BaseRevisionForm):
     backup = FormField(LinkForm)
     service = FormField(LinkForm)
     interfaces = _FieldListIgnoringBadNames(FormField(InterfaceForm), max_entries=interfaces_config.MAX_INTERFACES)
-    heartbeat_ms = build_number_field(settings.HEARTBEAT_MS, "ms")
-    ping_pongs = build_number_field(settings.PING_PONGS)
-    lease_s = build_number_field(settings.LEASE_S, "s")
-    boot_hold_s = build_number_field(settings.BOOT_HOLD_S, "s")
-    announce_refresh_s = build_number_field(settings.ANNOUNCE_REFRESH_S, "s")
     stale_wait = ChoiceField(
         default=str(settings.STALE_WAIT_S.default),
         validators=[make_parser_validator(validate_stale_data_wait)],
@@ -158,7 +169,6 @@ class SettingsForm(BaseRevisionForm):
         ],
     )
     preferred = ChoiceField(choices=[("", Sentence("none"))])
-    preferred_delay_min = build_number_field(settings.PREFERRED_DELAY_MIN, "min")
     references = TextAreaField(validators=[make_parser_validator(fields.parse_reference_addresses)])
 
     #: The node ids of this gateway and its peer; empty if absent.
@@ -242,19 +252,19 @@ class SettingsForm(BaseRevisionForm):
             "advanced": self._read_advanced(),
         }
 
+    def has_advanced_messages(self) -> bool:
+        """Return whether an advanced setting has an error or a finding, so that its section must be open."""
+        advanced = (self._find_field(["advanced", name]) for name in vars(settings.Advanced()))
+        return any(field.errors or self.findings.get(field.name) for field in advanced if field is not None)
+
     def _read_advanced(self) -> AdvancedSettingsJson:
-        advanced: AdvancedSettingsJson = {
-            "heartbeat_ms": self.heartbeat_ms.data,
-            "ping_pongs": self.ping_pongs.data,
-            "lease_s": self.lease_s.data,
-            "boot_hold_s": self.boot_hold_s.data,
-            "announce_refresh_s": self.announce_refresh_s.data,
-            "stale_wait_s": parsing.parse_stale_data_wait(self.stale_wait.data),
-            "references": fields.parse_reference_addresses(self.references.data or ""),
-        }
+        advanced = read(AdvancedSettingsJson, {name: self[name].data for name in _TYPED_NUMBERS})
+        advanced["stale_wait_s"] = parsing.parse_stale_data_wait(self.stale_wait.data)
+        advanced["references"] = fields.parse_reference_addresses(self.references.data or "")
         if self.preferred.data:
             advanced["preferred"] = self.preferred.data
-            advanced["preferred_delay_min"] = self.preferred_delay_min.data
+        else:
+            del advanced["preferred_delay_min"]
         return advanced
 
     def _list_link_fields(self) -> tuple[FormField, ...]:
@@ -286,7 +296,7 @@ class SettingsForm(BaseRevisionForm):
                         return row.form.mine if node in ("", self.own_id) else row.form.other
             case ["advanced", "stale_wait_s"]:
                 return self.stale_wait
-            case ["advanced", name, *_rest] if name in (*parsing.UNITS, "references", "preferred"):
+            case ["advanced", name, *_rest] if name in self:
                 return self[name]
         return None
 

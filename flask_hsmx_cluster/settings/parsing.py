@@ -16,6 +16,7 @@ from fractions import Fraction
 from ipaddress import IPv4Address, ip_address, ip_interface
 
 from ..core.i18n.translate import gettext as _
+from ..core.settings.model import NUMBERS
 from ..core.settings.networks import MAX_ALIASES
 from ..core.values import Address, Interface
 
@@ -40,15 +41,6 @@ _PREFIX = re.compile(
 )
 #: Maximum length of a duration as text, in characters.
 MAX_TIME_LENGTH = 32
-#: The unit of each numeric advanced setting; a count has no unit.
-UNITS = {
-    "heartbeat_ms": "ms",
-    "ping_pongs": "",
-    "lease_s": "s",
-    "boot_hold_s": "s",
-    "announce_refresh_s": "s",
-    "preferred_delay_min": "min",
-}
 _MS = {
     name: ms
     for ms, names in (
@@ -268,6 +260,11 @@ def parse_time(text: str, unit: str) -> int:
             )
         )
     return int(value)
+
+
+def parse_number(name: str, text: str) -> int | None:
+    """Parse the value of a setting in :data:`NUMBERS`."""
+    return parse_stale_data_wait(text) if name == "stale_wait_s" else parse_time(text, NUMBERS[name].unit)
 
 
 def parse_stale_data_wait(text: str) -> int | None:

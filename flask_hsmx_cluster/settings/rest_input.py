@@ -18,6 +18,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
+from ..core.settings.model import NUMBERS
 from ..core.settings.networks import MAX_ALIASES
 from ..errors import ChecksFailed, Finding
 from . import fields, parsing
@@ -70,10 +71,8 @@ def normalise_settings(settings: object, list_ports: Callable[[], Collection[str
         holder[key] = holder[key].replace("\N{NO-BREAK SPACE}", " ")  # nobody could find it in a pasted text
     for holder, key, path in _find_strings_at_path(settings, "advanced.*"):
         with _report_errors_for_field(path):
-            if key == "stale_wait_s":
-                holder[key] = parsing.parse_stale_data_wait(holder[key])
-            elif key in parsing.UNITS:
-                holder[key] = parsing.parse_time(holder[key], parsing.UNITS[key])
+            if key in NUMBERS:
+                holder[key] = parsing.parse_number(key, holder[key])
 
 
 def normalise_ends(ends: object) -> None:

@@ -17,18 +17,7 @@ from ..core.settings.addressing import (
     find_address_fault,
     networks_overlap,
 )
-from ..core.settings.model import (
-    ANNOUNCE_REFRESH_S,
-    BOOT_HOLD_S,
-    HEARTBEAT_MS,
-    LEASE_S,
-    PING_PONGS,
-    PREFERRED_DELAY_MIN,
-    STALE_WAIT_S,
-    Link,
-    LinkEnd,
-    Settings,
-)
+from ..core.settings.model import NUMBERS, Link, LinkEnd, Settings
 from ..core.values import Address
 from ..errors import Finding
 from .ports import KnownPorts, PortsByNode, collect_own_addresses, parse_own_addresses
@@ -38,15 +27,6 @@ from .sections import notify as notify_rules
 from .sections import pppoe as pppoe_rules
 
 NETWORK_SETTINGS = Sentence("Configure it in Network settings on that gateway first.")
-_BOUNDS = {
-    "heartbeat_ms": (HEARTBEAT_MS, Sentence("The heartbeat interval"), " ms"),
-    "ping_pongs": (PING_PONGS, Sentence("The number of failed probes"), ""),
-    "lease_s": (LEASE_S, Sentence("The address lease"), " s"),
-    "boot_hold_s": (BOOT_HOLD_S, Sentence("The start-up delay"), " s"),
-    "announce_refresh_s": (ANNOUNCE_REFRESH_S, Sentence("The announcement interval"), " s"),
-    "stale_wait_s": (STALE_WAIT_S, Sentence("The extra wait with outdated data"), " s"),
-    "preferred_delay_min": (PREFERRED_DELAY_MIN, Sentence("The failback delay"), " min"),
-}
 _NODE_ID = re.compile(r"[0-9a-f]{32}")
 
 
@@ -381,13 +361,17 @@ def _check_own_addresses(settings: Settings, known: KnownPorts) -> Iterator[Find
 
 def _check_timing(settings: Settings) -> Iterator[Finding]:
     advanced = settings.advanced
-    for key, ((lowest, _, highest), name, unit) in _BOUNDS.items():
+    for key, number in NUMBERS.items():
+        lowest, _default, highest = number.limits
         value = getattr(advanced, key)
         if value is not None and not lowest <= value <= highest:
             yield Finding(
                 "bounds",
                 Sentence(
-                    "%(name)s must be between %(low)s and %(high)s.", name=name, low=lowest, high=f"{highest}{unit}"
+                    "%(name)s must be between %(low)s and %(high)s.",
+                    name=number.label,
+                    low=lowest,
+                    high=number.format(highest),
                 ),
                 Sentence("Enter a number in this range."),
                 f"advanced.{key}",

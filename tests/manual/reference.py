@@ -108,7 +108,9 @@ def render_configuration() -> str:
         ],
     ]
     for name, text in re.findall(r":param (\w+): (.*?)(?=:param|\Z)", model.Advanced.__doc__ or "", re.DOTALL):
-        lowest, default, highest = getattr(model, name.upper(), (None, "none", None))
+        default = getattr(model.Advanced(), name)
+        default = str(default).lower() if isinstance(default, int) else default or "none"
+        lowest, _, highest = model.NUMBERS[name].limits if name in model.NUMBERS else (None, None, None)
         meaning = as_cell(text).replace("With None", "With `never`").replace("node id of", "name of")
         settings.append(
             [f"`{name}`", str(default), f"{lowest} to {highest}" if highest else "", meaning[0].upper() + meaning[1:]]

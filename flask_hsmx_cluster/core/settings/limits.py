@@ -1,4 +1,4 @@
-"""The range and the default of a numeric setting."""
+"""How a numeric setting is declared."""
 
 from __future__ import annotations
 
@@ -9,3 +9,19 @@ class Limits(NamedTuple):
     lowest: int
     default: int
     highest: int
+
+
+class Number(NamedTuple):
+    """An advanced setting that is a time or a count.
+
+    :param unit: ``ms``, ``s``, ``min`` or ``h``; empty for a count.
+    :param protocol: the version of the peer protocol that any value but the default needs.
+    """
+
+    label: str
+    limits: Limits
+    unit: str = ""
+    protocol: int = 1
+
+    def format(self, value: object) -> str:
+        return f"{value} {self.unit}".rstrip()

@@ -1,7 +1,7 @@
 """The cluster's settings: one immutable value that both gateways hold.
 
 Per-gateway values are keyed by node id, never by "mine" and "yours". So nothing has to be swapped when the settings are
-sent to the peer.
+sent to the peer. The package's guide has the recipe for adding a setting.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from ..i18n.sentence import Sentence
 from ..values import OMIT_DEFAULT, Address, Integer, Interface, Json, Text, max_length, read, write
 from .interfaces import MAX_INTERFACES, NetworkInterface, parse_interface_settings
 from .json_form import SettingsJson
-from .limits import Limits
+from .limits import Limits, Number
 from .networks import MAX_ALIASES, MAX_NETWORKS, MAX_ROUTES, Alias, Network, Route
-from .notify import MAX_TARGETS, URL_PROTOCOL, Target
+from .notify import MAX_TARGETS, Target
 from .pppoe import MAX_CONNECTIONS, Connection
 
 LinkKind = Literal["sync", "backup", "service"]
 LINK_KINDS: tuple[LinkKind, ...] = get_args(LinkKind)
 #: The links that only the two gateways share, the preferred one first.
 DIRECT_LINKS: tuple[LinkKind, ...] = ("sync", "backup")
-#: The advanced settings.
+#: The lowest, default and highest value of each advanced setting that is a number.
 HEARTBEAT_MS = Limits(10, 100, 5000)
 PING_PONGS = Limits(3, 5, 20)
 LEASE_S = Limits(2, 2, 30)
@@ -33,6 +33,17 @@ BOOT_HOLD_S = Limits(1, 3, 120)
 ANNOUNCE_REFRESH_S = Limits(10, 100, 100)
 STALE_WAIT_S = Limits(0, 60, 86400)
 PREFERRED_DELAY_MIN = Limits(1, 10, 1440)
+#: The numbers among the fields of :class:`Advanced`. The form, ``--set``, REST, the range check, the list of
+#: differences and :attr:`Settings.protocol` follow this table.
+NUMBERS = {
+    "heartbeat_ms": Number(Sentence("Heartbeat interval"), HEARTBEAT_MS, "ms"),
+    "ping_pongs": Number(Sentence("Failed probes before failover"), PING_PONGS),
+    "lease_s": Number(Sentence("Address lease"), LEASE_S, "s"),
+    "boot_hold_s": Number(Sentence("Start-up delay"), BOOT_HOLD_S, "s"),
+    "announce_refresh_s": Number(Sentence("Announcement interval"), ANNOUNCE_REFRESH_S, "s"),
+    "stale_wait_s": Number(Sentence("Extra wait with outdated data"), STALE_WAIT_S, "s", protocol=2),
+    "preferred_delay_min": Number(Sentence("Failback delay"), PREFERRED_DELAY_MIN, "min"),
+}
 #: Seconds allowed for confirming new settings before they are reverted. The default is that of the web pages.
 CONFIRM_WITHIN_S = Limits(10, 60, 3600)
 MAX_VIRTUAL_IPS = 2
@@ -149,20 +160,21 @@ class Settings:
     @property
     def protocol(self) -> int:
         """The oldest version of the peer protocol that supports these settings."""
-        if self.advanced.heartbeat_ms < 50:
-            return 7
-        if any(target.protocol == URL_PROTOCOL for target in self.notify):
-            return URL_PROTOCOL
-        if any(is_on_link_route(self, route) for route in self.routes):
-            return 6
-        if self.advanced.preferred:
-            return 5
-        if self.notify or any(network.advertise or network.dns for network in self.networks):
-            return 4
-        if self.pppoe or self.interfaces:
-            return 3
-        waits_otherwise = self.advanced.stale_wait_s != STALE_WAIT_S.default
-        return 2 if self.networks or self.aliases or self.routes or waits_otherwise else 1
+        is_needed = {
+            1: True,
+            2: self.networks or self.aliases or self.routes,
+            3: self.pppoe or self.interfaces,
+            4: any(network.advertise or network.dns for network in self.networks),
+            5: self.advanced.preferred,
+            6: any(is_on_link_route(self, route) for route in self.routes),
+            7: self.advanced.heartbeat_ms < 50,
+        }
+        numbers = [number for name, number in NUMBERS.items() if getattr(self.advanced, name) != number.limits.default]
+        return max(
+            [version for version in is_needed if is_needed[version]]
+            + [number.protocol for number in numbers]
+            + [target.protocol for target in self.notify]
+        )
 
     @property
     def node_names(self) -> dict[str, str]:
