@@ -39,7 +39,7 @@ def fill_store(store: NodeStore) -> None:
     authors = (OWN, PEER, OWN)
     first, second, third = (
         draft_revision(None, settings, author, "gateway", WHEN, KEY)
-        for settings, author in zip(make_example_settings().values(), authors, strict=True)
+        for settings, author in zip(make_example_settings().values(), authors, strict=False)
     )
     store.save_revision_state(RevisionState(first), [Key(6, b"6" * 32)])
     store.save_revision_state(RevisionState(third, (first.digest,), second, first, second.digest), [KEY])

@@ -56,12 +56,14 @@ from flask_hsmx_cluster.membership import pairing
 from flask_hsmx_cluster.notify import webhook
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.replication.storage import schema
+from flask_hsmx_cluster.version import PROTOCOL
 from flask_hsmx_cluster.web import read_only
 from tests.web.real_agent import borrow, form_pair
 from tests.web.renewing import DictatedRenewal
 from tests.web.replies import data_status
 
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent
+RECORDS = sorted(Path(__file__).parent.glob("released-*.txt"))
 MODULES = (
     "errors",
     "signals",
@@ -80,6 +82,10 @@ OWN = "0a" * 16
 PEER = "0b" * 16
 WHEN = "2030-05-06T07:08:09+00:00"
 Lines = Iterator[tuple[str, object]]
+
+
+def read_record(path: Path) -> dict[str, str]:
+    return dict(line.split("\t", 1) for line in path.read_text().splitlines())
 
 
 def describe_public_interface() -> dict[str, str]:
@@ -343,7 +349,10 @@ def _describe_settings() -> Lines:
 
 
 def make_example_settings() -> dict[str, Settings]:
-    """Return example settings: in the oldest form, and with every possible setting."""
+    """Return example settings: in the oldest form, and with every possible setting.
+
+    Releases have signed these. So change none of them, and append an example for a new setting.
+    """
     nodes = (Node(OWN, "gateway-a"), Node(PEER, "gateway-b"))
     sync = Link(
         "sync",
@@ -406,6 +415,8 @@ def _interface() -> NetworkInterface:
 
 def _describe_messages() -> Lines:
     """Describe a heartbeat, a sealed message and a pairing, with fixed values instead of random ones."""
+    for version in range(1, PROTOCOL + 1):
+        yield f"protocol {version}", "spoken"
     beat = Heartbeat(
         kind=MessageType.BEAT,
         role=Role.ACTIVE,

@@ -20,18 +20,12 @@ from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionRefused
 from flask_hsmx_cluster.version import __version__
 
 from .installation import read_releases
-from .surface import KEY, describe_public_interface, make_example_settings
+from .surface import KEY, RECORDS, describe_public_interface, make_example_settings, read_record
 
-RECORDS = Path(__file__).parent
-RELEASED = sorted(RECORDS.glob("released-*.txt"))
 #: Interface entries whose value is English prose. They must exist, but may be reworded.
 PROSE = {"flask_hsmx_cluster.errors.Replaced(message)", "flask_hsmx_cluster.errors.Replaced(remedy)", "webhook.text"}
 #: The explanation in a rule for a table is prose, too.
 WHY = re.compile(r"""why=('[^']*'|"[^"]*")""")
-
-
-def released(path: Path) -> dict[str, str]:
-    return dict(line.split("\t", 1) for line in path.read_text().splitlines())
 
 
 @pytest.fixture(scope="module")
@@ -52,11 +46,11 @@ def is_compatible(name: str, before: str, now: str | None) -> bool:
     return now in (before, before.removesuffix(" required")) or str(now).startswith(f"{before} = ")
 
 
-@pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.stem)
+@pytest.mark.parametrize("release", RECORDS, ids=lambda path: path.stem)
 def test_the_released_interfaces_are_unchanged(release: Path, present: dict[str, str]) -> None:
     lost = [
         f"{name}\n    was  {before[:300]}\n    now  {present.get(name, 'gone')[:300]}"
-        for name, before in released(release).items()
+        for name, before in read_record(release).items()
         if not is_compatible(name, before, present.get(name))
     ]
     assert not lost, f"{release.stem} promised this:\n" + "\n".join(lost)
@@ -65,22 +59,24 @@ def test_the_released_interfaces_are_unchanged(release: Path, present: dict[str,
 @pytest.mark.parametrize("version", read_releases())
 def test_each_documented_release_has_a_compatibility_record_and_is_not_the_current_version(version: str) -> None:
     expected = {"released", "node-store", "messages"} | (set() if version == "0.1.0" else {"history", "rehearsals"})
-    assert {path.stem.removesuffix(f"-{version}") for path in RECORDS.glob(f"*-{version}.*")} == expected
+    assert {path.stem.removesuffix(f"-{version}") for path in Path(__file__).parent.glob(f"*-{version}.*")} == expected
     assert version != __version__
 
 
 def test_an_older_version_reads_what_this_one_stores(present: dict[str, str]) -> None:
-    """A new column needs a higher schema version, and a chapter on downgrading in the manual."""
-    before = released(RELEASED[-1])
+    """A released table gets no new column. A setting needs none, and other data goes into an optional table."""
+    before = read_record(RECORDS[-1])
     tables = {name.partition(".")[0] for name in before if name.startswith("stored ")}
     assert not [name for name in present if name.partition(".")[0] in tables and name not in before]
 
 
-@pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.stem)
+@pytest.mark.parametrize("release", RECORDS, ids=lambda path: path.stem)
 def test_settings_signed_by_a_release_stay_valid_and_unchanged(release: Path) -> None:
     """The test of the released interfaces checks that this version signs the settings identically."""
-    signed = [json.loads(line) for name, line in released(release).items() if re.fullmatch("settings .+ signed", name)]
-    assert len(signed) == len(make_example_settings())
+    signed = [
+        json.loads(line) for name, line in read_record(release).items() if re.fullmatch("settings .+ signed", name)
+    ]
+    assert len(signed) >= 3
     for revision_json in signed:
         revision = Revision.from_dict(revision_json)
         revision.verify([KEY])
@@ -90,7 +86,7 @@ def test_settings_signed_by_a_release_stay_valid_and_unchanged(release: Path) ->
 
 
 def test_signed_settings_fixture_covers_every_kind_of_value() -> None:
-    """Add each new setting to these examples, because its signed form is fixed once it is released."""
+    """Append an example with each new setting to ``make_example_settings``: a release fixes its signed form."""
     values_by_field: dict[str, list[object]] = {}
     for settings in make_example_settings().values():
         collect_values(settings, values_by_field)

@@ -303,7 +303,7 @@ def override_joiner_info(monkeypatch: pytest.MonkeyPatch, **changes: int) -> Non
 def test_a_join_is_refused_if_the_protocols_are_incompatible(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     code = world.a.service.create(make_single_node_settings())["code"]
     before = capture_state(world)
-    override_joiner_info(monkeypatch, protocol=9, protocol_least=9)
+    override_joiner_info(monkeypatch, protocol=999, protocol_least=999)
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert "protocol_incompatible" in list_blocking_keys(failed.value)

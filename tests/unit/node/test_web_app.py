@@ -10,6 +10,7 @@ import pytest
 from flask_hsmx_cluster.core.decision.model import WEB_APP_DOWN
 from flask_hsmx_cluster.core.node import web_app
 from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
+from tests.unit.settings.examples import GOOD
 
 DIES = [True, *[False] * 7]
 
@@ -20,6 +21,7 @@ def watch(answers: list[bool], situation: str, monkeypatch, relays: int = 0) -> 
     :param relays: for this many probes, the app relays the peer's requests, whatever the situation.
     """
     agent, readiness, own_app = MagicMock(), Mock(), Mock()
+    agent.cluster.settings.return_value = agent.cluster.require_settings.return_value = GOOD
     agent.rpc.relayed_at = -math.inf
     agent.rpc.peer().routes = [PeerRoute("own", "spare")]
     monkeypatch.setattr(web_app, "is_own_address", lambda _: situation != "no address")
