@@ -1,4 +1,19 @@
-"""The history in the agent: the jobs that record it, and the requests that read it."""
+"""The history in the agent: the jobs that record it, and the requests that read it.
+
+The history page draws a *timeline* of both gateways, for a *span* such as the last day. It is built from these:
+
+- A *sample* has a gateway's role and metrics at one moment. An *edge* is a sample at which a role may have changed.
+- An event's *header* is its time, gateway and kind. Its *body* has the texts, and is read only where they are needed.
+  Its *link* is its id in URLs.
+- A *record* is the edges and events of one gateway. Where it has a hole, the peer's record says what that one saw.
+- A *lane* is one gateway's row in the timeline. Each of its *points* is a time, and the state that began then.
+- A *gap* is a period in which no gateway was active.
+- An *incident* is a group of events in close succession. Its *lead* is the event that stands for it, and its *moves*
+  are the events of its failover. A *mark* shows it on the timeline.
+
+The :class:`.Recorder` writes samples and events to the :class:`.Archive`, the history file. It copies the peer's too,
+one *page* of rows per request.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +55,7 @@ _NO_RECORD = Record((), (), 0.0)
 
 
 class _Timeline(NamedTuple):
-    """The cached part of the history, which changes only when a new record is stored.
+    """The cached part of the history, which changes only when a new row is stored.
 
     :param lanes: the state changes of each member gateway, keyed by its node id and name.
     """
@@ -189,9 +204,9 @@ class HistoryManager(AgentPart, Manager):
         lanes = {}
         for node, record in records.items():
             others = (records[member] for member in members if member != node)
-            witness = next(others, _NO_RECORD) if node in members else _NO_RECORD
+            peer_record = next(others, _NO_RECORD) if node in members else _NO_RECORD
             lanes[node] = GatewayTimeline(
-                timeline.build_gateway_state_changes(record, witness, until), record.until, node in members
+                timeline.build_gateway_state_changes(record, peer_record, until), record.until, node in members
             )
         if len(members) == 1:  # a former member may have left no record
             lanes[""] = GatewayTimeline(
