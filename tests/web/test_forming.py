@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster import Finding, PeerUnavailable
+from flask_hsmx_cluster.core.settings.model import from_dict
 from flask_hsmx_cluster.errors import ChecksFailed
 
 from .conftest import PREFIX, REDIRECT
@@ -54,7 +55,7 @@ def test_the_create_form_creates_a_cluster(client: Any, standalone: RealAgent) -
     assert 'data-left="600"' in answer.text
     assert "192.168.254.1" in answer.text
     _verb, arguments = next(call for call in standalone.calls if call[0] == "create")
-    assert arguments["settings"] == {**make_cluster_settings(paired=False), "cluster_id": ""}
+    assert from_dict(arguments["settings"]) == from_dict({**make_cluster_settings(paired=False), "cluster_id": ""})
     assert not answer.headers.getlist("Set-Cookie")
     page = client.get(PREFIX + "/").text
     assert "Waiting for the other gateway" in page
