@@ -34,6 +34,32 @@
   const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
   const make = (tag, properties) => Object.assign(document.createElement(tag), properties);
 
+  // ---- light or dark: many layouts declare no color-scheme, or a wrong one, so the colour of their text decides ----
+
+  function hasLightText(node) {
+    const probe = make("span", {hidden: true});
+    probe.style.color = `lab(from ${getComputedStyle(node).color} l a b)`;  // from any notation
+    const lightness = getComputedStyle(root.appendChild(probe)).color.match(/^lab\(([\d.]+)/)?.[1];
+    probe.remove();
+    return lightness > 58;  // light layouts have text as pale as #888
+  }
+
+  let layoutColour;
+
+  function matchLayout() {
+    const {color} = getComputedStyle(root.parentElement);
+    if (color === layoutColour) return;
+    layoutColour = color;
+    // The panel's own text has the last word, because the host may have set --hsmx-ink.
+    for (const node of [root.parentElement, root]) root.dataset.scheme = hasLightText(node) ? "dark" : "light";
+  }
+
+  if (CSS.supports("color", "lab(from red l a b)")) {
+    matchLayout();
+    matchMedia("(prefers-color-scheme: dark)").addEventListener("change", matchLayout);
+    setInterval(matchLayout, BUSY_MS);  // no event tells of a layout's own switch
+  }
+
   // ---- a double click sends a form once: the browser would show only the second answer ----
 
   let sentBy = null;
