@@ -168,11 +168,14 @@ class RenewalManager(AgentPart, Manager):
     def periodic_jobs(self) -> Periodic:
         return {JOB: (self._job_interval_s, self.refresh)}
 
+    def on_join(self) -> None:
+        self._wake(JOB)  # one exchange gives both gateways the other's report
+
     def _job_interval_s(self) -> float:
         if self.under_way() is not None:
             return UNDER_WAY_INTERVAL_S
         missing = bool(self._config.https) and self._certificate is None
-        if missing or (self._peer_id() is not None and self._peer_report is None):
+        if missing or (self._peer_id() is not None and self._get_peer_report() is None):
             return RETRY_INTERVAL_S
         if self._certificate is None:
             return INTERVAL_S
@@ -182,9 +185,7 @@ class RenewalManager(AgentPart, Manager):
         """Probe the certificate if that is due, and exchange reports with the peer."""
         if boot_time_s() - self._read_at >= READ_INTERVAL_S or self._certificate is None:
             self._read_certificate()
-        if self._peer_id() is None:
-            self._peer_report = None
-        else:
+        if self._peer_id() is not None:
             try:
                 self._exchange()
             except ClusterError as error:
@@ -241,6 +242,11 @@ class RenewalManager(AgentPart, Manager):
     def _peer_id(self) -> str | None:
         peer = self._cluster.peer()
         return peer.node_id if peer else None
+
+    def _get_peer_report(self) -> tuple[GatewayReport, float] | None:
+        """Return the peer's last report and when it arrived, unless that gateway has left since."""
+        latest = self._peer_report
+        return latest if latest and latest[0].node_id == self._peer_id() else None
 
     def _exchange(self, refresh: bool = False) -> GatewayReport:
         """Send this gateway's report and return the peer's.
@@ -430,8 +436,8 @@ class RenewalManager(AgentPart, Manager):
     def get_renewal(self) -> api.RenewalStatus:
         reports = {self._cluster.node_id: self.build_report()}
         reported_at = {self._cluster.node_id: self._read_at}
-        if self._peer_report is not None:
-            peer, received_at = self._peer_report
+        if latest := self._get_peer_report():
+            peer, received_at = latest
             reports[peer.node_id] = peer
             reported_at[peer.node_id] = received_at
 
@@ -448,5 +454,5 @@ class RenewalManager(AgentPart, Manager):
         return build_status(renewal, progress, findings, reports, reported_at, active, self._cluster.node_id, now)
 
     def alarms(self) -> Iterator[Alarm]:
-        peer = self._peer_report[0] if self._peer_report else None
+        peer = latest[0] if (latest := self._get_peer_report()) else None
         return find_certificate_alarms(self.build_report(), peer, time.time())

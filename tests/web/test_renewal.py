@@ -11,9 +11,11 @@ from typing import Any
 
 import pytest
 from click.testing import Result
+from flask import Flask
 
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
 from flask_hsmx_cluster.extension import agent_config
+from flask_hsmx_cluster.testing import SimulatedPair
 
 from .conftest import PREFIX
 from .real_agent import OWN_ID, PEER_ID, RealAgent
@@ -189,3 +191,12 @@ def test_rest_api_begins_and_ends_a_certificate_renewal(client: Any, paired: Rea
     assert client.post(api + "/look", json={}, headers=headers).json["steps"][0]["key"] == "install"
     assert client.post(api + "/end", json={}, headers=headers).json["kind"] is None
     assert client.post(api + "/begin", json={"kind": 7}, headers=headers).status_code == 400
+
+
+def test_the_other_gateway_is_listed_from_its_join_until_it_leaves(own_app: Flask) -> None:
+    with SimulatedPair(own_app, formed=False) as pair:
+        pair.wait(1)  # the hourly job has run
+        pair.form()
+        assert [len(gateway.call("renewal")["gateways"]) for gateway in (pair.a, pair.b)] == [2, 2]
+        pair.b.call("leave")
+        assert [len(gateway.call("renewal")["gateways"]) for gateway in (pair.a, pair.b)] == [1, 1]
