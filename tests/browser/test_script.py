@@ -11,7 +11,7 @@ from flask_hsmx_cluster.core.settings.notify import Target
 
 from ..web.conftest import PREFIX
 from ..web.real_agent import RealAgent
-from ..web.replies import TESTED, dictate_saving, make_event_list, make_follower_status, port
+from ..web.replies import TESTED, alarm, dictate_saving, make_event_list, make_follower_status, port
 from .served_page import page, tolerates_open_sockets
 
 __all__ = ["page"]
@@ -39,8 +39,8 @@ def test_status_page_updates_without_a_reload(page: Any, editable: RealAgent) ->
     editable.fail_over()
     page.locator("[data-key=role]", has_text="gateway-b is active").wait_for()
     assert page.evaluate("[getSelection().toString(), button.isConnected]") == ["10.0.0.100/24", True]
-    alarm, failover = page.evaluate("heard")
-    assert (alarm.endswith("The disk is full."), failover.endswith("gateway-b is active.")) == (True, True)
+    warning, failover = page.evaluate("heard")
+    assert (warning.endswith("The disk is full."), failover.endswith("gateway-b is active.")) == (True, True)
     assert page.evaluate("document.cookie").startswith("hsmx_zone=")
     assert page.complaints == []
 
@@ -237,6 +237,21 @@ def test_long_event_text_does_not_widen_the_page_on_a_phone(page: Any, paired: R
     for path in ("/events", "/"):
         page.goto(PREFIX + path)
         assert page.evaluate("document.documentElement.scrollWidth") <= 390
+
+
+def test_a_phone_shows_the_whole_menu(page: Any, editable: RealAgent) -> None:
+    page.set_viewport_size({"width": 360, "height": 740})
+    page.goto(SETTINGS)
+    edges = page.locator(".hsmx-nav a").evaluate_all("links => links.map(link => link.getBoundingClientRect().right)")
+    assert 0 < min(edges) < max(edges) <= 360
+
+
+def test_folded_links_appear_when_one_gets_an_alarm(page: Any, editable: RealAgent) -> None:
+    page.goto(PREFIX + "/")
+    table = page.locator("[data-part=paths] table")
+    assert table.is_hidden()
+    editable.amend("status", alarms=[alarm("loss_sync", "warning", "Heartbeats are lost.", "")])
+    table.wait_for()
 
 
 def test_aliases_can_be_pasted_searched_and_removed(page: Any, editable: RealAgent) -> None:

@@ -89,6 +89,11 @@ def test_check_button_of_the_create_form_does_not_create_a_cluster(client: Any, 
     assert standalone.settings is None
 
 
+def test_the_join_forms_examples_give_each_gateway_its_own_address(client: Any, standalone: RealAgent) -> None:
+    examples = re.findall(r'placeholder="(.*?)"', client.get(PREFIX + "/join").text)
+    assert examples == ["192.168.254.1", "192.168.254.2/30", "172.31.0.2/30", "10.0.0.2/24"]
+
+
 def test_the_join_form_joins_a_cluster(client: Any, invited: RealAgent) -> None:
     code = invited.pair.b.call("pairing_code")["code"]
     data = {

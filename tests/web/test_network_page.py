@@ -64,11 +64,22 @@ def test_network_entry_is_added_and_listed(
     assert str(row.get("address", row.get("destination"))) in page
 
 
+def test_a_short_list_comes_before_the_forms_and_has_no_filter(client: FlaskClient, paired: RealAgent) -> None:
+    paired.amend("settings", settings={"aliases": build_aliases(3)})
+    page = client.get(PAGE).text
+    assert page.index("10.50.0.3/32") < page.index("Add a network")
+    assert 'name="filter"' not in page
+    assert "Show all" in client.get(f"{PAGE}?filter=room").text
+    refused = client.post(f"{PAGE}/add/alias", data={"address": "wrong"}).text
+    assert refused.index("Correct the marked fields") < refused.index("10.50.0.3/32")
+
+
 def test_long_alias_list_is_paginated_and_searchable(client: FlaskClient, paired: RealAgent) -> None:
     paired.amend("settings", settings={"aliases": build_aliases(1000)})
     page = client.get(PAGE).text
     assert "1,000 IP aliases" in page
     assert "Page 1 of 10" in page
+    assert 'name="filter"' in page
     assert page.count('name="names"') == 100
     assert "room &lt;99&gt;" in page
     assert "room <99>" not in page

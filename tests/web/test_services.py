@@ -125,6 +125,7 @@ def test_each_service_state_has_an_icon_and_a_description(
     part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["services"]
     assert text in unescape(re.sub("<.*?>", "", part))
     assert f"hsmx-message hsmx-{kind}" in part
+    assert ("hsmx-brief" in part) == (kind == "ok")
     assert "<ended>" not in part
     assert text in unescape(re.sub("<.*?>", "", client.get(PREFIX + "/").text))
     assert text in app.test_cli_runner().invoke(args=["cluster", "services"]).output

@@ -335,3 +335,16 @@ def test_a_gateway_does_not_quote_itself(client: Any, paired: RealAgent) -> None
     page = client.get(PREFIX + "/").text
     assert find_texts(r'data-key="cause"><strong>(.*?)</strong>', page) == ["It is full."]
     assert find_texts(r'data-key="remedy">(.*?)</p>', page) == ["Free some space."]
+
+
+@pytest.mark.parametrize(("key", "are_folded"), [("disk", True), ("loss_sync", False), ("arbiter", False)])
+def test_working_links_are_folded_unless_they_have_an_alarm(
+    client: Any, paired: RealAgent, key: str, are_folded: bool
+) -> None:
+    paired.amend("status", alarms=[alarm(key, "warning", "Something is wrong.", "")])
+    assert ("All links are working." in client.get(PREFIX + "/").text) == are_folded
+
+
+def test_a_silent_link_is_shown_before_its_alarm(client: Any, paired: RealAgent) -> None:
+    paired.amend("status", paths=lambda status: [status["paths"][0] | {"state": "down"}, *status["paths"][1:]])
+    assert "All links are working." not in client.get(PREFIX + "/").text

@@ -531,12 +531,6 @@
     line.closest("form").addEventListener("change", () => { all.checked = boxes.every((box) => box.checked); });
   });
 
-  // A narrow menu scrolls sideways, and must show the open page.
-  for (const link of root.querySelectorAll(".hsmx-nav [aria-current]")) {
-    const row = link.closest("ul");
-    row.scrollLeft = link.getBoundingClientRect().right - row.getBoundingClientRect().right + 24;
-  }
-
   // ---- the answer to a form: a page that opens further down takes its messages along ----
 
   const result = root.querySelector("[data-focus]");
