@@ -40,7 +40,8 @@ def test_manual_link_check_detects_a_dead_link() -> None:
 def test_the_readme_lists_every_page_and_every_picture_is_shown() -> None:
     assert {name(page) for page in DOCS.rglob("*.md")} <= set(links(REPOSITORY / "README.md"))
     linked = {(page.parent / link.partition("#")[0]).resolve() for page in PAGES for link in links(page)}
-    assert {path for path in DOCS.resolve().rglob("*") if path.is_file()} <= linked
+    for_site = {DOCS.resolve() / file for file in ("build", "conf.py", "site.css")}
+    assert {path for path in DOCS.resolve().rglob("*") if path.is_file()} - for_site <= linked
 
 
 def test_manual_pages_named_in_the_code_exist() -> None:
