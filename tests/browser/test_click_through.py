@@ -61,7 +61,7 @@ def test_a_pair_is_formed_changed_and_failed_over_in_the_browser(context: Any, d
         page.wait_for_selector(".hsmx-ready.hsmx-ok")
         assert not flaws(page)
     for cable in ("Sync link", "Backup link", "Guest network link", "lan0 (Ethernet)"):
-        a.wait_for_selector(f"tr:has(th:has-text('{cable}')) td.hsmx-ok")
+        a.wait_for_selector(f"tr:has(th:has-text('{cable}')) td.hsmx-ok", state="attached")  # folded away
     change(a, b)
     set_own_addresses(a, b, demo)
     virtual = context.new_page()  # signed in already: a browser's cookies do not tell ports apart

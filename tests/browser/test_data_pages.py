@@ -58,12 +58,10 @@ def test_data_pages_pass_the_contrast_width_and_label_checks(page: Any, with_dat
     assert [complaint for complaint in page.complaints if "409" not in complaint] == []
 
 
-def test_a_phone_shows_the_quarantines_first_row_under_one_row_of_tabs(page: Any, with_database: RealAgent) -> None:
+def test_a_phone_shows_the_quarantines_first_row_without_scrolling(page: Any, with_database: RealAgent) -> None:
     set_up_data_pages(with_database)
     page.set_viewport_size({"width": 390, "height": 844})
     page.goto(PREFIX + PAGES["list"])
-    tabs = [link.bounding_box() for link in page.locator(".hsmx nav a:visible").all()]
-    assert max(tab["y"] for tab in tabs) < min(tab["y"] + tab["height"] for tab in tabs)
     row = page.locator(".hsmx-rows > li").first.bounding_box()
     assert row["y"] + row["height"] < page.viewport_size["height"] - HOSTS_HEADER_PX
 

@@ -239,10 +239,10 @@ def test_long_event_text_does_not_widen_the_page_on_a_phone(page: Any, paired: R
         assert page.evaluate("document.documentElement.scrollWidth") <= 390
 
 
-def test_a_phone_shows_the_whole_menu(page: Any, editable: RealAgent) -> None:
+def test_a_phone_shows_all_settings_pages(page: Any, editable: RealAgent) -> None:
     page.set_viewport_size({"width": 360, "height": 740})
     page.goto(SETTINGS)
-    edges = page.locator(".hsmx-nav a").evaluate_all("links => links.map(link => link.getBoundingClientRect().right)")
+    edges = page.locator(".hsmx-pages a").evaluate_all("links => links.map(link => link.getBoundingClientRect().right)")
     assert 0 < min(edges) < max(edges) <= 360
 
 
