@@ -32,15 +32,13 @@ log = logging.getLogger(__name__)
 TABLE = "hsmx_drain"
 #: The silence outlasts the addresses by this many seconds. Their lease may be renewed once more, and may end late.
 MARGIN_S = 4
-#: The database stays writable for at most this many seconds more, so that accepted web requests can finish.
-REQUEST_TIMEOUT_S = 0.3
-#: That wait ends at most this many seconds into the handover, because the requests' files need time too.
-LAST_WAIT_S = 0.5
+#: Accepted web requests may finish until this many seconds into the handover. The files of the stopped services are
+#: copied meanwhile.
+REQUEST_TIMEOUT_S = 0.7
 #: TLS and HTTP/2 send session tickets and acknowledgements within this many milliseconds of a request.
 #: An answer that is as quick looks the same, so it is waited for in vain.
 _HTTPS_ACKNOWLEDGEMENT_MS = 20
 _POLL_INTERVAL_S = 0.005
-_LIST_TIMEOUT_S = 0.1
 _FAMILIES = ("arp", "inet", "netdev")
 #: A request names its sender too, and would turn the neighbour back to this gateway.
 _ARP_CHAIN = """
@@ -84,6 +82,7 @@ class Drain(Participant):
 
     name = DRAIN
     order = 45  # a handover then waits for the files of the last requests
+    handover_timeout_s = REQUEST_TIMEOUT_S + 0.1
 
     def __init__(self, transition: Transition) -> None:
         self._transition = transition
@@ -102,7 +101,6 @@ class Drain(Participant):
     def before_passive(self) -> None:
         self._transition.silenced = False
         if self._transition.drains:
-            deadline = min(boot_time_s() + REQUEST_TIMEOUT_S, self._transition.at + LAST_WAIT_S)
             ports = _read_ports()
             self._addresses = leases = _list_short_leases(ports)
             try:
@@ -111,7 +109,7 @@ class Drain(Participant):
             except nftables.ToolFailed as error:
                 log.warning("The shared addresses are released without draining: %s", error.message)
             else:
-                _await_answers(self._setup.http_port, deadline)
+                _await_answers(self._setup.http_port, self._transition.at + REQUEST_TIMEOUT_S)
 
     def after_passive(self) -> None:
         # An agent that hangs or has died leaves its addresses until they expire.
@@ -139,30 +137,33 @@ class Drain(Participant):
 
 def _await_answers(http_port: int, deadline: float) -> None:
     """Wait for the requests that are open now. A kept-alive connection could bring new ones for ever."""
-    requests = list_open_requests(http_port) if boot_time_s() < deadline else set()
-    while requests and boot_time_s() < deadline:
+    left_s = deadline - boot_time_s()
+    requests = list_open_requests(http_port, left_s) if left_s > 0 else set()
+    while requests and (left_s := deadline - boot_time_s() - _POLL_INTERVAL_S) > 0:
         time.sleep(_POLL_INTERVAL_S)
-        requests &= list_open_requests(http_port)
+        requests &= list_open_requests(http_port, left_s, max_age_s=math.inf)
 
 
-def list_open_requests(http_port: int) -> set[str]:
+def list_open_requests(
+    http_port: int, timeout_s: float = REQUEST_TIMEOUT_S, max_age_s: float = REQUEST_TIMEOUT_S
+) -> set[str]:
     """Return the clients whose recent web request seems to lack its answer. An older one may be a long poll."""
     ports = f"sport = :{http_port} or sport = :80 or sport = :443"
     options = ("--no-header", "--numeric", "--tcp", "--info", "--oneline")
     try:
-        listing = nftables.run("ss", *options, "state", "established", ports, timeout_s=_LIST_TIMEOUT_S)
+        listing = nftables.run("ss", *options, "state", "established", ports, timeout_s=timeout_s)
     except nftables.ToolFailed:
         return set()
-    return {connection.split()[3] for connection in listing.splitlines() if _awaits_answer(connection)}
+    return {connection.split()[3] for connection in listing.splitlines() if _awaits_answer(connection, max_age_s)}
 
 
-def _awaits_answer(connection: str) -> bool:
+def _awaits_answer(connection: str, max_age_s: float) -> bool:
     # Example: "0 0 10.0.0.1:80 10.0.0.50:40000 bytes_sent:512 lastsnd:840 lastrcv:12". ss omits a named zero.
     ages_ms = dict(re.findall(r"\blast(snd|rcv):(\d+)", connection))
     sent_ms = int(ages_ms.get("snd", 0)) if "bytes_sent:" in connection else math.inf
     if connection.split()[2].endswith(":443"):
         sent_ms += _HTTPS_ACKNOWLEDGEMENT_MS
-    return int(ages_ms.get("rcv", 0)) < min(sent_ms, 1000 * REQUEST_TIMEOUT_S)
+    return int(ages_ms.get("rcv", 0)) < min(sent_ms, 1000 * max_age_s)
 
 
 def _read_ports() -> Sequence[Port]:

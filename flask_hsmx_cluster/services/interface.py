@@ -53,6 +53,8 @@ class Participant:
     #: A handover stops such participants first: those that must never run on both gateways, and any that must
     #: stop before them.
     exclusive = False
+    #: The seconds that :meth:`before_passive` may take, if the usual limit of a step is too short.
+    handover_timeout_s: float | None = None
 
     def configure(self, setup: Mapping[str, object]) -> None:
         """Apply the participant's configuration whenever it changes. An empty configuration disables the participant.

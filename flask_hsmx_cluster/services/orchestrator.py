@@ -191,7 +191,6 @@ class Orchestrator:
         ``after_passive`` always runs in parallel, so that a hanging hook cannot keep a service running.
         """
         is_before_stage = stage in (Stage.BEFORE_ACTIVE, Stage.BEFORE_PASSIVE)
-        step_timeout_s = BEFORE_STEP_TIMEOUT_S if is_before_stage else AFTER_STEP_TIMEOUT_S
         deadline = boot_time_s() + (BEFORE_STAGE_TIMEOUT_S if is_before_stage else float("inf"))
         executors = self._executors if stage.activates else self._sort_executors_for_handover()
         submitted = {
@@ -200,6 +199,7 @@ class Orchestrator:
             if stage is Stage.PASSIVE
         }
         for executor in executors:
+            step_timeout_s = _get_step_timeout_s(executor.participant, stage)
             future = submitted.get(executor) or self._submit_step(executor, stage, stage.value)
             if executor.participant.is_awaited(stage) and not self._wait_for_step(
                 future, min(deadline, boot_time_s() + step_timeout_s), None if is_before_stage else stage
@@ -274,6 +274,12 @@ class Orchestrator:
         except Exception as error:
             log.exception("%s could not be stopped", executor.participant.name)
             self._failed(executor.participant.name, "stop_now", _to_cluster_error(error))
+
+
+def _get_step_timeout_s(participant: Participant, stage: Stage) -> float:
+    if stage is Stage.BEFORE_PASSIVE:
+        return participant.handover_timeout_s or BEFORE_STEP_TIMEOUT_S
+    return BEFORE_STEP_TIMEOUT_S if stage is Stage.BEFORE_ACTIVE else AFTER_STEP_TIMEOUT_S
 
 
 def _to_cluster_error(error: Exception) -> ClusterError:

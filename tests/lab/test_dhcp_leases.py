@@ -1,4 +1,4 @@
-"""DHCP servers, configured as the manual says: after a power-off, no guest gets another guest's address."""
+"""DHCP servers, configured as the manual says: after a failover, no guest gets another guest's address."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import json
 import re
 import shutil
 import socket
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -16,12 +17,15 @@ from scapy.layers.l2 import Ether
 
 from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.privileges import REPOSITORY
+from tests.bench.connections import wait_for_conntrack_sync
 from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
 MANUAL = (REPOSITORY / "docs/services.md").read_text().partition("### DHCP leases")[2].replace("eth0.5", "lan1")
 #: With one address in the pool, a server that has lost the lease gives it away again.
 POOL = "10.5.1.1"
+GUEST = "02:00:00:00:77:01"
+NEWCOMER = "02:00:00:00:77:02"
 DISCOVER = 1
 OFFER = 2
 REQUEST = 3
@@ -84,24 +88,48 @@ def leases_of(gateway: Gateway) -> str:
     return ""
 
 
-@pytest.mark.parametrize("server", first_and_thorough("dnsmasq", "kea"))
-def test_a_dhcp_lease_survives_a_failover(server: str) -> None:
+@contextmanager
+def open_site(server: str, wan: bool = False) -> Iterator[Lab]:
+    """Give a pair whose DHCP server has offered its only address to the guest."""
     if not shutil.which(PROGRAMS[server]):
         pytest.skip(f"not installed: {PROGRAMS[server]}")
-    guest = "02:00:00:00:77:01"
-    newcomer = "02:00:00:00:77:02"
-    with Lab(sync="switch", backup="switch", lans=2) as lab:
+    with Lab(sync="switch", backup="switch", lans=2, wan=wan) as lab:
         for gateway in lab.gateways:
             declare(gateway, server, lab.directory / f"dhcp-{gateway.name}.conf")
         lab.start()
-        form(lab)
+        form(lab, ipv6=not wan)
         current = lab.a.call("settings")
         networks = [{"address": "10.5.0.1/16", "port": "lan1", "name": "guests"}]
         lab.a.call("propose", settings={**current["settings"], "networks": networks}, base_revision=current["revision"])
-        wait_until(lambda: ask(lab, guest, DISCOVER) == (OFFER, POOL), lambda: lab.a.log("agent")[-2000:])
-        wait_until(lambda: ask(lab, guest, REQUEST, ("requested_addr", POOL), ("server_id", "10.5.0.1")) == (ACK, POOL))
-        wait_until(lambda: guest in leases_of(lab.b), lambda: str(lab.b.call("status")["files"]))
+        wait_until(lambda: ask(lab, GUEST, DISCOVER) == (OFFER, POOL), lambda: lab.a.log("agent")[-2000:])
+        yield lab
+
+
+def assert_lease_is_kept(lab: Lab) -> None:
+    wait_until(lambda: lab.b.role() == "active")
+    wait_until(lambda: ask(lab, GUEST, DISCOVER) == (OFFER, POOL), lambda: lab.b.log("agent")[-2000:])
+    assert GUEST in leases_of(lab.b)
+    assert ask(lab, NEWCOMER, DISCOVER) is None
+
+
+@pytest.mark.parametrize("server", first_and_thorough("dnsmasq", "kea"))
+def test_a_dhcp_lease_survives_a_failover(server: str) -> None:
+    with open_site(server) as lab:
+        wait_until(lambda: ask(lab, GUEST, REQUEST, ("requested_addr", POOL), ("server_id", "10.5.0.1")) == (ACK, POOL))
+        wait_until(lambda: GUEST in leases_of(lab.b), lambda: str(lab.b.call("status")["files"]))
         lab.faults.power_off(lab.a)
-        wait_until(lambda: lab.b.role() == "active")
-        wait_until(lambda: ask(lab, guest, DISCOVER) == (OFFER, POOL), lambda: lab.b.log("agent")[-2000:])
-        assert ask(lab, newcomer, DISCOVER) is None
+        assert_lease_is_kept(lab)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("server", PROGRAMS)
+def test_the_last_lease_arrives_while_an_open_web_request_uses_up_the_handover(server: str) -> None:
+    with open_site(server, wan=True) as lab, lab.client.socket(socket.AF_INET, socket.SOCK_STREAM) as browser:
+        wait_for_conntrack_sync(lab)
+        browser.settimeout(30)
+        browser.connect((lab.virtual_ip, 80))
+        assert ask(lab, GUEST, REQUEST, ("requested_addr", POOL), ("server_id", "10.5.0.1")) == (ACK, POOL)
+        browser.sendall(b"GET / HTTP/1.1\r\n")  # it never ends
+        lab.a.call("failover")
+        assert_lease_is_kept(lab)
+        assert {"reason": "request", "drained": True} in [each.get("facts") for each in lab.a.call("events")["events"]]

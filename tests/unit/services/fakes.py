@@ -57,6 +57,7 @@ class LoggingParticipant:
     """A participant that records its steps, and hangs in selected steps until it is stopped."""
 
     exclusive = False
+    handover_timeout_s = None
     is_awaited = Participant.is_awaited
     has_step = Participant.has_step
 

@@ -48,6 +48,10 @@ def test_files_are_awaited_after_the_last_request():
     assert drain.Drain.order > FileSync.order  # a handover goes from the highest to the lowest
 
 
+def aged(seconds):
+    return OPEN.replace(":24", f":{seconds * 1000:.0f}")
+
+
 def fail(_now):
     raise nftables.ToolFailed("ss is not installed.")
 
@@ -57,8 +61,12 @@ def fail(_now):
     [
         pytest.param(lambda _now: "", 0, 0, id="idle"),
         pytest.param(lambda now: OPEN if now < 0.1 else "", 0, 0.1, id="one sale"),
-        pytest.param(lambda _now: OPEN, 0, drain.REQUEST_TIMEOUT_S, id="hung app"),
-        pytest.param(lambda _now: OPEN, 0.4, drain.LAST_WAIT_S, id="after slow hooks"),
+        pytest.param(lambda now: aged(now) if now < 0.5 else "", 0, 0.5, id="slow sale"),
+        pytest.param(lambda now: aged(now + 0.4) if now < 0.6 else "", 0, 0.6, id="slow sale that was queued"),
+        pytest.param(lambda now: aged(now + 9), 0, 0, id="long poll"),
+        pytest.param(lambda _now: OPEN, 0.8, 0.8, id="no time left"),
+        pytest.param(lambda _now: OPEN, 0, 0.7, id="hung app"),
+        pytest.param(lambda _now: OPEN, 0.4, 0.7, id="after slow hooks"),
         pytest.param(lambda now: OPEN if now < 0.1 else OPEN.replace("40000", "40001"), 0, 0.1, id="later request"),
         pytest.param(fail, 0, 0, id="no listing"),
     ],

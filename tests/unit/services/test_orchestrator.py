@@ -14,7 +14,7 @@ from flask_hsmx_cluster.pppoe.participant import DISCONNECT_TIMEOUT_S, PPPoE
 from flask_hsmx_cluster.services.hooks import Hooks, Runner
 from flask_hsmx_cluster.services.interface import Participant, Stage, Transition
 from flask_hsmx_cluster.services.managed_services import STOP_TIMEOUT_S
-from flask_hsmx_cluster.services.orchestrator import BEFORE_STEP_TIMEOUT_S, Orchestrator
+from flask_hsmx_cluster.services.orchestrator import BEFORE_STEP_TIMEOUT_S, Orchestrator, _get_step_timeout_s
 from flask_hsmx_cluster.services.passive_internet import PassiveInternet
 from flask_hsmx_cluster.services.subprocesses import SEARCH_TIMEOUT_S
 from tests.support.waiting import within
@@ -105,6 +105,17 @@ def test_role_change_components_of_all_features_run_in_a_fixed_order() -> None:
         "guest_checks",
     ]
     assert [name for _order, name in sorted(names_by_order.items())] == expected
+
+
+def test_only_the_wait_for_web_requests_may_take_more_than_half_a_second() -> None:
+    longer = [
+        (participant.name, stage)
+        for module in features.load("participant")
+        for participant in module.create_participants(Transition())
+        for stage in (Stage.BEFORE_ACTIVE, Stage.BEFORE_PASSIVE)
+        if _get_step_timeout_s(participant, stage) > 0.5
+    ]
+    assert longer == [("drain", Stage.BEFORE_PASSIVE)]
 
 
 def test_step_timeout_exceeds_the_time_to_kill_services_and_pppd() -> None:
