@@ -58,7 +58,8 @@ _REFRESH_INTERVAL_S = 60.0
 _UNCONFIRMED_TIMEOUT_S = 90
 #: For this many seconds after conntrackd starts, the worker checks often for the peer's first message.
 _FIRST_MESSAGE_TIMEOUT_S = 15.0
-#: The active gateway's table has arrived once two ticks in a row find fewer new bytes than this, or after the timeout.
+#: The active gateway's table has arrived once two ticks in a row find fewer new bytes than this, or once bytes have
+#: been arriving for the timeout.
 _SETTLED_BYTES = 50_000
 _FILL_TIMEOUT_S = 15.0
 #: How long conntrackd may take to start, in seconds.
@@ -321,7 +322,6 @@ class ConnectionTracking(Participant):
     def _initialize_daemon(self, now_s: float) -> None:
         """Resynchronise a conntrackd that has just started, and has read the kernel's table as its own."""
         self._run_command_or_kill_daemon(*_FIRST_COMMANDS[self._mode])
-        self._fill_deadline_s = now_s + _FILL_TIMEOUT_S
         self._next_refresh_s = now_s + _REFRESH_INTERVAL_S
         self._ready = True
         self._problem = None
@@ -399,10 +399,12 @@ class ConnectionTracking(Participant):
         self._supervise(setup, now_s)
 
     def _await_copy(self, now_s: float) -> None:
+        if not self._received_bytes:  # With a large table, the request alone can take longer than the timeout.
+            self._fill_deadline_s = now_s + _FILL_TIMEOUT_S
         new_bytes = self._count_received_bytes() - self._received_bytes
         self._received_bytes += new_bytes
         # One calm tick proves nothing: it may follow the request or the previous tick within milliseconds.
-        self._calm_ticks = self._calm_ticks + 1 if new_bytes < _SETTLED_BYTES else 0
+        self._calm_ticks = self._calm_ticks + 1 if self._received_bytes and new_bytes < _SETTLED_BYTES else 0
         # Silence proves nothing either: a busy conntrackd sends neither its table nor its keep-alives.
         if new_bytes and (self._calm_ticks >= 2 or now_s > self._fill_deadline_s):
             self._has_copy = True

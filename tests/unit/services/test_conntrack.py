@@ -332,6 +332,18 @@ def test_passive_gateway_is_ready_only_after_it_has_fetched_the_connections(tmp_
     assert tracking.status()["heard_at"] is not None
 
 
+@pytest.mark.parametrize("silent_ticks", [0, 3])
+def test_time_for_the_copy_counts_from_its_first_bytes(tmp_path, tracking, silent_ticks) -> None:
+    now_s = start(tracking, tmp_path)
+    receive(tmp_path, 8)
+    now_s = tick_until(tracking, lambda: not only_listens(tmp_path) and is_running(tracking), now_s)
+    for later_s, size in (*[(20, 0)] * silent_ticks, (40, 24), (41, 1_000_000), (56, 2_000_000)):
+        assert tracking.status()["heard_at"] is None
+        receive(tmp_path, size)
+        tracking.tick(now_s + later_s)
+    assert tracking.status()["heard_at"] is not None
+
+
 @pytest.mark.parametrize("ticks", [0, 1])
 def test_role_that_comes_back_during_the_drain_finds_the_peers_first_connections(tmp_path, tracking, ticks) -> None:
     now_s = start(tracking, tmp_path, active=True)
