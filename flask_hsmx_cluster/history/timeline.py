@@ -12,6 +12,7 @@ from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
 from ..core.decision import reasons
+from ..core.health.alarm_kinds import KINDS
 from .api import IncidentSummary, OutageJson, RolePeriodJson
 from .archive import ArchivedEvent, EventHeader, Sample
 from .facts import get_facts
@@ -202,10 +203,14 @@ class Incident:
 
     @property
     def lead(self) -> EventHeader:
-        """The incident's main event: its takeover, its outage, or else the first of its most severe events."""
+        """The incident's main event: its takeover, its outage, or else the first of its most severe events.
+
+        Writes degrade a moment before a dead peer has its alarm. That alarm leads then, because it names the cause.
+        """
         events = self.moves or ([self.outage.start] if self.outage else self.events)
         leading = (event for event in events if event.kind in ("active", "guests_offline"))
-        return next(leading, None) or max(events, key=_rank_severity)
+        lead = next(leading, None) or max(events, key=_rank_severity)
+        return next((event for event in events if _explains_degraded_writes(event, lead)), lead)
 
     @property
     def summary_events(self) -> list[EventHeader]:
@@ -236,6 +241,11 @@ class Incident:
             "rehearsal": self.during_rehearsal and is_requested,
             "user": next(filter(None, users), ""),
         }
+
+
+def _explains_degraded_writes(cause: EventHeader, event: EventHeader) -> bool:
+    is_near = cause.severity == "critical" and abs(cause.at - event.at) < MAX_LOSS_DELAY_S
+    return event.kind == "degraded" and is_near and cause.kind.removeprefix("alarm_") in KINDS["degraded"].caused_by
 
 
 def _is_drained(moves: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> bool:

@@ -250,3 +250,17 @@ def test_a_drained_failover_is_no_outage(forwarded: bool, in_time: bool) -> None
         (0.2, "B", "announced", "info", {"gap_ms": 100, "drained": in_time}),
     )
     assert (incident["outage"] is None) == (forwarded and in_time)
+
+
+@pytest.mark.parametrize(
+    ("kind", "at", "title"),
+    [
+        ("alarm_peer", 1, "alarm_peer"),
+        ("alarm_peer_database", 2, "alarm_peer_database"),
+        ("alarm_peer", 60, "degraded"),
+        ("alarm_state_disk", 1, "degraded"),
+    ],
+)
+def test_degraded_writes_are_titled_by_their_cause(kind: str, at: float, title: str) -> None:
+    (incident,) = summarize_incidents((0, "A", "degraded", "critical", ""), (at, "A", kind, "critical", ""))
+    assert incident["kind"] == title
