@@ -11,10 +11,12 @@ import threading
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from itertools import islice
+from typing import NamedTuple
 
 from ..core.decision import reasons
 from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.blind_spots import KINDS_OF_ONE_ROLE, compute_recheck_s, list_hiding_alarms
 from ..core.health.events import EventJson
 from ..core.health.snapshot import Summary
 from ..core.health.status import AlarmJson, VerdictState, VerdictStatus, provides
@@ -86,6 +88,15 @@ MAX_RECEIVED_IDS = 1000
 FAILURES_FOR_ALARM = 3
 
 
+class _PeerReport(NamedTuple):
+    """What the passive gateway has last forwarded. ``unresolved`` has the ids of alarms that may still hold."""
+
+    at: float
+    node: str
+    alarms: dict[str, Notice]
+    unresolved: set[str]
+
+
 def collect_alarms(rows: Iterable[AlarmJson], node: str, other: str, gateway: str) -> dict[str, Notice]:
     """Convert alarms to notices, keyed by an id that is equal on both gateways.
 
@@ -150,6 +161,18 @@ def find_failover_readiness_alarm(status: Summary) -> Alarm | None:
     )
 
 
+def _list_unresolved_keys(status: Summary) -> list[str]:
+    """Return the keys of this gateway's alarms that may still hold. ``not_ready`` vanishes behind any graver alarm."""
+    is_unready = status["peer"] is not None and not status["readiness"]["ready"]
+    return [*status["unresolved"], "not_ready"] if is_unready else status["unresolved"]
+
+
+def _may_follow_role(key: str, unresolved: set[str], role_age_s: float) -> bool:
+    """Return whether an alarm may only have moved to the other gateway, which checks it since a failover."""
+    is_found = any(ident.startswith(f"{key}@") for ident in unresolved)
+    return identify(key).kind.name in KINDS_OF_ONE_ROLE and (is_found or role_age_s < compute_recheck_s(key))
+
+
 def _is_planned(verdict: VerdictStatus, status: Summary) -> bool:
     """Return whether planned work explains a verdict. A gateway that is worked on may see anything."""
     if status["node"]["role"] != "active":
@@ -181,8 +204,8 @@ class NotifyManager(AgentPart, Manager):
         self._events: list[Notice] = []
         self._event_count = -1
         self._received_ids: dict[str, None] = {}
-        self._peer_report: tuple[float, str, dict[str, Notice]] | None = None
-        self._last_forwarded: tuple[float, list[Notice]] = (0.0, [])
+        self._peer_report: _PeerReport | None = None
+        self._last_forwarded: tuple[float, list[Notice], list[str]] = (0.0, [], [])
         self._started_at = boot_time_s()
         self._peer_informed_at = self._started_at
         self._not_ready = AlarmRegistry()
@@ -211,7 +234,7 @@ class NotifyManager(AgentPart, Manager):
         status = self._get_summary()
         own = self._collect_own_alarms(status)
         self._collect_new_events(status)
-        if self._has_active_peer(status) and self._forward_notices_to_active_gateway(own):
+        if self._has_active_peer(status) and self._forward_notices_to_active_gateway(own, status):
             self.is_sender = False
             return "forwarded to the active gateway"
         now = boot_time_s()
@@ -235,6 +258,7 @@ class NotifyManager(AgentPart, Manager):
         for name, target in targets.items():
             state = states.setdefault(name, TargetState())
             if self._known_targets.get(name, target) != target:  # the target was edited, so retry at once
+                state.delivered_at = None
                 state.warning = ""
                 state.next_at = 0.0
         self._known_targets = targets
@@ -279,12 +303,14 @@ class NotifyManager(AgentPart, Manager):
         verdict: VerdictStatus | None,
         now: float,
     ) -> None:
-        reported, unseen = self._get_peer_alarms(status, now)
-        alarms = {**reported, **own}
+        peer = status["peer"]["id"] if status["peer"] else ""
+        report = self._get_peer_report(peer, now)
+        alarms = {**report.alarms, **own} if report else own
+        unseen = self._find_unseen(status, peer, report)
         critical = {alarm.key for alarm in alarms.values() if alarm.severity == "critical"}
         timestamp = wall_time()
         grace = now - self._started_at < policy.STARTUP_GRACE_S or status["node"].get("recent_restart", False)
-        known = {self._cluster.node_id, *unseen, *([status["peer"]["id"]] if status["peer"] else [])}
+        known = {self._cluster.node_id, peer}
         for name, target in targets.items():
             state = self._state_file.targets[name]
             nodes = {ident.rpartition("@")[2] for ident in state.histories if "@" in ident}
@@ -306,15 +332,22 @@ class NotifyManager(AgentPart, Manager):
                 self._start_sender(name, target, due, verdict)
         self._events = []
 
-    def _get_peer_alarms(self, status: Summary, now: float) -> tuple[dict[str, Notice], set[str]]:
-        """Return the peer's alarms.
+    def _get_peer_report(self, peer: str, now: float) -> _PeerReport | None:
+        report = self._peer_report
+        return report if report and report.node == peer and now - report.at < MAX_REPORT_AGE_S else None
 
-        If they are unknown, also return the peer's id, so that they do not count as cleared.
-        """
-        peer = status["peer"]["id"] if status["peer"] else ""
-        if self._peer_report and self._peer_report[1] == peer and now - self._peer_report[0] < MAX_REPORT_AGE_S:
-            return self._peer_report[2], set()
-        return {}, {peer} if peer else set()
+    def _find_unseen(self, status: Summary, peer: str, report: _PeerReport | None) -> set[str]:
+        """Return the ids of the alarms that must get no all-clear, and the peer's id if its alarms are unknown."""
+        unseen = {
+            build_cluster_wide_alarm_id(key, self._cluster.node_id, peer) for key in _list_unresolved_keys(status)
+        }
+        told = [each.notice for state in self._state_file.targets.values() for each in state.histories.values()]
+        if report:
+            unseen |= report.unresolved
+        elif peer:  # An alarm of the pair has no gateway in its id, although only the peer may be able to see it.
+            found_by_peer = (each for each in told if each.gateway != self._config.node_name)
+            unseen |= {peer, *(each.key for each in found_by_peer if "peer" in list_hiding_alarms(each.key))}
+        return unseen | {each.ident for each in told if _may_follow_role(each.key, unseen, status["node"]["since_s"])}
 
     def _can_start_sender_process(self, name: str) -> bool:
         return name not in self._senders and len(self._senders) < MAX_SENDERS
@@ -393,10 +426,11 @@ class NotifyManager(AgentPart, Manager):
         peer = status["peer"]
         return status["node"]["role"] != "active" and peer is not None and peer["role"] == "active"
 
-    def _forward_notices_to_active_gateway(self, own: dict[str, Notice]) -> bool:
+    def _forward_notices_to_active_gateway(self, own: dict[str, Notice], status: Summary) -> bool:
         """Forward queued notices to the active gateway and copy its record of sent notices; False on failure."""
         now = boot_time_s()
         alarms = list(own.values())
+        unresolved = _list_unresolved_keys(status)
         with self._lock:
             # Do not forward notices that this gateway is sending right now: they would arrive twice.
             waiting = {
@@ -406,9 +440,9 @@ class NotifyManager(AgentPart, Manager):
             }
             events = list(self._events)
             verdicts = self._list_told_verdicts() if self.is_sender else None
-            forwarded_at, forwarded_alarms = self._last_forwarded
+            forwarded_at, forwarded_alarms, forwarded_keys = self._last_forwarded
         if (
-            alarms == forwarded_alarms
+            (alarms, unresolved) == (forwarded_alarms, forwarded_keys)
             and not (events or verdicts)
             and not any(waiting.values())
             and now - forwarded_at < FORWARD_INTERVAL_S
@@ -427,7 +461,11 @@ class NotifyManager(AgentPart, Manager):
             for alarm in alarms
         ]
         try:
-            reply = self._rpc.send(ForwardNotices(events=events, alarms=reported, waiting=waiting, verdicts=verdicts))
+            reply = self._rpc.send(
+                ForwardNotices(
+                    events=events, alarms=reported, waiting=waiting, verdicts=verdicts, unresolved=unresolved
+                )
+            )
         except ClusterError as error:
             log.debug("Notices could not be forwarded to the active gateway: %s", error)
             return False
@@ -438,7 +476,7 @@ class NotifyManager(AgentPart, Manager):
                 state.adopt(reply["told"].get(name, []), now)
             self._adopt_told_verdicts(reply.get("verdicts", {}))
             self._state_file.save()
-        self._last_forwarded = (now, alarms)
+        self._last_forwarded = (now, alarms, unresolved)
         self._peer_informed_at = now
         self._peer_report = None
         return True
@@ -452,11 +490,13 @@ class NotifyManager(AgentPart, Manager):
             raise RequestRefused(Sentence("This gateway is not active."), Sentence("Send the notifications directly."))
         peer = self._cluster.peer()
         alarms = collect_alarms(request.alarms, request.sender, self._cluster.node_id, peer.name if peer else "")
+        keys = (request.unresolved or [])[:MAX_REPORTED_ALARMS]
+        unresolved = {build_cluster_wide_alarm_id(key, request.sender, self._cluster.node_id) for key in keys}
         events = request.events[:MAX_EVENTS]
         waiting = {name: notices[:MAX_EVENTS] for name, notices in islice(request.waiting.items(), MAX_EVENTS)}
         with self._lock:
             self._update_target_states(targets)
-            self._peer_report = now, request.sender, alarms
+            self._peer_report = _PeerReport(now, request.sender, alarms, unresolved)
             received = {notice.id for notices in (events, *waiting.values()) for notice in notices}
             new = received - self._received_ids.keys()  # the peer resends notices after a lost reply
             self._received_ids = dict.fromkeys([*self._received_ids, *new][-MAX_RECEIVED_IDS:])
@@ -502,9 +542,11 @@ class NotifyManager(AgentPart, Manager):
         complete = result.ok and not result.flaw and not result.later
         if result.ok:
             with self._lock:  # the target is reachable again, so the back-off ends
+                self._update_target_states(self.targets())
                 if (state := self._state_file.targets.get(name)) is not None:
                     state.next_at = 0.0
                     if complete:
+                        state.delivered_at = boot_time_s()
                         state.warning = ""
         return {
             "delivered": complete,

@@ -215,11 +215,13 @@ def format_log_line(notice: Notice) -> str:
 
 
 def _sort_by_urgency(news: Sequence[Notice]) -> list[Notice]:
+    """Sort by severity. But an alarm that still needs somebody comes before all that has already happened."""
     kinds = list(_LABELS)
     return sorted(
         news,
         key=lambda notice: (
             notice.kind == "over",
+            notice.kind not in ("raised", "reminder"),
             -SEVERITIES.index(notice.severity),
             kinds.index(notice.kind),
             notice.at,

@@ -28,9 +28,11 @@ class ForwardNotices(SentenceArguments, PeerRequest[NotificationHistory], name="
     """Forward queued notices to the active gateway. ``waiting`` maps each target's name to its queue.
 
     ``verdicts`` has the verdict of each target's newest message, if the sender has notified directly until now.
+    ``unresolved`` has the keys of the sender's alarms that are not known to be over. Version 0.7 does not send it.
     """
 
     events: list[Notice]
     alarms: list[ReportedAlarm]
     waiting: dict[str, list[Notice]]
     verdicts: dict[str, VerdictState] | None = None
+    unresolved: list[str] | None = None

@@ -133,7 +133,7 @@ class TargetState:
         """Compare the current alarms with the history, and queue a notice for each raised or cleared alarm.
 
         :param timestamp: the present wall-clock time, in ISO format.
-        :param unseen: the ids of gateways whose alarms are unknown at present. Their alarms do not count as cleared.
+        :param unseen: the ids of alarms that are not known to be over, and of gateways whose alarms are all unknown.
         :param gone: ids of gateways that have left; their alarms end without a notice.
         :param grace: whether either agent has just started. If so, no alarm counts as cleared yet.
         """
@@ -146,7 +146,7 @@ class TargetState:
             self.present.add(ident)
         for ident in [ident for ident, history in self.histories.items() if history.open] + list(self.present):
             node = ident.rpartition("@")[2] if "@" in ident else ""
-            if ident in current or node in unseen or (grace and node not in gone):
+            if ident in alarms or ident in unseen or node in unseen or (grace and node not in gone):
                 continue
             self.present.discard(ident)
             self._on_alarm_cleared(ident, now, timestamp, silently=node in gone)

@@ -197,9 +197,9 @@ def describe_state(row: NotificationTargetJson, state: TargetStatus | None) -> t
             ngettext("%(n)s notification is queued.", "%(n)s notifications are queued.", state["waiting"]),
         )
     if not state["speaks"]:
-        return "✓", "ok", _("The other gateway is active and sends the notifications.")
+        return "–", "", _("The other gateway is active and sends the notifications.")
     if state["delivered_s"] is None:
-        return "✓", "ok", _("Nothing has been sent since this gateway's agent started.")
+        return "–", "", _("Nothing has been delivered since the target was saved or the agent started. Send a test.")
     return "✓", "ok", _("Everything was delivered.")
 
 

@@ -12,6 +12,7 @@ from flask import Flask
 from flask.testing import FlaskClient
 
 from flask_hsmx_cluster.core.settings.notify import Target
+from flask_hsmx_cluster.notify.web import describe_state
 
 from .conftest import PREFIX, fetch_revision
 from .examples import GOOD
@@ -255,3 +256,9 @@ def test_status_page_says_when_no_one_receives_notifications(
     assert shown() == [True, True]
     paired.amend("status", notify=[dict(STANDING)])
     assert shown() == [False, False]
+
+
+@pytest.mark.parametrize(("changes", "style"), [({}, "ok"), ({"delivered_s": None}, ""), ({"speaks": False}, "")])
+def test_only_a_delivery_earns_a_tick(client: FlaskClient, changes: dict[str, Any], style: str) -> None:
+    with client.application.test_request_context():
+        assert describe_state({"enabled": True}, STANDING | changes)[1] == style

@@ -166,3 +166,12 @@ def test_the_settings_advise_no_address_for_a_port_with_a_shared_one(client: Any
     assert client.get(PREFIX + "/?tab=settings").text.count("No address yet: spare0.") == 1
     paired.amend("status", virtual_ips=lambda status: [vip | {"port": "spare0"} for vip in status["virtual_ips"]])
     assert "No address yet" not in client.get(PREFIX + "/?tab=settings").text
+
+
+def test_a_loose_cable_is_one_alarm_through_a_reboot(shop: Flask) -> None:
+    with SimulatedPair(shop) as pair:
+        for step in (lambda: pair.cut("sync"), pair.b.power_off, pair.b.power_on):
+            step()
+            pair.wait(8)
+        events = [event for event in pair.a.call("events")["events"] if event["kind"] == "alarm_path_sync"]
+    assert [event["severity"] != "info" for event in events] == [True]

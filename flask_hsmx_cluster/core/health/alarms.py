@@ -75,8 +75,8 @@ class AlarmRegistry:
             for key, (alarm, _) in raised.items():
                 if key not in before or alarm["severity"] != before[key][0]["severity"]:
                     self._journal.note_raised(alarm, now)
-            for key in (key for key in before if key not in raised):
-                self._journal.note_cleared(before[key][0], now)
+            if cleared := [alarm for key, (alarm, _) in before.items() if key not in raised]:
+                self._journal.note_cleared(cleared, now)
 
     def age_s(self, key: str, now: float) -> float:
         """Return how long a condition has lasted; 0 if it does not hold."""

@@ -66,6 +66,7 @@ class Summary(TypedDict):
     """The part of the status that notifications need.
 
     ``alarms`` has only this gateway's alarms to notify about. ``has_critical_alarm`` covers both gateways.
+    ``unresolved`` has the keys of all its alarms that are not known to be over, even folded and unchecked ones.
     """
 
     node: RoleStatus
@@ -73,3 +74,4 @@ class Summary(TypedDict):
     readiness: ReadinessStatus
     alarms: list[AlarmStatus]
     has_critical_alarm: bool
+    unresolved: list[str]

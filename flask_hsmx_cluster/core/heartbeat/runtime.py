@@ -162,6 +162,7 @@ class NodeRuntime:
         self.stale = False  #: a port has changed, so the membership must be applied again
         self._proof_sent: dict[str, float] = {}
         self._clone_logged_at = self.clone_at = float("-inf")
+        self.peer_joining_at = -NEVER  #: when the peer joined, or was last seen to make its initial copy
         self._clone_answered: dict[str, float] = {}
         self.reconciler = Reconciler(self.requests, self.lease, self.writer)
         #: The kind of master device (bridge or bond) that each port belongs to.
@@ -663,6 +664,8 @@ class NodeRuntime:
         if self.core.peer is not None and (macs := self.peer_macs()) != self._kept_macs:
             self._kept_macs = macs
             self.writer.submit_with_retry("peer_macs", lambda: self.writer.store.remember_peer_macs(macs))
+        if (follower := self.database.follower) and not follower["filled"] and self.core.is_peer_shown_as_reachable():
+            self.peer_joining_at = now
         self.core.takeover.needs_database = self.services.needs_database
         if self.core.role is Role.PASSIVE:
             self.services.feed_watchdog(now)  # an active gateway feeds the watchdog with each lease renewal instead

@@ -45,6 +45,8 @@ LOSS_ALARM_PERCENT = 5.0
 CLONE_ALARM_DURATION_S = 600.0
 #: Delay before unreplicated writes raise an alarm, in seconds. The peer may just be restarting.
 DEGRADED_ALARM_DELAY_S = 5.0
+#: A joining gateway gets this many seconds to be heard, and again after its initial copy to catch up.
+JOIN_ALARM_DELAY_S = 15.0
 
 NO_CLUSTER = Sentence("This gateway is not in a cluster.")
 ROLE_NAMES: dict[Role, RoleName] = {Role.PASSIVE: "passive", Role.ACTIVE: "active"}
@@ -239,8 +241,18 @@ def _list_arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
         )
 
 
+def is_peer_heard_steadily(core: Core, now: float) -> bool:
+    """Return False while the peer is away, or just leaving or returning. Single paths can't be judged then."""
+    path_down_s = core.plan.timing.path_down_s
+    if core.peer_at is None or core.peer_lost or core.peer_restart.is_under_way():
+        return False
+    return now - core.peer_at <= path_down_s / 2 and now - core.contact_since > path_down_s
+
+
 def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     core = runtime.core
+    if core.peer_at is None and now - runtime.peer_joining_at < JOIN_ALARM_DELAY_S:
+        return
     down = [name for name, path in core.paths.items() if _get_path_state(core, path, now) == "down"]
     if down and len(down) == len(core.paths):
         yield Alarm(
@@ -254,9 +266,8 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
             ),
         )
         return
-    path_down_s = core.plan.timing.path_down_s
-    if core.peer_at is None or now - core.peer_at > path_down_s / 2 or now - core.contact_since <= path_down_s:
-        return  # the peer is just leaving or returning, so single paths cannot be judged yet
+    if not is_peer_heard_steadily(core, now):
+        return
     cuts_data = core.plan.data and all(name in down for name, path in core.paths.items() if path.path.direct)
     for name in down:
         text = Sentence("No heartbeats arrive over %(link)s.", link=LINK_NAMES.get(name, name))
@@ -337,7 +348,8 @@ def _list_data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     follower = runtime.database.follower
     being_filled = heard and follower is not None and not follower["filled"]
     delay_s = SETTLE_S if heard and core.restart.is_recent() else DEGRADED_ALARM_DELAY_S
-    if since is not None and now - since > delay_s and not being_filled:
+    is_joining = core.commit_mode.degraded_since is None and now - runtime.peer_joining_at < JOIN_ALARM_DELAY_S
+    if since is not None and now - since > delay_s and not (being_filled or is_joining):
         yield Alarm(
             "degraded",
             "critical",

@@ -177,6 +177,7 @@ class StatusReporter(AgentPart, Manager):
             "readiness": self._readiness.evaluate(snapshot).as_dict(),
             "alarms": self._notification_filter.select((each for each in alarms if each["key"] in keys), boot_time_s()),
             "has_critical_alarm": any(alarm["severity"] == "critical" for alarm in alarms),
+            "unresolved": self._journal.list_unresolved(boot_time_s()),
         }
 
     def _take_snapshot(self) -> Snapshot:

@@ -29,6 +29,7 @@ def runtime_of(core: Core) -> Any:
     return SimpleNamespace(
         core=core,
         clone_at=float("-inf"),
+        peer_joining_at=float("-inf"),
         missing=(),
         lease=SimpleNamespace(refused={}, route_problem=""),
         reconciler=SimpleNamespace(repairs=0, persistent_stray=lambda now: ""),

@@ -66,6 +66,15 @@ def test_degraded_alarm_is_raised_after_a_delay(monkeypatch: pytest.MonkeyPatch)
     }
 
 
+def test_a_gateway_that_joins_an_old_cluster_gets_time_to_catch_up() -> None:
+    runtime = runtime_of(create_writable_core())
+    runtime.peer_joining_at = NOW + 600
+    assert list_data_alarms(runtime, NOW + 610) == {}
+    assert list_data_alarms(runtime, NOW + 620) == {"degraded": "critical"}
+    runtime.core.commit_mode.degraded_since = NOW + 602  # it was in sync, and has failed
+    assert list_data_alarms(runtime, NOW + 610) == {"degraded": "critical"}
+
+
 def test_no_degraded_alarm_during_the_peers_initial_copy() -> None:
     core = create_writable_core()
     runtime = runtime_of(core)

@@ -9,6 +9,7 @@ import pytest
 from flask_hsmx_cluster.core.health.alarm_journal import SAME_FAULT_S, AlarmJournal
 from flask_hsmx_cluster.core.health.alarm_kinds import KINDS, identify
 from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry, attribute_to_gateway
+from flask_hsmx_cluster.core.health.blind_spots import HIDDEN_KINDS, KINDS_OF_ONE_ROLE
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
 from flask_hsmx_cluster.core.node import manager
 from flask_hsmx_cluster.core.node import status as agent_status
@@ -36,6 +37,36 @@ def test_an_alarm_that_both_registries_raise_has_one_start_and_one_end() -> None
         for registry in registries:
             registry.update(alarms, 0.0)
     assert severities == ["critical", "info"]
+
+
+@pytest.mark.parametrize("has_lasted", [True, False])
+@pytest.mark.parametrize(
+    ("key", "hiding"),
+    [("path_sync", "peer"), ("peer_database", "peer"), ("quarantine_a", "database"), ("loss_sync", "path_sync")],
+)
+def test_an_alarm_ends_only_when_it_can_be_checked_again(key: str, hiding: str, has_lasted: bool) -> None:
+    events: list[tuple[str, str]] = []
+    journal = AlarmJournal(lambda *event: events.append(event[:2]))
+    registry = AlarmRegistry(journal)
+
+    def is_open_after(since: int, until: int, *keys: str) -> bool:
+        for now in range(since, until, 5):
+            registry.update([Alarm(each, "warning", "It fails.") for each in keys], now)
+            journal.end_quiet_alarms(now)
+        return key in journal.list_unresolved(until)
+
+    assert is_open_after(0, 10, key) and is_open_after(10, 600, hiding) and is_open_after(600, 620)
+    assert (f"alarm_{key}", "info") not in events
+    if has_lasted:
+        assert is_open_after(620, 625, key) and not is_open_after(625, 630)
+    else:
+        assert not is_open_after(620, 660)
+    assert [severity for kind, severity in events if kind == f"alarm_{key}"] == ["warning", "info"]
+
+
+def test_blind_spots_name_only_declared_kinds(world: World) -> None:
+    names = {name.removeprefix("peer_") for hiding, hidden in HIDDEN_KINDS.items() for name in hiding + hidden}
+    assert {*names, *KINDS_OF_ONE_ROLE} <= KINDS.keys()
 
 
 class Site:

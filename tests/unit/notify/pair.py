@@ -76,8 +76,10 @@ class Pair:
     clock: Clock
     post: FakeTarget = field(default_factory=FakeTarget)
     alarms: dict[str, list[str]] = field(default_factory=lambda: {"A": [], "B": []})
+    unchecked: dict[str, list[str]] = field(default_factory=lambda: {"A": [], "B": []})
     verdicts: dict[str, str] = field(default_factory=lambda: {"A": "protected", "B": "protected"})
     maintenance: bool = False
+    is_ready: bool = True
     dead: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
@@ -105,8 +107,9 @@ class Pair:
             {"key": key, "severity": "critical", "text": f"{key} is wrong.", "remedy": "", "since_s": 0.0}
             for key in self.alarms[name]
         ]
-        status["readiness"] = {"ready": True, "reasons": []}
+        status["readiness"] = {"ready": self.is_ready, "reasons": []}
         status["has_critical_alarm"] = bool(status["alarms"])
+        status["unresolved"] = [*self.alarms[name], *self.unchecked[name]]
         return status
 
     def run(self, seconds: float) -> list[str]:

@@ -11,6 +11,7 @@ import pytest
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.notify import state
+from flask_hsmx_cluster.notify.api import SendTestMessage
 from flask_hsmx_cluster.notify.manager import (
     NotifyManager,
     build_cluster_wide_alarm_id,
@@ -310,3 +311,40 @@ def test_the_status_page_link_uses_the_virtual_ip_on_the_active_gateway(pair: Pa
 def test_a_new_target_is_in_the_status_before_the_first_poll(pair: Pair) -> None:
     pair.notifiers["A"]._state_file.targets.clear()
     assert [row["name"] for row in pair.notifiers["A"].get_status()] == ["noc"]
+
+
+@pytest.mark.parametrize(("name", "key"), [("A", "path_sync"), ("B", "disk"), ("B", "peer_web_app")])
+def test_unchecked_alarm_gets_no_all_clear(pair: Pair, name: str, key: str) -> None:
+    pair.alarms[name] = [key]
+    assert pair.run(15) == [f"A: raised {key}"]
+    pair.alarms[name], pair.unchecked[name] = [], [key]
+    assert pair.run(45) == []
+    pair.unchecked[name] = []
+    assert pair.run(15) == [f"A: over {key}"]
+
+
+def test_alarm_of_the_pair_does_not_end_with_the_gateway_that_found_it(pair: Pair) -> None:
+    pair.alarms["B"] = ["loss_sync"]
+    assert pair.run(15) == ["A: raised loss_sync"]
+    pair.dead.add("B")
+    assert pair.run(120) == []
+
+
+@pytest.mark.parametrize(("key", "successor"), [("dhcp_lease", "dhcp_lease"), ("not_ready", "peer")])
+def test_alarm_that_gives_way_to_another_gets_no_all_clear(pair: Pair, key: str, successor: str) -> None:
+    pair.is_ready = False
+    pair.alarms["B"] = [key]
+    assert pair.run(15) == [f"A: raised {key}"]
+    pair.alarms = {"A": [successor], "B": []}
+    assert pair.run(45) == [f"A: raised {successor}"]
+
+
+def test_test_message_counts_as_a_delivery_until_the_target_is_edited(world: World, pair: Pair) -> None:
+    notifier = pair.notifiers["A"]
+    notifier.send_test_message(SendTestMessage(name="noc"))
+    assert notifier.get_status()[0]["delivered_s"] == 0
+    current = world.a.service.settings()
+    edited = replace(TARGET, address="https://y.example/").as_dict()
+    world.a.service.propose({**current["settings"], "notify": [edited]}, current["revision"])
+    notifier.poll()
+    assert notifier.get_status()[0]["delivered_s"] is None

@@ -270,3 +270,16 @@ def test_critical_alarm_shortens_the_retry_delay_after_failed_deliveries(target:
     assert target.run(MIN_MESSAGE_INTERVAL_S + 1, DISK, PATH, DEAD) == [
         ["raised disk", "raised path_sync", "raised peer"]
     ]
+
+
+def test_critical_alarm_that_becomes_a_warning_is_not_cleared() -> None:
+    run = partial(SimulatedTarget().run, 60, limits=replace(LIMITS, least="critical"))
+    told = [run(replace(DISK, severity="critical")), run(DISK), run()]
+    assert told == [[["raised disk"]], [], [["over disk"]]]
+
+
+@pytest.mark.parametrize("past", ["passed", "over", "event"])
+@pytest.mark.parametrize("lasting", ["raised", "reminder"])
+def test_subject_names_the_alarm_that_is_still_open(past: str, lasting: str) -> None:
+    message = Message("B", "", "", (replace(DEAD, kind=past), replace(DISK, kind=lasting)))
+    assert DISK.text in notify_message.Layout(message).subject()

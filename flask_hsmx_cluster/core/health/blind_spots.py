@@ -1,0 +1,48 @@
+"""Which faults keep an alarm from being checked. An alarm that vanishes behind one of them is not over."""
+
+from __future__ import annotations
+
+from .alarm_kinds import DATABASE_DOWN, LINK_KINDS, PEER_DATABASE_DOWN, identify
+
+#: Once a check can run again, it finds a lasting fault within this many seconds.
+RECHECK_S = 45.0
+
+_REPLICATION = ("not_following", "apply_stopped", "apply_blocked", "data_behind", "schema_*", "quarantine_*")
+_COPYING = ("files_failed_*", "files_behind_*", "files_asks_*", "files_undeclared_*")
+_CONNECTIONS = ("conntrack_sync", "conntrack_link")
+_DIFFERENCES = ("arbiter_differs", "scopes_differ", "secret_key", "settings_undelivered", "settings_unfit")
+#: While one of the alarms on the left is raised, the kinds on the right can't be checked. ``*`` is the same subject.
+HIDDEN_KINDS = {
+    ("peer",): (*LINK_KINDS, *_REPLICATION, *_COPYING, *_CONNECTIONS, *_DIFFERENCES, "takeover_failed"),
+    ("peer_web_app",): ("secret_key",),
+    DATABASE_DOWN: (*_REPLICATION, "table_*", "table_missing", "column_missing", "wal_kept", "data_step_skipped"),
+    ("data_problem",): ("database_*", "database_commit_mode"),
+    PEER_DATABASE_DOWN: _REPLICATION,
+    ("services",): ("service_*", "check_*", "guests_*", "standby_*", "hooks_app", "pppoe_*", "conntrack"),
+    ("conntrack",): (*_CONNECTIONS, "conntrack_events", "conntrack_full"),
+    ("conntrack_sync",): ("conntrack_link",),
+    ("files",): (*_COPYING, "files_absent_*", "files_skipped_*", "files_unreadable_*"),
+    ("files_failed_*",): ("files_behind_*", "files_unwritable_*"),
+    ("missing_*",): ("carrier_*",),
+    ("missing_*", "carrier_*"): ("unseen_*", "conflict_*", "other_router_*"),
+    ("path_*",): ("loss_*", "mtu_*"),
+    ("dhcp_lease",): ("dhcp_renewal",),
+    ("certificate_unseen",): ("certificate",),
+}
+#: Faults of the site that only one role can check. After a failover, it is the other gateway that finds them.
+KINDS_OF_ONE_ROLE = ("dhcp_lease", "dhcp_renewal", "pppoe_*", "routes", "files_skipped_*", "schema_*")
+
+
+def list_hiding_alarms(key: str) -> set[str]:
+    """Return the keys of the alarms during which this one can't be checked."""
+    kind, subject, of_peer = identify(key)
+    if of_peer:
+        return {"peer"}
+    return {
+        name.replace("*", subject) for names, hidden in HIDDEN_KINDS.items() if kind.name in hidden for name in names
+    }
+
+
+def compute_recheck_s(key: str) -> float:
+    """Return how many seconds an alarm may take to come back, once it can be checked again."""
+    return RECHECK_S + identify(key).kind.delay_s
