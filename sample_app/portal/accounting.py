@@ -9,27 +9,29 @@ from __future__ import annotations
 import logging
 import subprocess
 import time
+from collections import Counter
 from ipaddress import IPv4Address
 from typing import Any
 
 import psycopg
 from psycopg.rows import namedtuple_row
-from psycopg.types.json import Jsonb
 
 from . import kernel, radius
 from .site import Site, connect_database
 
 #: An address's bytes go to its newest login.
-_BOOK = """
-WITH open_login AS (
-    SELECT session, CASE WHEN number = max(number) OVER (PARTITION BY address) THEN address END AS metered
-    FROM guest_login WHERE reported <> 'stop'
-)
-UPDATE guest_login SET sent_bytes = sent_bytes + coalesce((%s -> metered)::bigint, 0),
-    received_bytes = received_bytes + coalesce((%s -> metered)::bigint, 0),
-    seconds = greatest(seconds, floor(extract(epoch FROM least(now(), ends_at) - started_at)))
-FROM open_login WHERE guest_login.session = open_login.session RETURNING guest_login.*, ends_at <= now() AS over
+_LIST_OPEN = """
+SELECT session, CASE WHEN number = max(number) OVER (PARTITION BY address) THEN address ELSE '' END
+FROM guest_login WHERE reported <> 'stop' ORDER BY number
 """
+_STORE = """
+UPDATE guest_login SET sent_bytes = sent_bytes + sent, received_bytes = received_bytes + received,
+    seconds = greatest(seconds, floor(extract(epoch FROM least(now(), ends_at) - started_at)))
+FROM unnest(%s::text[], %s::bigint[], %s::bigint[]) AS metered (session, sent, received)
+WHERE guest_login.session = metered.session RETURNING guest_login.*, ends_at <= now() AS over
+"""
+#: The logins in one commit. A sale waits until the other gateway has applied all earlier commits, so keep them small.
+_BATCH_SIZE = 100
 #: The first report waits for at most this many seconds. Just after a takeover, the guests need the processor.
 _FIRST_DELAY_S = 3
 
@@ -40,30 +42,48 @@ class Meter:
     def __init__(self, way: str) -> None:
         self._way = way
         self._before = kernel.read_counters(way)
+        #: The bytes by address that the database does not have yet.
+        self.unstored = Counter[str]()
 
-    def take(self) -> dict[str, int]:
-        """Return the bytes since the last call, so that none is counted twice."""
-        before = self._before
-        self._before = kernel.read_counters(self._way)
-        # A counter that has fallen was made anew.
-        return {
-            address: total - before[address] if 0 < before.get(address, 0) <= total else total
-            for address, total in self._before.items()
-        }
+    def read(self) -> None:
+        """Add the bytes since the last reading to the unstored ones."""
+        totals = kernel.read_counters(self._way)
+        for address, total in totals.items():
+            before = self._before.get(address, 0)
+            self.unstored[address] += total - before if before <= total else total  # a fallen counter was made anew
+        self._before = totals
 
 
 def report_usage(site: Site, connection: psycopg.Connection[Any], upload: Meter, download: Meter) -> None:
-    """Store the kernel's traffic counters in the database, then report them to the RADIUS server."""
-    rows = connection.cursor(row_factory=namedtuple_row)
-    with connection.transaction():
-        # On a read-only gateway this write fails first, before the kernel's counters are taken.
-        connection.execute("UPDATE guest_login SET seconds = seconds WHERE false")
-        logins: list[Any] = rows.execute(_BOOK, (Jsonb(upload.take()), Jsonb(download.take()))).fetchall()
+    """Store the kernel's traffic counters in the database, then report them to the RADIUS server.
+
+    After an error, the batches that were not sent to be committed go into the next report.
+    """
+    upload.read()
+    download.read()
+    open_logins = connection.execute(_LIST_OPEN).fetchall()
+    logins = []
+    for start in range(0, len(open_logins), _BATCH_SIZE):
+        logins += _store_batch(connection, dict(open_logins[start : start + _BATCH_SIZE]), upload, download)
+    upload.unstored.clear()  # What is left belongs to no login.
+    download.unstored.clear()
     for login in logins:
         status = "start" if not login.reported else "stop" if login.over else "interim"
         radius.send_request(site.radius, site.secret, _build_attributes(site, login, status))
         if status != "interim":
             connection.execute("UPDATE guest_login SET reported = %s WHERE session = %s", (status, login.session))
+
+
+def _store_batch(connection: psycopg.Connection[Any], addresses: dict[str, str], *meters: Meter) -> list[Any]:
+    """Commit the bytes of some sessions, given with their addresses, and return their rows."""
+    used = ([meter.unstored[address] for address in addresses.values()] for meter in meters)
+    with connection.transaction():
+        logins = connection.cursor(row_factory=namedtuple_row).execute(_STORE, (list(addresses), *used)).fetchall()
+        # A commit that raises may have succeeded. So the bytes are forgotten before it, and never counted twice.
+        for meter in meters:
+            for address in addresses.values():
+                del meter.unstored[address]
+    return logins
 
 
 def _build_attributes(site: Site, login: Any, status: str) -> dict[int, int | str]:
