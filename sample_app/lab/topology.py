@@ -55,7 +55,7 @@ _KEEPS_NEIGHBOURS = {f"net/{family}/neigh/lan0/base_reachable_time_ms": 3_600_00
 #: The minimal NAT rules of a firmware.
 TRANSLATION = """
 table ip firmware {
-    chain postrouting { type nat hook postrouting priority srcnat; oifname "wan0" masquerade; }
+    chain postrouting { type nat hook postrouting priority srcnat; oifname "wan0" %s; }
 }
 """
 
@@ -71,7 +71,7 @@ class Lab:
     :param postgres: give each gateway a PostgreSQL of its own, prepared; the app has to use it.
     :param database_disk_mb: size of each database's own disk, which can be filled; None: it has none.
     :param wan: give it an outside: the router has :attr:`outside` behind it and is reached by wan0. There the gateways
-        have no addresses of their own, and translate what the client sends to :attr:`wan_ip` (``masquerade``).
+        have no addresses of their own, and translate what the client sends to :attr:`wan_ip`.
     :param own_wan: with ``wan``: each gateway has its own address and default route there instead.
     :param more: more own addresses of the gateways by port, as ``10.97.0.{}/24``; the databases listen on them.
     :param keep_files: leave the gateways' state and logs in :attr:`directory` at the end.
@@ -85,6 +85,8 @@ class Lab:
     wan_ip = "203.0.113.2"
     wan_router = "203.0.113.1"
     outside = "198.51.100.1"
+    #: With ``wan``: the statement of the NAT rule.
+    translation = "masquerade"
     #: What is added to each ``--virtual-ip`` when the cluster is formed, for example ``,virtual-mac``.
     virtual_ip_options = ""
 
@@ -201,7 +203,7 @@ class Lab:
         self.directory.mkdir(mode=0o755)
         secret_key = secrets.token_hex(32)
         for gateway in self.gateways:
-            gateway.prepare(self._default_router(), TRANSLATION if self.wan else "")
+            gateway.prepare(self._default_router(), TRANSLATION % self.translation if self.wan else "")
         if self._postgres:
             for gateway in self.gateways:
                 gateway.environment["FIRMWARE_SECRET_KEY"] = secret_key  # logins survive a fail-over

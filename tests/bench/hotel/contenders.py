@@ -61,6 +61,10 @@ class Hotel(Protocol):
         """Boot a gateway that was without power."""
 
 
+class _Lab(Lab):
+    translation = f"snat to {Lab.wan_ip}"  # as the manuals of both contenders have it
+
+
 class _Machines(Machines):
     def _site(self, gateway: Gateway, internet: Internet) -> Site:
         return dataclasses.replace(super()._site(gateway, internet), interim_s=300)  # as usual for RADIUS
@@ -132,11 +136,11 @@ class Firmware:
             time.sleep(1 + len(self.devices) / 5000)
 
 
-#: conntrack-tools' manual demands a stateful rule set, and translates with SNAT.
+#: conntrack-tools' manual demands a stateful rule set.
 _STATEFUL_RULES = """
 flush ruleset
 table ip firewall {{
-    chain postrouting {{ type nat hook postrouting priority srcnat; oifname "wan0" snat to {wan_ip}; }}
+    chain postrouting {{ type nat hook postrouting priority srcnat; oifname "wan0" {translation}; }}
     chain input {{ type filter hook input priority filter; iifname "wan0" ct state new,invalid drop; }}
     chain forward {{
         type filter hook forward priority filter; policy drop;
@@ -176,7 +180,7 @@ class KeepalivedWithConntrackd(Keepalived):
         return self.lab.faults.cut_power(active, lambda: self._phases.wait(self.lab.other(active)))
 
     def _start_companions(self, gateway: Gateway) -> None:
-        gateway.namespace.run("nft", "-f", "-", stdin=_STATEFUL_RULES.format(wan_ip=self.lab.wan_ip))
+        gateway.namespace.run("nft", "-f", "-", stdin=_STATEFUL_RULES.format(translation=_Lab.translation))
         gateway.namespace.sysctl({"net/netfilter/nf_conntrack_tcp_loose": 0})
         config, lock, control, script = (
             gateway.directory / name for name in ("conntrackd.conf", "lock", "control", "primary-backup.sh")
@@ -229,10 +233,10 @@ def open_hotel(contender: str, guests: int) -> Iterator[Hotel]:
     """
     software, heartbeat_ms = split_contender(contender)
     if software == KEEPALIVED:
-        with Lab(sync="switch", backup="switch", wan=True) as lab:
+        with _Lab(sync="switch", backup="switch", wan=True) as lab:
             yield KeepalivedWithConntrackd(lab, guests, heartbeat_ms)
         return
-    with Lab(sync="switch", backup="switch", app=APP, postgres=True, wan=True) as lab:
+    with _Lab(sync="switch", backup="switch", app=APP, postgres=True, wan=True) as lab:
         if software != THIS_TREE:
             former.COMMIT = software
             former.install(lab)

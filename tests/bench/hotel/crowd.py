@@ -56,8 +56,7 @@ class Crowd:
     def connect(self, active: Gateway) -> None:
         """Open the connections that the active gateway lacks, and renew others in turn.
 
-        An entry that conntrackd wrote stays when the WAN's address goes. The kernel deletes only those that it
-        masqueraded itself, and that work belongs to a failover.
+        So its kernel has translated them itself, as in a hotel, and conntrackd has not just copied them there.
         """
         renewed = {(self._next_renewed + step) % self.connections for step in range(_RENEWED)}
         self._next_renewed += _RENEWED
