@@ -23,6 +23,7 @@ from . import (
     machines,
     network,
     pages,
+    patroni,
     simulation,
     upkeep,
     writes,
@@ -43,6 +44,7 @@ BENCHES = {
     "history": history,
     "machines": machines,
     "pages": pages,
+    "patroni": patroni,
     "upkeep": upkeep,
     "writes": writes,
 }
