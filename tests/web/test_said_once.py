@@ -175,3 +175,14 @@ def test_a_loose_cable_is_one_alarm_through_a_reboot(shop: Flask) -> None:
             pair.wait(8)
         events = [event for event in pair.a.call("events")["events"] if event["kind"] == "alarm_path_sync"]
     assert [event["severity"] != "info" for event in events] == [True]
+
+
+def test_a_join_records_nothing_critical_and_a_dead_spare_titles_its_incident(shop: Flask, monkeypatch) -> None:
+    with SimulatedPair(shop, formed=False) as pair:
+        call = pair.b.call
+        with monkeypatch.context() as patch:  # the technician needs a moment to type the code
+            patch.setattr(pair.b, "call", lambda verb, **given: pair.wait(8 * (verb == "join")) or call(verb, **given))
+            pair.form()
+        assert [event for event in pair.a.call("events")["events"] if event["severity"] == "critical"] == []
+        pair.b.power_off()
+        assert [incident["kind"] for incident in pair.a.call("history")["incidents"]] == ["alarm_peer"]
