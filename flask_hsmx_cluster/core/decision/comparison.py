@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
+from .evidence import QUIET_S
 from .guest_ports import GuestPorts
 from .model import (
     DATABASE_DOWN,
@@ -129,6 +130,12 @@ class Comparison:
     def are_idle(self, ports: set[str]) -> bool:
         """Return whether no guest would miss these ports, because they have never had any."""
         return ports <= self.guest_ports.idle()
+
+    def find_unused_ports(self) -> set[str]:
+        """Return the idle ports, and those that have lately served nobody while another one has."""
+        in_use = self.suspicions.served_ports(IN_USE_S)
+        is_known = in_use and self.state.now - self.state.since >= QUIET_S  # each term begins without observations
+        return self.guest_ports.all() - in_use if is_known else self.guest_ports.idle()
 
     def is_peer_port_blocked(self) -> bool:
         """Return whether the peer hears nothing on a port where this gateway hears hosts.

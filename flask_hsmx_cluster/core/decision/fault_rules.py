@@ -10,14 +10,25 @@ from .choice import Costs, Situation, Stay, TrialConditions, choose
 from .comparison import Comparison
 from .evidence import QUIET_S
 from .failover_history import FailoverHistory
-from .model import DATABASE_DOWN, DISK_FULL, HARD_FAULTS, NEVER, REFUSED, Cause, CauseKind, Heartbeat, select
+from .model import (
+    DATABASE_DOWN,
+    DISK_FULL,
+    HARD_FAULTS,
+    NEVER,
+    REFUSED,
+    UPLINK_DOWN,
+    Cause,
+    CauseKind,
+    Heartbeat,
+    select,
+)
 from .newest_data import NewestData
 from .state import GatewayState
 from .suspicions import Suspicions
 from .term_origin import Move
 
 #: A switch that is turned off or on changes the two gateways' carriers within this many seconds.
-IDLE_PORT_GRACE_S = 5.0
+CARRIER_GRACE_S = 5.0
 
 
 class FaultRules:
@@ -37,10 +48,13 @@ class FaultRules:
         self.newest = newest
         self.suspicions = suspicions
         self._own_faults: dict[Cause, float] = {}  #: since when only this gateway has each fault
+        self._shared_faults: set[Cause] = set()  #: its present faults that the peer has had too
 
     def step(self) -> None:
         """Note since when each fault is this gateway's alone. This runs with each heartbeat."""
         self._own_faults = {cause: self._own_faults.get(cause, self.state.now) for cause in self._list_own_faults()}
+        if peer := self.state.peer:
+            self._shared_faults = (self._shared_faults | peer.causes) & self.state.health.causes
 
     def choose_move(self) -> Move | None:
         """Return the kind of failover that is due now; None if the active gateway keeps the role."""
@@ -101,14 +115,17 @@ class FaultRules:
         return not (was_peer_tried or is_term_new or are_guests_served)
 
     def _list_faults_in_grace(self) -> set[Cause]:
-        """Return the carriers just lost on ports without guests. The peer may be about to lose them too."""
+        """Return the lost carriers that a switch may explain, which changes both gateways' carriers a moment apart.
+
+        The peer has just regained such a carrier, or may be about to lose it. A port in use cannot wait to see that.
+        """
         state = self.state
+        own, unused_ports = self._list_own_faults(), self.comparison.find_unused_ports()
+        carriers = {cause for cause in own if cause.kind is CauseKind.NO_CARRIER}
+        shared = own & self._shared_faults & {*carriers, UPLINK_DOWN}
+        unused = {cause for cause in carriers if state.plan.port_name(cause.port) in unused_ports}
         return {
-            cause
-            for cause in self._list_own_faults()
-            if cause.kind is CauseKind.NO_CARRIER
-            and self.comparison.are_idle({state.plan.port_name(cause.port)})
-            and state.now - self._own_faults.get(cause, state.now) < IDLE_PORT_GRACE_S
+            cause for cause in shared | unused if state.now - self._own_faults.get(cause, state.now) < CARRIER_GRACE_S
         }
 
     def _list_own_faults(self) -> set[Cause]:

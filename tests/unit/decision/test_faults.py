@@ -269,3 +269,45 @@ def test_test_that_begins_to_fail_during_an_outage_gets_its_own_trial(before: Ch
     begin_term_in_outage(core, is_return=True)
     core.handle(events.GuestsChecked("test", CheckResult.FAILS_HERE), core.now)
     assert observe(core, SITE_OUTAGE) is move
+
+
+def measure_delay_s(core: Core) -> int | None:
+    for seconds in range(10):
+        core.faults.step()
+        if core.faults.choose_move():
+            return seconds
+        core.now += 1
+    return None
+
+
+@pytest.mark.parametrize(("fault", "delay_s"), [(LAN0, 5), (UPLINK_DOWN, 5), (NOT_FORWARDING, 0), (DATABASE, 0)])
+def test_only_a_carrier_gets_time_to_follow_the_peers_return(fault: Cause, delay_s: int) -> None:
+    core = create_gateway()
+    core.health.causes = {fault}
+    core.peer = replace(PASSIVE, causes=frozenset({fault}))
+    assert measure_delay_s(core) is None
+    core.peer = PASSIVE
+    assert measure_delay_s(core) == delay_s
+    core.health.causes = set()
+    core.faults.step()
+    core.health.causes = {fault}
+    assert measure_delay_s(core) == 0, "the next loss is this gateway's alone"
+
+
+@pytest.mark.parametrize(
+    ("fault", "served", "term_s", "delay_s"),
+    [
+        (LAN1, "lan0", 90, 5),
+        (LAN1, "lan0 lan1", 90, 0),
+        (LAN1, "", 90, 0),
+        (LAN1, "lan0", 1, 0),
+        (UPLINK_DOWN, "lan0", 90, 0),
+    ],
+)
+def test_only_an_unused_port_waits_for_the_peers_carrier_to_follow(fault, served, term_s, delay_s) -> None:
+    core = create_gateway()
+    core.since = core.now - term_s
+    core.guest_ports.on_served(core.plan.ports)
+    observe(core, *(Traffic(port, served=True) for port in served.split()))
+    core.health.causes = {fault}
+    assert measure_delay_s(core) == delay_s
