@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import threading
 import time
 from collections.abc import Iterator, Mapping
@@ -23,6 +24,13 @@ from .worker_api import CHECKS, ChecksReport, FirmwareSetup
 
 #: Polling period for due checks, in seconds.
 POLL_INTERVAL_S = 0.2
+#: A failed check that may move the role runs again after this many seconds at most. That is less than a fault's
+#: recovery period, so the end of a fault of both gateways moves nothing.
+RETRY_INTERVAL_S = 3.0
+#: A result needs up to this many seconds to reach the other gateway.
+REPORT_DELAY_S = 2.0
+#: A failure waits at most this many seconds for the other gateway's next run.
+MAX_PEER_WAIT_S = 15.0
 
 
 @dataclass
@@ -30,11 +38,13 @@ class _CheckResult:
     """The last result of a check.
 
     :param problem: empty if the check passed.
+    :param first_failed_at: when the first of several failed runs in a row ended.
     """
 
     at: float
     problem: str
     remedy: str = ""
+    first_failed_at: float = math.inf
 
 
 class Checks(Participant):
@@ -68,9 +78,20 @@ class Checks(Participant):
         now = boot_time_s()
         return {
             "checks": [self._build_check_status(check, now) for check in self._setup.checks],
+            "unconfirmed": [check.name for check in self._setup.checks if self._is_unconfirmed(check, now)],
             "proofs": [write(self._build_readiness_proof(check)) for check in self._setup.checks if check.moves_role],
             "alarms": [alarm.as_dict() for alarm in self._build_alarms()],
         }
+
+    def _is_unconfirmed(self, check: Check, now: float) -> bool:
+        """Return whether a check has failed only once, or so lately that the peer may yet fail it too."""
+        result = self._results.get(check.name)
+        wait_s = min(self._compute_period_s(check) + REPORT_DELAY_S, MAX_PEER_WAIT_S)
+        return bool(result and result.problem and now - result.first_failed_at < wait_s)
+
+    def _compute_period_s(self, check: Check) -> float:
+        """Return the longest time between two results. The checks run one after another, so their timeouts add up."""
+        return check.every_s + sum(other.limit_s for other in self._setup.checks)
 
     def _build_alarms(self) -> Iterator[Alarm]:
         for check in self._setup.checks:
@@ -97,9 +118,7 @@ class Checks(Participant):
             text = Sentence("Check %(name)s fails on the passive gateway.", name=name)
         else:
             text = Sentence("Check %(name)s passes on the passive gateway.", name=name)
-        # The checks run one after another, so their timeouts add up.
-        max_age_s = MAX_AGE_S + check.every_s + sum(other.limit_s for other in self._setup.checks)
-        return Proof(key, subject, not result.problem, text, result.at, max_age_s)
+        return Proof(key, subject, not result.problem, text, result.at, MAX_AGE_S + self._compute_period_s(check))
 
     def _build_check_status(self, check: Check, now: float) -> CheckStatus:
         result = self._results.get(check.name)
@@ -118,8 +137,12 @@ class Checks(Participant):
                 if boot_time_s() >= self._due.get(check.name, 0.0) and (check.command or self._runner.ready):
                     with contextlib.suppress(AppNotLoaded):  # the check did not run, so its last result stays
                         self._results[check.name] = self._run_check(check)
-                    self._due[check.name] = boot_time_s() + check.every_s
+                    self._due[check.name] = boot_time_s() + self._choose_pause_s(check)
             time.sleep(POLL_INTERVAL_S)
+
+    def _choose_pause_s(self, check: Check) -> float:
+        result = self._results.get(check.name)
+        return min(check.every_s, RETRY_INTERVAL_S) if check.moves_role and result and result.problem else check.every_s
 
     def _run_check(self, check: Check) -> _CheckResult:
         """Run a check.
@@ -135,5 +158,7 @@ class Checks(Participant):
         except AppNotLoaded:
             raise
         except ClusterError as error:
-            return _CheckResult(boot_time_s(), error.message, error.remedy)
+            last = self._results.get(check.name)
+            first_failed_at = min(last.at, last.first_failed_at) if last and last.problem else math.inf
+            return _CheckResult(boot_time_s(), error.message, error.remedy, first_failed_at)
         return _CheckResult(boot_time_s(), "")

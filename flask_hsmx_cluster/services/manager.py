@@ -198,9 +198,12 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         """Pass the results of the checks that may cause a failover to the failover decision logic."""
         report = self.get_participant_report(worker_api.CHECKS)
         states = {check["name"]: check["state"] for check in report["checks"]} if report else {}
+        # The passive gateway reports a failure at once, so that the role does not move for a fault of both.
+        unconfirmed = report.get("unconfirmed", ()) if report and self._heartbeat.role == "active" else ()
         for number, name in enumerate(self._client.checks):
             if name in states:
-                self._heartbeat.report_health(Cause(CauseKind.SERVICE, number), states[name] == "bad")
+                is_bad = states[name] == "bad" and name not in unconfirmed
+                self._heartbeat.report_health(Cause(CauseKind.SERVICE, number), is_bad)
 
     def send(self, request: WorkerRequest[Reply]) -> Reply:
         """Send a request to the services worker, and return the reply."""

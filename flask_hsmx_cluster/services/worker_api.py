@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, Generic, TypedDict, TypeVar
+from typing import Annotated, Generic, NotRequired, TypedDict, TypeVar
 
 from ..core.health.status import AlarmJson
 from ..core.linux.nftables import validate_address, validate_port
@@ -96,6 +96,7 @@ class HooksReport(ParticipantReport):
 
 class ChecksReport(ParticipantReport):
     checks: list[CheckStatus]
+    unconfirmed: NotRequired[list[str]]  #: the checks whose failure is too new to move the role
 
 
 @dataclass(frozen=True)
