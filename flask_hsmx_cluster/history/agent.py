@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from ..core.node.agent import Agent
+from ..core.node.web_app import WebAppMonitor
 from ..settings.manager import SettingsManager
 from .archive import FILE_NAME, Archive
 from .manager import HistoryManager
@@ -17,6 +18,7 @@ def register(agent: Agent) -> None:
     archive = Archive(Path(agent.config.state_dir) / FILE_NAME)
     recorder = agent.add(Recorder(agent, archive))
     history = agent.add(HistoryManager(agent, archive, recorder))
+    web_app = agent.find(WebAppMonitor)
     agent.add(
         OutageRecorder(
             agent.store,
@@ -24,6 +26,7 @@ def register(agent: Agent) -> None:
             agent.status.get_core_status,
             agent.wake,
             lambda: archive.newest("sample", agent.cluster.node_id)[1],
+            web_app.measure_outage_s if web_app else lambda: 0.0,
         )
     )
     agent.add(SupportPartProvider(agent, history, agent.status.get_status, agent.get(SettingsManager).get_settings))

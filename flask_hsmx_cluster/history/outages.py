@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from ..core.decision import reasons
+from ..core.health.cause_wording import APP_IS_SILENT
 from ..core.health.events import EventFacts
 from ..core.health.status import Status
 from ..core.health.verdict import OUTAGES, get_guest_path, is_cause_upstream, judge
@@ -57,6 +58,7 @@ class OutageRecorder(Manager):
     :param get_status: returns the core's part of the status. With True, it asks the peer for its report first.
     :param wake: a function that runs a periodic job immediately.
     :param get_last_sample_time: returns when this gateway last stored a sample, in seconds since the epoch.
+    :param measure_app_outage_s: returns for how long this gateway's web app has served nobody, or 0.
     """
 
     def __init__(
@@ -66,12 +68,15 @@ class OutageRecorder(Manager):
         get_status: Callable[[bool], Status],
         wake: Callable[[str], None],
         get_last_sample_time: Callable[[], float],
+        measure_app_outage_s: Callable[[], float],
     ) -> None:
         self._store = store
         self._heartbeat = heartbeat
         self._get_status = get_status
         self._wake = wake
         self._get_last_sample_time = get_last_sample_time
+        self._measure_app_outage_s = measure_app_outage_s
+        self._active_since = -math.inf
         self._resumed_at = -math.inf
         self._ended_at = -math.inf
         self._was_active = False
@@ -102,6 +107,8 @@ class OutageRecorder(Manager):
         is_active = self._was_active = self._heartbeat.role == "active"
         if was_active and not is_active:
             self._follow_handover()
+        elif is_active and not was_active:
+            self._active_since = boot_time_s()
         if not (is_active or self._outage):
             return "the active gateway records them"
         status = self._get_status(not is_active)
@@ -119,7 +126,9 @@ class OutageRecorder(Manager):
         return "an outage" if self._outage else "no outage"
 
     def _follow_handover(self) -> None:
-        """Wait for the guests who got no answer here. A trial can cure a silent fault before any verdict names it."""
+        """Wait for the guests who got no answer here. A handover can cure a fault before any verdict names it."""
+        if self._measure_app_outage_s():
+            (self._outage or self._begin(APP_IS_SILENT, 0.0)).seen_at = boot_time_s()
         snapshot = self._heartbeat.snapshot()
         if snapshot["unanswered_s"] and (self._outage or reasons.get_code(snapshot["node"]["why"]) == reasons.FAULT):
             outage = self._outage or self._begin(_SUSPICION, 0.0)
@@ -129,8 +138,9 @@ class OutageRecorder(Manager):
     def _begin(self, text: str, noticed_s: float) -> _Outage:
         """Date an outage from the guests' last answer. In a network that was idle, that says nothing of the fault."""
         ages = self._heartbeat.snapshot()["unanswered_s"].values()
-        age_s = max([noticed_s, *(age_s for age_s in ages if age_s < noticed_s + MAX_SILENCE_S)])
         now = boot_time_s()
+        app_s = min(self._measure_app_outage_s(), now - self._active_since)
+        age_s = max([noticed_s, app_s, *(age_s for age_s in ages if age_s < noticed_s + MAX_SILENCE_S)])
         # An alarm can outlast the previous outage. Guests were then served for at least one look.
         age_s = max(0.0, min(age_s, now - self._ended_at - OUTAGE_INTERVAL_S))
         self._outage = _Outage(now - age_s, now)

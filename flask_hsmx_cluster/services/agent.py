@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ..core.heartbeat.worker_clients import ServicesClient
 from ..core.node.agent import Agent
+from ..core.node.web_app import WebAppMonitor
 from .conntrack_monitor import ConntrackMonitor
 from .conntrack_peer import ConntrackPeerWatcher
 from .manager import ServicesManager
@@ -19,6 +20,8 @@ def register(agent: Agent) -> None:
     agent.add(services)
     if services.guest_monitor:
         services.guest_monitor.is_migrating = lambda: any(manager.is_migrating() for manager in agent.managers)
+        if web_app := agent.find(WebAppMonitor):
+            services.guest_monitor.is_app_busy = web_app.is_busy
         agent.add(services.guest_monitor)
     agent.add(ConntrackMonitor(agent, services.conntrack_status))
     if agent.config.conntrack:

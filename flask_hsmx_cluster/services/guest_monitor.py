@@ -12,6 +12,7 @@ from contextlib import suppress
 from ..core.decision.events import GuestsChecked
 from ..core.decision.model import Cause, CauseKind, CheckResult
 from ..core.health.alarms import Alarm
+from ..core.health.cause_wording import FIND_APP_WAIT
 from ..core.health.status import HealthStatus, list_idle_ports
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
@@ -75,6 +76,8 @@ class GuestMonitor:
         self._get_results = get_results
         #: Returns whether a migration or a restore may block the portal. A failover would abort it.
         self.is_migrating: Callable[[], bool] = lambda: False
+        #: Returns whether the web app lets requests wait. Its own monitor then decides on a failover.
+        self.is_app_busy: Callable[[], bool] = lambda: False
         self._checks = {check.name: check for check in declared.guest_checks}
         self._role_moving_checks = declared.failover_check_names
         self._peer_results: Results = {}
@@ -143,6 +146,8 @@ class GuestMonitor:
             return CheckResult.PASSES, Sentence("this check only raises an alarm")
         if check.kind == "portal" and self.is_migrating():
             return CheckResult.PASSES, _WAIT_FOR_MIGRATION
+        if check.kind == "portal" and self.is_app_busy():
+            return CheckResult.PASSES, FIND_APP_WAIT
         if peer_result is None:
             return CheckResult.PASSES, Sentence("the other gateway is not ready, or does not have this check")
         if check.has_self_test and (state := peer_result["standby"]["state"]) != "good":
@@ -187,8 +192,8 @@ class GuestMonitor:
         for name, fault in faults.items():
             check = self._checks[name]
             why = self._judge(name, faults, own_results)[1]
-            if why is _WAIT_FOR_MIGRATION:
-                remedy = _WAIT_FOR_MIGRATION
+            if why in (_WAIT_FOR_MIGRATION, FIND_APP_WAIT):
+                remedy = why
             elif why:
                 remedy = Sentence(
                     "%(remedy)s There is no automatic failover: %(why)s. You can fail over manually.",

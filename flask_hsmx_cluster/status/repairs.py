@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import WEB_APP
-from ..core.health.cause_wording import ACCEPT_ISOLATION, advise_removal, name_port
+from ..core.health.cause_wording import ACCEPT_ISOLATION, FIND_APP_WAIT, advise_removal, name_port
 from ..core.health.status import Status
 from ..core.health.verdict import OUTAGES, get_gateway_name, get_guest_path, get_verdict, is_on_both_gateways
 from ..core.i18n.sentence import Sentence
@@ -128,9 +128,10 @@ def _plan_kernel_settings(name: str) -> Repair:
 
 def _plan_web_app(name: str) -> Repair:
     return Repair(
-        Sentence("Start the web app on %(name)s", name=name),
+        Sentence("Check the web app on %(name)s", name=name),
         [
-            Sentence("Restart the web app and its web server on %(name)s.", name=name),
+            FIND_APP_WAIT,
+            Sentence("If the app is stopped or stuck, restart it and its web server on %(name)s.", name=name),
             Sentence("Run `flask cluster check` there. It names what is still wrong."),
         ],
     )

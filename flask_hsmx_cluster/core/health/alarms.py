@@ -144,6 +144,8 @@ def add_peer_alarms(own: list[AlarmStatus], reported: Iterable[AlarmStatus], nam
             key = PEER_PREFIX + alarm["key"]
             text, remedy = attribute_to_gateway(name, alarm["text"], alarm["remedy"])
             alarms.setdefault(key, {**alarm, "key": key, "text": text, "remedy": remedy})
+        elif alarm["key"] == WEB_APP:
+            alarms.setdefault(PEER_PREFIX + WEB_APP, {**alarm, "key": PEER_PREFIX + WEB_APP})
         elif alarm["key"] == PEER_PREFIX + WEB_APP:
             alarms.setdefault(WEB_APP, {**alarm, "key": WEB_APP})
         # Each gateway counts both quarantines, and its alarm must agree with its page.

@@ -11,6 +11,10 @@ from .alarms import attribute_to_gateway, is_relayed
 from .status import AlarmStatus, GuestPathStatus, list_idle_ports
 
 ACCEPT_ISOLATION = Sentence("If the switch now isolates the gateways on purpose, reboot both, one at a time.")
+APP_IS_SILENT = Sentence("The active gateway's web app does not answer, so guests can neither log in nor buy.")
+FIND_APP_WAIT = Sentence(
+    "The web app's workers may all be busy. Look for a database lock, or an outside service that hangs."
+)
 
 
 class PortWords(NamedTuple):

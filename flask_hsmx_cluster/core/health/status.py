@@ -38,6 +38,7 @@ class RoleStatus(TypedDict):
     since_s: float
     why: str
     why_stays: NotRequired[str]
+    app_is_late: NotRequired[bool]  #: its web app has not answered the last probe in time
     term: int
     phase: str
     phase_text: str

@@ -66,6 +66,8 @@ def judge(status: Status) -> VerdictStatus:
         return _explain("unknown", status, alarms[f"carrier_{path['ports'][0]}"]) | {"cause": cause, "remedy": remedy}
     if trouble := find_trouble(alarms, path):
         return _explain(trouble[0], status, trouble[1])
+    if node["role"] == "active" and node.get("app_is_late") and WEB_APP in alarms:  # it may only be restarting
+        return _explain("unknown", status, alarms[WEB_APP])
     is_unreported = node["role"] != "active" and path["served_s"] is None
     if peer and is_unreported and (peer["health"] or WEB_APP in alarms or not status["readiness"]["ready"]):
         verdict = _explain("unknown", status, alarms.get(WEB_APP) or _find_worst_alarm(status))

@@ -303,3 +303,7 @@ class ProofReport:
 
 class GetProofs(PeerRequest[ProofReport], name="proofs", timeout_s=3.0):
     """Request the peer's readiness check results (proofs)."""
+
+
+class GetProofsDirectly(PeerRequest[ProofReport], name="proofs_directly", timeout_s=1.0, direct=True):
+    """Request the same report from a peer whose web app relays nothing."""

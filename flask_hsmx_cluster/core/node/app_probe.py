@@ -6,6 +6,7 @@ header counts.
 
 from __future__ import annotations
 
+import math
 import select
 import socket
 from contextlib import closing, suppress
@@ -24,6 +25,25 @@ Pending = list[HTTPConnection]
 
 class Probe(Protocol):
     def __call__(self, address: str, port: int, path: str, pending: Pending | None = None, /) -> bool: ...
+
+
+class ProbeQueue:
+    """Measures how long the unanswered probes have waited, as of the last update."""
+
+    def __init__(self) -> None:
+        self.is_growing = False  #: the newest probe was neither answered nor refused
+        self.longest_wait_s = 0.0
+        self.delay_s = 0.0  #: the longest wait since the last prompt answer; an older probe shows only one stuck worker
+        self._queued_at: dict[HTTPConnection, float] = {}
+        self._prompt_at = math.inf
+
+    def update(self, pending: Pending, answers: bool, now: float) -> None:
+        self.is_growing = any(probe not in self._queued_at for probe in pending)
+        if answers and not self.is_growing:
+            self._prompt_at = now
+        self._queued_at = {probe: self._queued_at.get(probe, now) for probe in pending}
+        self.longest_wait_s = now - min(self._queued_at.values(), default=now)
+        self.delay_s = now - min((at for at in self._queued_at.values() if at > self._prompt_at), default=now)
 
 
 def probe_web_app(address: str, port: int, path: str, pending: Pending | None = None) -> bool:

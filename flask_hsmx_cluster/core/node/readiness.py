@@ -16,7 +16,7 @@ from typing import NamedTuple, TypeGuard
 
 from ...errors import ClusterError, RequestRefused
 from ..decision.events import PortsServed
-from ..health.alarms import Alarm, sort_by_severity
+from ..health.alarms import WEB_APP, Alarm, sort_by_severity
 from ..health.carriers import list_unplugged_guest_ports
 from ..health.last_served import LastServed
 from ..health.proofs import READY_TIMEOUT_S, Evidence, Proof, Readiness
@@ -79,6 +79,7 @@ class ReadinessManager(AgentPart, Manager):
         self._list_alarms = list_alarms
         self.last_served = LastServed()
         self._answer: _PeerReport | None = None
+        self._outage_answer: _PeerReport | None = None
         self._answered = threading.Event()
         self._requested_at = float("-inf")
         self._failure = ""  # why the last request has failed
@@ -108,8 +109,8 @@ class ReadinessManager(AgentPart, Manager):
 
     def get_report(self, peer: PeerStatus | None) -> api.ProofReport | None:
         """Return the peer's report, unless it may be outdated."""
-        answer = self._answer
-        if answer is None or not _is_peer_alive(peer) or self._is_web_app_silent():
+        answer = self._outage_answer if self._is_web_app_silent() else self._answer
+        if answer is None or not _is_peer_alive(peer):
             return None
         return answer.report if _is_peer_report_current(answer, peer) else None
 
@@ -138,7 +139,8 @@ class ReadinessManager(AgentPart, Manager):
         if self._is_web_app_silent() and (peer := self._store.peer()):
             text = Sentence("%(peer)s sends heartbeats, but its web app does not answer.", peer=peer.name)
             remedy = Sentence(
-                "Start the web app and its web server on %(peer)s. If they run, check both gateways' firewalls.",
+                "Start the web app and its web server on %(peer)s. If they run, look for busy workers, a database "
+                "lock, or an outside service that hangs. `flask cluster check` names other causes.",
                 peer=peer.name,
             )
             yield Alarm("peer_web_app", "warning", text, remedy)
@@ -244,6 +246,7 @@ class ReadinessManager(AgentPart, Manager):
             if lacks_cable:
                 self._answer = None
             self._failure = _NO_CABLE if lacks_cable else error.message
+            self._outage_answer = self._fetch_outage_report(snapshot["peer"])
             return self._failure
         self._failure = ""
         term = report.active_term if report else None
@@ -262,6 +265,15 @@ class ReadinessManager(AgentPart, Manager):
             self._store.takeovers.merge(report.takeovers)
         return f"{len(report.evidence)} proofs"
 
+    def _fetch_outage_report(self, peer: PeerStatus) -> _PeerReport | None:
+        """Return the active gateway's report if it says that its web app is down. Only this gateway has pages then."""
+        if peer["role"] == "active" and self._is_web_app_silent():
+            with suppress(ClusterError):  # a peer before version 0.8 does not know this request
+                report = self._rpc.send(api.GetProofsDirectly())
+                if any(alarm["key"] == WEB_APP for alarm in report.alarms):
+                    return _PeerReport(peer["id"], report, boot_time_s(), report.active_term)
+        return None
+
     def _learn_served_ports(self, theirs: GuestPathStatus, own: GuestPathStatus | None) -> None:
         """Tell the decision core on which ports the peer has served guests. Older peers name only recent ones."""
         served = {*theirs.get("ever_served", ()), *theirs.get("last_served_s", ()), *(theirs["served_s"] or ())}
@@ -270,8 +282,10 @@ class ReadinessManager(AgentPart, Manager):
 
     @handles(api.GetProofs)
     def get_proofs(self) -> api.ProofReport:
-        snapshot = self._heartbeat.snapshot()
+        snapshot = self._heartbeat.snapshot().copy()
         node = snapshot["node"]
+        for manager in self._managers:  # one of them may know why the role stays
+            manager.amend_snapshot(snapshot)
         evidence = self._collect_own_check_results(boot_time_s())
         return api.ProofReport(
             role=node["role"],
@@ -285,8 +299,12 @@ class ReadinessManager(AgentPart, Manager):
             guest_path=self.describe_guest_path(snapshot),
             active_term=_describe_term(node),
             session_keys=self._session_keys.own,
-            why_stays=node.get("why_stays", ""),
+            why_stays=snapshot["node"].get("why_stays", ""),
         )
+
+    @handles(api.GetProofsDirectly)
+    def get_proofs_directly(self) -> api.ProofReport:
+        return self.get_proofs()
 
     @handles(api.GetActiveTerm)
     def get_active_term(self) -> api.ActiveTerm:

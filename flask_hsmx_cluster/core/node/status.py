@@ -16,7 +16,8 @@ from typing import Any
 from ...errors import Replaced
 from ...version import PROTOCOL, __version__
 from ..health.alarm_journal import AlarmJournal
-from ..health.alarms import OUTLIVE_DELAY_S, Alarm, AlarmRegistry, RootCauseFilter, add_peer_alarms
+from ..health.alarm_kinds import PEER_PREFIX
+from ..health.alarms import OUTLIVE_DELAY_S, WEB_APP, Alarm, AlarmRegistry, RootCauseFilter, add_peer_alarms
 from ..health.proofs import Readiness
 from ..health.snapshot import Snapshot, Summary
 from ..health.status import (
@@ -131,6 +132,9 @@ class StatusReporter(AgentPart, Manager):
         node = self._describe_node(snapshot)
         peer = self._describe_peer(snapshot)
         refusals = {f"peer_refused_{refusal.value}": count for refusal, count in self._rpc.refused.items()}
+        own = self.list_own_alarms(snapshot)
+        if self._readiness.get_report(peer):  # the peer's own alarm about its web app says more
+            own = [alarm for alarm in own if alarm["key"] != PEER_PREFIX + WEB_APP]
         return {
             "node": node,
             "peer": peer,
@@ -142,7 +146,7 @@ class StatusReporter(AgentPart, Manager):
             "preference": snapshot["preference"],
             "guest_path": self._readiness.describe_guest_path(snapshot),
             "readiness": readiness.as_dict(),
-            "alarms": self._list_pair_alarms(self.list_own_alarms(snapshot), snapshot),
+            "alarms": self._list_pair_alarms(own, snapshot),
             "jobs": [],
             "counters": snapshot["counters"] | refusals,
         }

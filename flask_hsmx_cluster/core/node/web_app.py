@@ -1,7 +1,8 @@
 """Health checks of both gateways' web apps, without which guests cannot log in.
 
 A dead app on the active gateway raises an alarm. It is reported to the decision core as a fault only if the passive
-gateway is ready to take over.
+gateway is ready to take over. An app that lets the probes queue up is *waiting*, as for a lock or an outside service.
+It gets more time: a failover would abort the job that has the lock, and the outside service would hang there too.
 """
 
 from __future__ import annotations
@@ -10,14 +11,16 @@ import math
 from collections import defaultdict
 from collections.abc import Iterator
 
+from ..decision import reasons
 from ..decision.model import WEB_APP_DOWN
 from ..health.alarms import WEB_APP, Alarm
+from ..health.cause_wording import APP_IS_SILENT, FIND_APP_WAIT
 from ..health.idle_ports import list_proofs_for_guests
 from ..health.snapshot import Snapshot
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from ..settings.model import DIRECT_LINKS
-from .app_probe import Pending, Probe, is_own_address
+from .app_probe import Pending, Probe, ProbeQueue, is_own_address
 from .manager import Manager
 from .part import AgentCore, AgentPart
 from .readiness import POLL_INTERVAL_S, ReadinessManager
@@ -31,6 +34,12 @@ INTERVAL_S = 5.0
 RETURN_INTERVAL_S = 1.0
 #: An app is dead after this many seconds without an answer or a relayed request. A restart is faster.
 DEAD_AFTER_S = 30.0
+#: An app is waiting once a probe has been queued for this many seconds. One that crashes as it loads drops it sooner.
+WAITING_AFTER_S = 20.0
+#: A waiting app is dead only after this many seconds without an answer.
+MAX_WAIT_S = 180.0
+#: A gateway hands over for a waiting app at most once in this many seconds, because the wait usually follows the role.
+WAIT_HANDOVER_INTERVAL_S = 3600.0
 _RESULTS = {True: "it answers", False: "it does not answer", None: "unknown"}
 
 
@@ -52,10 +61,15 @@ class WebAppMonitor(AgentPart, Manager):
         self._answers: bool | None = None
         self._answered_on = ""  # the address at which the probe is known to work
         self._pending: defaultdict[str, Pending] = defaultdict(list)
+        self._queue = ProbeQueue()
+        self._alive_at = boot_time_s()
         self._silent_since = math.inf
+        self._seen_waiting_at = -math.inf
+        self._is_leaving_wait = False  # the decision core is asked to hand over for a waiting app
+        self._left_wait_at = -math.inf
         self._peer_answers: bool | None = None
         self._awaits_peer = False
-        self._lacks_ready_peer = False
+        self._why_stays = ""
 
     def periodic_jobs(self) -> Periodic:
         return {
@@ -72,12 +86,50 @@ class WebAppMonitor(AgentPart, Manager):
         address = self._answered_on if self._answered_on in addresses else next(iter(addresses), "")
         self._answers = self._ask_own_app(address) if address and not self._is_migrating() else None
         is_silent = self._answers is False and (address == self._answered_on or self._peer_answers)
-        self._silent_since = min(self._silent_since, boot_time_s()) if is_silent else math.inf
+        now = boot_time_s()
+        self._silent_since = min(self._silent_since, now) if is_silent else math.inf
+        if not is_silent:
+            self._alive_at = now
+        self._queue.update([] if self._answers is None else self._pending[address], bool(self._answers), now)
+        if self._queue.longest_wait_s >= WAITING_AFTER_S:
+            self._seen_waiting_at = now
         self._report_answers()
-        is_dead = self._fails_guests()
-        self._lacks_ready_peer = is_dead and not self._is_peer_ready()
-        self._heartbeat.report_health(WEB_APP_DOWN, is_dead and not self._lacks_ready_peer)
+        self._follow_handovers()
+        self._report_health()
         return _RESULTS[self._answers]
+
+    def _follow_handovers(self) -> None:
+        """Note a handover for a waiting app. An operator's failover lifts its limit, like those of other faults."""
+        if self._is_leaving_wait and self._heartbeat.role != "active":
+            self._left_wait_at = boot_time_s()
+        if self._has_left_wait_lately():
+            why = self._heartbeat.snapshot()["node"]["why"]
+            if reasons.get_code(why) in ("request", "maintenance"):
+                self._left_wait_at = -math.inf
+
+    def _has_left_wait_lately(self) -> bool:
+        return boot_time_s() - self._left_wait_at < WAIT_HANDOVER_INTERVAL_S
+
+    def _report_health(self) -> None:
+        fails_guests = self._fails_guests()
+        self._why_stays = self._find_reason_to_stay() if fails_guests else ""
+        is_dead = fails_guests and not self._why_stays
+        self._is_leaving_wait = is_dead and self._is_waiting()
+        self._heartbeat.report_health(WEB_APP_DOWN, is_dead)
+
+    def _find_reason_to_stay(self) -> str:
+        if self._is_waiting() and self._has_left_wait_lately():
+            return Sentence(
+                "No failover: %(name)s has already handed over for a waiting web app in the last hour. "
+                "If the app is stuck, restart it, or run `flask cluster failover` there.",
+                name=self._config.node_name,
+            )
+        if self._is_waiting() and self._measure_silence_s() < MAX_WAIT_S:
+            return Sentence("No failover yet: the web app may only be waiting, so it gets three minutes.")
+        if not self._is_peer_ready():
+            peer = self._cluster.peer()
+            return Sentence("No failover: %(peer)s is not ready to take over.", peer=peer.name if peer else "")
+        return ""
 
     def _ask_own_app(self, address: str) -> bool:
         answers = self._probe(address, self._config.http_port, self._config.peer_path, self._pending[address])
@@ -122,19 +174,37 @@ class WebAppMonitor(AgentPart, Manager):
             proof["state"] in ("proven", "untested") for proof in list_proofs_for_guests(self._status.get_core_status())
         )
 
-    def _fails_guests(self) -> bool:
-        """Return whether this gateway is active and its app is dead."""
+    def _measure_silence_s(self) -> float:
         # If the probe does not work here, the only sign of life is the peer's next request, so allow for its interval.
         alive_until = self._rpc.relayed_at + (0.0 if self._answered_on else POLL_INTERVAL_S)
-        dead_s = boot_time_s() - max(self._silent_since, alive_until)
-        return dead_s >= DEAD_AFTER_S and self._heartbeat.role == "active"
+        return boot_time_s() - max(self._silent_since, alive_until)
+
+    def _fails_guests(self) -> bool:
+        """Return whether this gateway is active, and its app has been silent for longer than a restart takes."""
+        return self._measure_silence_s() >= DEAD_AFTER_S and self._heartbeat.role == "active"
+
+    def _is_waiting(self) -> bool:
+        """Return whether probes have queued up in this silence. A full backlog or a restart may have dropped them."""
+        return self._seen_waiting_at >= max(self._silent_since, self._rpc.relayed_at)
+
+    def is_busy(self) -> bool:
+        """Return whether the app is waiting, or may be beginning to."""
+        return self._is_waiting() or self._queue.is_growing
+
+    def measure_outage_s(self) -> float:
+        """Return for how long the app has served nobody, in either role; 0 while a restart could explain that."""
+        if self._measure_silence_s() >= DEAD_AFTER_S:
+            return boot_time_s() - max(self._alive_at, self._rpc.relayed_at)
+        return self._queue.delay_s if self._queue.delay_s >= DEAD_AFTER_S else 0.0  # no guest waits for such answers
 
     def amend_snapshot(self, snapshot: Snapshot) -> None:
-        if self._lacks_ready_peer and (peer := snapshot["peer"]) and peer["role"] == "passive":
-            why = Sentence("No failover: %(peer)s is not ready to take over.", peer=peer["name"])
-            snapshot["node"] = {**snapshot["node"], "why_stays": why}
+        if self.is_busy() or (self._answered_on and self._answers is False):
+            snapshot["node"] = {**snapshot["node"], "app_is_late": True}
+        if self._why_stays and self._fails_guests() and (peer := snapshot["peer"]) and peer["role"] == "passive":
+            snapshot["node"] = {**snapshot["node"], "why_stays": self._why_stays}
 
     def alarms(self) -> Iterator[Alarm]:
-        if self._fails_guests():
-            text = Sentence("The active gateway's web app does not answer, so guests can neither log in nor buy.")
-            yield Alarm(WEB_APP, "critical", text, Sentence("Restart the web app and its web server."))
+        if self.measure_outage_s() and self._heartbeat.role == "active":
+            is_down = self._fails_guests() and not self._is_waiting()
+            remedy = Sentence("Restart the web app and its web server.") if is_down else FIND_APP_WAIT
+            yield Alarm(WEB_APP, "critical", APP_IS_SILENT, remedy)

@@ -19,6 +19,7 @@ class Gateway:
         self.answered_at = {}
         self.served_s = {}
         self.verdict = {"state": "protected", "text": "", "cause": "", "alarm": None, "since_s": 2.0}
+        self.app_outage_s = 0
         self.events = []
         self.stored = []
         self.restart()
@@ -27,7 +28,9 @@ class Gateway:
         sampled_at = self.now
         self.now += after_s
         store = SimpleNamespace(record=self.record, events=lambda _limit: self.stored[::-1])
-        self.recorder = outages.OutageRecorder(store, self, self.get_status, print, lambda: sampled_at)
+        self.recorder = outages.OutageRecorder(
+            store, self, self.get_status, print, lambda: sampled_at, lambda: self.app_outage_s
+        )
         self.recorder.start()
 
     def record(self, kind, _severity, text, _evidence=(), facts=None):
@@ -142,3 +145,17 @@ def test_two_outages_under_one_alarm_do_not_overlap(gateway):
     first, second = (event["facts"] for event in gateway.stored if event["kind"] == "guests_served")
     assert first == {"began_at": 1001, "ended_at": 1011}
     assert first["ended_at"] < second["began_at"] < second["ended_at"] == 1031
+
+
+@pytest.mark.parametrize(
+    ("active_s", "role", "state", "seconds"),
+    [(60, "active", "partly_offline", "36"), (60, "passive", "protected", "35"), (9, "active", "partly_offline", "11")],
+    ids=["it answers again", "a handover comes before the verdict", "it was silent before it got the role"],
+)
+def test_a_silent_app_counts_from_its_last_answer(gateway, active_s, role, state, seconds):
+    gateway.wait(active_s)
+    gateway.app_outage_s, gateway.role, gateway.verdict["state"] = 35, role, state
+    gateway.wait(1)
+    gateway.verdict["state"] = "protected"
+    gateway.wait(3)
+    assert gateway.events == [("guests_offline", None), ("guests_served", seconds)]

@@ -7,6 +7,7 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
+from flask_hsmx_cluster.core.decision import reasons
 from flask_hsmx_cluster.core.decision.model import WEB_APP_DOWN
 from flask_hsmx_cluster.core.node import web_app
 from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
@@ -108,3 +109,97 @@ def test_spare_whose_probe_is_blocked_may_step_in_while_its_app_relays(answers, 
 def test_app_that_the_probe_misses_has_30_s_from_the_peers_next_request(probes, moves, monkeypatch) -> None:
     _, heartbeat = watch([False] * probes, "", monkeypatch, relays=1)
     heartbeat.report_health.assert_called_with(WEB_APP_DOWN, moves)
+
+
+class Site:
+    """An active gateway beside a ready spare. The test says what becomes of each probe."""
+
+    def __init__(self, monkeypatch) -> None:
+        self.now = 0.0
+        monkeypatch.setattr(web_app, "boot_time_s", lambda: self.now)
+        monkeypatch.setattr(web_app, "is_own_address", lambda _: True)
+        monkeypatch.setattr(web_app, "list_proofs_for_guests", lambda _: [])
+        agent = Mock(managers=[])
+        agent.rpc.relayed_at = -math.inf
+        agent.rpc.peer().routes = [PeerRoute("own", "spare")]
+        self.heartbeat = agent.heartbeat
+        self.monitor = web_app.WebAppMonitor(agent, Mock(), Mock(), self.probe)
+        self.become("active")
+
+    def probe(self, _address, _port, _path, pending) -> bool:
+        """A "full" backlog refuses the new probe, and a free worker "overtakes" the old ones. Both leave the queue."""
+        if self.state in ("answers", "stopped"):
+            pending.clear()
+        if self.state in ("waits", "slow"):
+            pending.append(object())
+        if self.state == "slow":
+            del pending[0]
+        return self.state in ("answers", "slow", "overtakes")
+
+    def become(self, role: str, why: str = "it had a fault") -> None:
+        self.heartbeat.role = role
+        self.heartbeat.snapshot.return_value = {"node": {"why": why}}
+        self.play("answers 5")
+
+    def play(self, story: str) -> float | None:
+        """Play states with their seconds. Return when the gateway asks for a handover, from the first probe on."""
+        began_at = self.now + 5
+        for self.state, seconds in map(str.split, story.split(",")):
+            for _ in range(int(seconds) // 5):
+                self.now += 5
+                self.monitor.check()
+                if self.heartbeat.report_health.call_args.args[1]:
+                    return self.now - began_at
+        return None
+
+
+@pytest.mark.parametrize(
+    ("story", "handover_s"),
+    [
+        ("waits 175, answers 5, waits 175", None),
+        ("waits 200", 180),
+        ("waits 5, full 200", 180),
+        ("waits 40, stopped 200", 180),
+        ("waits 40, answers 5, stopped 200", 75),
+        ("waits 15, stopped 5, waits 15", 30),
+        ("waits 5, overtakes 60, stopped 200", 95),
+        ("waits 40, slow 300", None),
+    ],
+)
+def test_an_app_whose_probes_queue_up_gets_three_minutes(story, handover_s, monkeypatch) -> None:
+    assert Site(monkeypatch).play(story) == handover_s
+
+
+@pytest.mark.parametrize(
+    ("story", "outage_s", "advice"),
+    [
+        ("waits 30", 0, ""),
+        ("waits 35", 35, "database lock"),
+        ("stopped 35", 35, "Restart"),
+        ("waits 40, slow 60", 35, "database lock"),
+        ("waits 10, slow 60", 0, ""),
+        ("waits 5, overtakes 60", 0, ""),
+    ],
+)
+def test_the_operator_is_told_while_nothing_is_answered_within_30_s(story, outage_s, advice, monkeypatch) -> None:
+    site = Site(monkeypatch)
+    site.play(story)
+    assert site.monitor.measure_outage_s() == outage_s
+    assert [advice in alarm.remedy for alarm in site.monitor.alarms()] == [True] * bool(advice)
+
+
+@pytest.mark.parametrize(
+    ("first", "why_back", "second", "handover_s"),
+    [
+        ("waits 200", "", "waits 30, full 3600", 3590),
+        ("waits 200", "", "stopped 200", 30),
+        ("stopped 200", "", "waits 200", 180),
+        ("waits 200", reasons.REQUESTED, "waits 200", 180),
+    ],
+)
+def test_only_handovers_for_a_wait_are_an_hour_apart(first, why_back, second, handover_s, monkeypatch) -> None:
+    site = Site(monkeypatch)
+    site.play(first)
+    site.become("passive")
+    site.become("active", why_back)
+    assert site.play(second) == handover_s

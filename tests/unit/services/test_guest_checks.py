@@ -347,3 +347,10 @@ def test_service_refresh_command_is_retried_until_it_succeeds_and_is_never_undon
     for step in (services.before_active, services.before_passive, services.stop_now, services.after_passive):
         step()
         assert (table / "guests").exists()
+
+
+@pytest.mark.parametrize(("check", "moves"), [("portal", 0), ("dns", 1)])
+def test_a_waiting_app_excuses_only_the_portal(pair: Pair, check: str, moves: int) -> None:
+    pair.active.broken = {check}
+    pair.active.monitor.is_app_busy = lambda: True
+    assert pair.count_failovers_within(100) == moves
