@@ -9,11 +9,35 @@ base_python=python3
 say() { printf '%s\n' "$*" >&2; }
 fail() { say "$(basename "$0"): $*"; exit 1; }
 
+# keep_server_off PACKAGE - keep Debian from starting the package's server, now or at a boot, and say how to undo that.
+# The lab runs servers of its own.
+keep_server_off() {
+    local unit file
+    case $1 in
+    postgresql)
+        file=/etc/postgresql-common/createcluster.d/hsmx-lab.conf
+        mkdir -p "${file%/*}"
+        echo 'create_main_cluster = false' >"$file"
+        say "  $1 gets no main cluster. To turn it on: rm $file; pg_createcluster --start \$(ls -v /usr/lib/postgresql | tail -1) main"
+        return
+        ;;
+    openssh-server) unit=ssh.service ;;
+    etcd-server) unit=etcd.service ;;
+    conntrackd | kea-dhcp4-server | prometheus) unit=$1.service ;;
+    *) return 0 ;;
+    esac
+    file=/etc/systemd/system/$unit
+    [[ ! -f $file ]] || return 0 # the administrator's own unit
+    mkdir -p "${file%/*}"
+    ln -sf /dev/null "$file"
+    say "  $1 stays off, because $unit is masked. To turn it on: systemctl unmask $unit; systemctl enable --now $unit"
+}
+
 # install_packages COMMAND:PACKAGE ... - install the Debian packages whose commands are missing.
 # "venv" stands for Python's own modules, which Debian ships in a package of its own; "postgres" is a program that
-# Debian keeps out of the path, "libfaketime" a library. The lab has servers of its own: Debian's shall not start one for the machine.
+# Debian keeps out of the path, "libfaketime" a library.
 install_packages() {
-    local need unit missing=()
+    local need missing=()
     for need; do
         case ${need%%:*} in
         venv) "$base_python" -c 'import ensurepip, venv' 2>/dev/null ;;
@@ -26,17 +50,8 @@ install_packages() {
     command -v apt-get >/dev/null || fail "missing: ${missing[*]}. They are installed here with apt-get, which is not there."
     ((EUID == 0)) || fail "missing Debian packages: ${missing[*]}. Run as root, or: sudo apt-get install ${missing[*]}"
     say "Installing Debian packages that are missing: ${missing[*]}"
-    if [[ " ${missing[*]} " == *" postgresql "* && ! -e /etc/postgresql-common/createcluster.conf ]]; then
-        mkdir -p /etc/postgresql-common/createcluster.d
-        echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.d/hsmx-lab.conf
-    fi
-    for need in conntrackd:conntrackd etcd-server:etcd openssh-server:ssh kea-dhcp4-server:kea-dhcp4-server \
-        prometheus:prometheus; do
-        unit=/etc/systemd/system/${need#*:}.service
-        if [[ " ${missing[*]} " == *" ${need%%:*} "* && ! -e $unit ]]; then
-            mkdir -p /etc/systemd/system
-            ln -s /dev/null "$unit" # masks it
-        fi
+    for need in "${missing[@]}"; do
+        keep_server_off "$need"
     done
     { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "${missing[@]}"; } \
         >/dev/null || fail "apt-get could not install: ${missing[*]}"
