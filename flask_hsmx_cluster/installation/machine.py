@@ -123,7 +123,7 @@ class Installer:
         group = site.account("Group")
         # Only the default user is created here, because a custom user is managed by the administrator.
         if user == USER:
-            self._make_user()
+            self.make_user()
         for name in web if group else ():
             self.restart_web |= self._add_to_group(name, group)
         if units := [service.unit for service in self._config.services if service.unit]:
@@ -242,7 +242,8 @@ class Installer:
                 "Create the web app's user, or correct the key.",
             ) from None
 
-    def _make_user(self) -> None:
+    def make_user(self) -> None:
+        """Create the agent's default user, or adapt it to the shared files."""
         # sshd runs the file-serving command with this user's shell, and reads the keys from this user's home.
         shell = "/bin/sh" if self._config.files.trees else "/usr/sbin/nologin"
         home = str(self._config.state_dir)

@@ -9,18 +9,20 @@ from __future__ import annotations
 import grp
 import os
 import pwd
+import shlex
 import sysconfig
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from ipaddress import ip_address, ip_interface
+from pathlib import Path
 
 from ..config import Config
 from ..core.agent_config import AgentConfig
 from ..core.i18n.formats import strip_prefix_length
 from ..core.linux.clock import wait_until
-from ..core.linux.nftables import run
+from ..core.linux.nftables import ToolFailed, run
 from ..core.node.api import GetStatus
 from ..core.rpc.http_client import parse_address
 from ..core.settings import model
@@ -37,7 +39,7 @@ from ..settings import rules
 from ..settings.api import GetSettings, ListPeerPorts
 from ..settings.client import ClusterMemberSettings, Send, get_peer_id, get_settings_if_clustered
 from ..startup.loader import is_start_untested
-from . import checks, comparison, environment_file, links, machine, unit
+from . import checks, comparison, environment_file, file_access, links, machine, unit
 from .processes import find_entry, list_processes
 from .web_app import NO_USER_SITE, WebApp
 
@@ -45,6 +47,7 @@ from .web_app import NO_USER_SITE, WebApp
 ANSWER_TIMEOUT_S = 30.0
 READY_TIMEOUT_S = 60.0
 _RESTART_TIMEOUT_S = 180.0
+_FILES_TIMEOUT_S = 1800.0
 #: Stands for this gateway's id in the checks that run before there is an agent.
 _ANY_NODE_ID = "0" * 32
 #: Debian starts this unit with the package. It would log every connection.
@@ -133,10 +136,12 @@ class Setup:
         _stop_if_blocked(self.findings, "Setup does not see the app as it runs. Nothing was changed.")
         self.findings += self._check_beforehand()
         link_plans = self._plan_links()
+        file_steps = list(self._plan_files())
         _stop_if_blocked(self.findings, "This gateway is not ready for the setup. Nothing was changed.")
         self.needs_code = bool(self._options.peer)
         return [
             Step("Network", [link.describe() for link in link_plans], partial(_set_addresses, link_plans)),
+            *file_steps,
             self._plan_agent(),
             *self._plan_replication(),
             self._plan_web_app(),
@@ -255,6 +260,36 @@ class Setup:
             findings = rules.check(settings, {_ANY_NODE_ID: ports})
         _stop_if_blocked(findings)
         return plans
+
+    # ---- files ----
+
+    def _plan_files(self) -> Iterator[Step]:
+        """This comes before the agent starts, because its unit can open only those directories that exist."""
+        agent = self._options.site.account("User")
+        directories = [Path(tree.path).resolve() for tree in self._config.files.trees]
+        if not directories or agent in ("", "root"):
+            return
+        self.findings += file_access.check_setfacl(directories, agent)
+        web_uid = self._options.web.uid or next(filter(None, self._config.allowed_uids), 0)
+        commands = [command for path in directories for command in file_access.list_commands(path, agent, web_uid)]
+        plan = [
+            f"Let the user {agent} read and write the shared files:",
+            *(f"  {shlex.join(each)}" for each in commands),
+        ]
+        yield Step("Files", plan, partial(self._grant_file_access, agent, commands))
+
+    def _grant_file_access(self, agent: str, commands: Sequence[Sequence[str]]) -> Iterator[str]:
+        installer = machine.Installer(self._config, run)
+        if agent == machine.USER:
+            installer.make_user()
+        yield from (f"{what}: {now}" for what, now in installer.changes)
+        for command in commands:
+            try:
+                run(*command, timeout_s=_FILES_TIMEOUT_S)
+            except ToolFailed as error:  # a file system without ACLs may be open to the agent all the same
+                yield f"Give {agent} access to {command[-1]} in another way. This has failed: {error.message}"
+            else:
+                yield shlex.join(command)
 
     # ---- agent ----
 

@@ -17,10 +17,17 @@ from tests.machines.observation import no_sale_lost
 from tests.machines.page import Block, Page
 from tests.machines.pair import Gateway, Pair, copy_package
 from tests.machines.site import REPOSITORY, Site
+from tests.support.waiting import within
 
 APP = Path(__file__).with_name("existing_app")
 PAGE = Page(REPOSITORY / "docs/your-app.md")
 FLASK = "/home/hotel/site/venv/bin/flask"
+PHOTOS = "/home/hotel/site/photos"
+#: The second directory does not exist yet.
+FILES = f"""
+app.config["HSMX_CLUSTER_FILES"] = [{{"name": "photos", "path": "{PHOTOS}"}}, {{"name": "menu", "path": "/srv/a/menu"}}]
+"""
+UPLOAD = f"runuser -u hotel -- sh -c 'mkdir -p {PHOTOS}/rooms; echo photo >>{PHOTOS}/rooms/1'"
 HOOK = """
 @cluster.hook("after_active", limit_s=10)
 def note_takeover(change):
@@ -53,12 +60,12 @@ def bare() -> Iterator[Pair]:
         clear(site)
 
 
-def deploy(pair: Pair, source: str) -> str:
+def deploy(pair: Pair, source: str, settings: str = "") -> str:
     """Start the app on both gateways, and then embed the extension. Return what pip is to install."""
     package = pair.boot_bare()
     for gateway in pair.gateways.values():
         gateway.put(APP, "/root/existing_app")
-    embed = f"printf %s {shlex.quote(PAGE.read_program() + HOOK)} >>/home/hotel/site/hotel.py"
+    embed = f"printf %s {shlex.quote(settings + PAGE.read_program() + HOOK)} >>/home/hotel/site/hotel.py"
     pair.follow([Block("Deploy", "", (APP / "deploy.sh").read_text() + embed)])
     if source == "git":
         with tempfile.TemporaryDirectory() as directory:
@@ -125,3 +132,23 @@ def test_a_deployed_app_becomes_a_pair_by_three_lines_and_loses_nothing_in_a_pow
     assert "web_owns_code" in list_findings(other)
     other.run("cd /home/hotel; chown -R root .; chmod -R g+rX,go-w .; chown -R hotel site/logs")
     assert not {"web_owns_code", "unit_old", "app_not_loaded"} & set(list_findings(other))
+
+
+@pytest.mark.thorough
+def test_setup_works_the_first_time_for_an_app_with_uploads(bare: Pair) -> None:
+    pair = bare
+    package = deploy(pair, "wheel", FILES)
+    first, second = pair.gateways.values()
+    first.run(UPLOAD)
+    packages = Page(REPOSITORY / "docs/services.md").blocks("Files")[0]
+    install, *setups = PAGE.blocks("4. Form the pair")
+    pair.follow([packages, replace(install, text=re.sub(r"\S+\.whl", package, install.text))])
+    for setup in setups:
+        follow_the_plans_advice(pair.gateways[setup.gateway], setup.text)
+    pair.follow(setups)
+    pair.log_out()
+    pair.wait_until_whole()
+
+    first.run(f"{FLASK} cluster failover")
+    second.run(UPLOAD)
+    assert within(30, lambda: first.run(f"cat {PHOTOS}/rooms/1").stdout == "photo\n" * 2)

@@ -40,7 +40,7 @@ AGENT_GID = 991
 class FakeMachine:
     """Counts the moments before and after each change, and can press Ctrl-C at one of them."""
 
-    def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch, stack: ExitStack) -> None:
+    def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch, stack: ExitStack, **keys: object) -> None:
         self.root = root
         self._stack = stack
         self.use_agent(real_agent.stay_standalone)
@@ -57,6 +57,7 @@ class FakeMachine:
         self.interrupt_at: int | None = None
         self.agent_runs = False
         self.has_user = False
+        self.has_acls = True
         self.web_in_group = False
         self.web_has_group = False
         self.database = "unprepared"
@@ -71,6 +72,7 @@ class FakeMachine:
             HSMX_CLUSTER_STATE_DIR=str(root),
             HSMX_CLUSTER_FIRMWARE_VERSION="6.0",
             HSMX_CLUSTER_ALLOWED_UIDS=[WEB_UID],
+            **keys,
         )
         HSMXCluster(self._app, permission=lambda _action: True)
         state = self._app.extensions[EXTENSION_KEY]
@@ -210,6 +212,10 @@ class FakeMachine:
             case ("useradd", *_):
                 assert not self.has_user
                 self.has_user = True
+            case ("setfacl" | "install" as program, *_):
+                assert self.has_user
+                if program == "setfacl" and not self.has_acls:
+                    raise ToolFailed("setfacl: Operation not supported")
             case ("groupadd", *_):
                 assert not self.has_app_group
                 self.has_app_group = True
@@ -249,7 +255,7 @@ class FakeMachine:
     def _find_user(self, name: str) -> SimpleNamespace:
         if name == machine.USER and not self.has_user:
             raise KeyError(name)
-        return SimpleNamespace(pw_gid=0)
+        return SimpleNamespace(pw_gid=0, pw_dir=str(self.root), pw_shell="/bin/sh")
 
     def _find_group(self, name: str) -> SimpleNamespace:
         if not {machine.USER: self.has_user, machine.APP_GROUP: self.has_app_group}.get(name, True):
@@ -262,7 +268,7 @@ def _name_changing_request(_state: AppState, request: Any) -> str:
 
 
 @contextmanager
-def make_machine(root: Path) -> Iterator[FakeMachine]:
+def make_machine(root: Path, **keys: object) -> Iterator[FakeMachine]:
     root.mkdir(exist_ok=True)
     with pytest.MonkeyPatch.context() as monkeypatch, ExitStack() as stack:
-        yield FakeMachine(root, monkeypatch, stack)
+        yield FakeMachine(root, monkeypatch, stack, **keys)

@@ -13,7 +13,7 @@ from click.testing import Result
 
 from flask_hsmx_cluster.core.store.store import FILE_NAME, NodeStore
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.installation import checks, links, processes, setup
+from flask_hsmx_cluster.installation import checks, file_access, links, processes, setup
 from flask_hsmx_cluster.interfaces.other_managers import OtherNetworkManager
 from tests.web.examples import set_join_preview
 from tests.web.real_agent import create_cluster, form_pair
@@ -335,3 +335,37 @@ def test_a_process_is_listed_with_its_system_service(
     (tmp_path / "5/cgroup").write_text(f"0::{group}\n")
     assert list(processes.list_processes(7)) == [processes.Process(5, "web", frozenset({8, 9}), service, 7)]
     assert list(processes.list_processes(8)) == []
+
+
+@pytest.fixture
+def with_uploads(tmp_path: Path) -> Iterator[FakeMachine]:
+    tmp_path.chmod(0o700)
+    files = [{"name": "uploads", "path": str(tmp_path / "site/uploads")}]
+    with make_machine(tmp_path / "machine", HSMX_CLUSTER_FILES=files) as machine:
+        yield machine
+
+
+def test_shared_directories_are_opened_as_planned_before_the_agent_starts(
+    with_uploads: FakeMachine, tmp_path: Path
+) -> None:
+    plan = require_success(with_uploads.setup(CREATE, "y\n")).output.partition("Go ahead?")[0]
+    before_start = with_uploads.changes[: with_uploads.changes.index("systemctl start hsmx-cluster-agent.service")]
+    entries = "u:firmware:rwX,d:u:firmware:rwX,u:hsmx-cluster:rwX,d:u:hsmx-cluster:rwX"
+    for command in (
+        f"install -d -o firmware {tmp_path}/site {tmp_path}/site/uploads",
+        f"setfacl -m u:hsmx-cluster:x {tmp_path}",
+        f"setfacl -R -P -m {entries} {tmp_path}/site/uploads",
+    ):
+        assert command in plan
+        assert command in before_start
+
+
+def test_setup_needs_acls_only_for_a_directory_that_is_closed_to_the_agent(
+    with_uploads: FakeMachine, tmp_path: Path
+) -> None:
+    with_uploads.has_acls = False
+    with mock.patch.object(file_access, "shutil", mock.Mock(which=lambda _name: None)):
+        assert_refused(with_uploads, CREATE, "apt-get install acl")
+        (tmp_path / "site/uploads").mkdir(parents=True)
+        (tmp_path / "site/uploads").chmod(0o777)
+        assert "in another way" in require_success(with_uploads.setup(f"{CREATE} --yes")).output
