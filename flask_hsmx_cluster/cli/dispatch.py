@@ -9,8 +9,9 @@ from flask import current_app
 from flask.cli import ScriptInfo
 
 from .. import jobs
-from ..core import garbage_collection
-from ..entry_point import build_cluster_command
+from ..core.cli import stdout
+from ..core.web.state import EXTENSION_KEY
+from ..entry_point import NAME, build_cluster_command
 from ..installation import host_app
 from .agent import prepare_process
 from .group import cluster
@@ -20,13 +21,13 @@ def choose_command(context: click.Context, args: list[str]) -> click.Command:
     if host_app.is_own_command(args) and host_app.is_program(args):
         jobs.skip_in_background(logs=args[0] in ("watch", "hooks", "load-app"))
         sys.addaudithook(jobs.note_awaited_lock)
-        if not host_app.command_needs_app(args) and args[0] != "migrate":  # the others run the host's code
-            garbage_collection.collect_rarely()
     if prepare_process(context.ensure_object(ScriptInfo), args):
         return cluster
     app = host_app.try_load_app(context, args)
     if app is None:
         return cluster
+    if EXTENSION_KEY not in app.extensions and NAME in app.cli.commands:  # the host's command only has our name
+        stdout.release()
     jobs.resign_if_skipping()
     jobs.report_won_locks(app)
     if not current_app:  # Push an app context, as Flask does for an app's own commands.

@@ -1,6 +1,7 @@
 """Spares this package's own processes the garbage collections of their start and end, which find next to nothing.
 
-The collector belongs to the whole process, so none of this is for the host's web process.
+The collector belongs to the whole process, and a frozen object is never finalised. So none of this is for a process
+that loads the host's app, whose files must be closed at exit.
 """
 
 import atexit
@@ -23,6 +24,6 @@ def paused() -> Iterator[None]:
 
 
 def collect_rarely() -> None:
-    """Collect in large batches, and not at exit. That suits a command, which imports modules all its life."""
+    """Collect in large batches, and not at exit. That suits a process that imports modules all its life."""
     gc.set_threshold(100_000)
     atexit.register(gc.freeze)

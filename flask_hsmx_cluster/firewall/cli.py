@@ -7,6 +7,7 @@ from functools import partial
 
 import click
 
+from ..core.cli import stdout
 from ..core.cli.base import (
     HelpSection,
     Output,
@@ -47,7 +48,7 @@ def _print_rules(output_format: str, report: FirewallReport) -> None:
         echo("There is no other gateway yet. Give its addresses with --peer.", err=True)
         sys.exit(1)
     if output_format != "table":
-        click.echo(report["nftables"] if output_format == "nft" else report["iptables"], nl=False)
+        stdout.write(report["nftables"] if output_format == "nft" else report["iptables"], nl=False)
         return
     for rule in report["rules"]:
         echo(f"{rule['port']}/{rule['protocol']:4} {rule['source']:40} {text.describe_port_purpose(rule)}")

@@ -24,6 +24,7 @@ from sqlalchemy.engine import ExceptionContext
 from .. import extension, jobs
 from ..config import DEFAULT_STATE_DIR, ConfigVars
 from ..core.agent_config import AgentConfig
+from ..core.cli import stdout
 from ..core.cli.base import AS_APP_KEY, COMMANDS
 from ..core.database_address import parse_database_url
 from ..core.health.status import Status
@@ -200,6 +201,8 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
             web.enter_for_good()
             return _import_app(info, web)
         child = _fork(context, web, args) if web.uid and os.getuid() == 0 else None  # before the timer's thread starts
+        if not child and _prints_result(args):
+            stdout.reserve()
         with _limit_load_time(args) if optional else nullcontext():
             return _load_in_child(info, web, child, args) if child else _load_as_web_server(info, web)
     except ChildExit:
@@ -216,6 +219,17 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
             with suppress(ConfigError):  # Ignore this error, because the app's own load error is more informative.
                 context.with_resource(make_substitute_app(describe_failure(error)).app_context())
         return None
+
+
+def _prints_result(args: Sequence[str]) -> bool:
+    """Return whether this process prints the result of one of our commands, and neither help nor a daemon's log."""
+    if not (is_own_command(args) and is_program(args)) or "--help" in args or list(args) == ["agent"]:
+        return False
+    command: click.Command | None = COMMANDS[args[0]]
+    for name in args[1:]:
+        if isinstance(command, click.Group) and not command.invoke_without_command:
+            command = command.commands.get(name)  # None if the host adds it
+    return command is not None and not command.no_args_is_help and args[0] not in ("watch", "hooks")
 
 
 def _installs(args: Sequence[str]) -> bool:
@@ -365,6 +379,7 @@ def _limit_load_time(args: Sequence[str]) -> Iterator[None]:
     def give_up() -> None:
         os.setresuid(*uids)
         os.chdir(directory)
+        stdout.release()
         os.execve(sys.executable, command, environment)
 
     timer = threading.Timer(APP_TIMEOUT_S, give_up)

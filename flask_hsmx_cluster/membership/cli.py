@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import click
 
+from ..core.cli import stdout
 from ..core.cli.base import (
     HelpSection,
     Output,
@@ -178,7 +179,7 @@ def join(
     ends = {str(kind): end for kind, end in group_addresses_by_kind(sync, backup, service).items()}
     preview_request = api.PreviewJoin(address=address, code=code, ends=ends)
     # Prompt only if a person can see the question. A script that captures the output would hang.
-    is_watched = prompted or (at_terminal and sys.stdout.isatty() and sys.stderr.isatty())
+    is_watched = prompted or (at_terminal and stdout.get_stream().isatty() and sys.stderr.isatty())
     if is_watched and not yes and not wants_json():
         preview = send(preview_request)
         # A script passes the code as an argument. Ask for its confirmation only if the preview has a warning.

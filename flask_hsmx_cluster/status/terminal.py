@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-import click
-
 from ..arbiter import text as arbiter_text
+from ..core.cli import stdout
 from ..core.cli.table import Row, print_line, print_table
 from ..core.health.alarms import sort_by_severity
 from ..core.health.status import AlarmStatus, PathStatus, Status
@@ -46,10 +45,10 @@ def print_status(status: Status) -> None:
         print_line(pending_fetch)
     if last_served := status_text.describe_last_served(status)[0]:
         print_line(last_served)
-    click.echo()
+    stdout.write()
     if status["cluster"] is not None:
         _print_summary(status)
-        click.echo()
+        stdout.write()
     print_table([*_build_gateway_rows(status), *_build_network_rows(status), *_build_feature_rows(status)])
     _print_advice(status)
 
@@ -58,7 +57,7 @@ def _print_advice(status: Status) -> None:
     notices = [status_text.describe_unreplicated_data(status), notify_text.notice(status)]
     step = next_step(status)
     if any(notices) or step != "failover":
-        click.echo()
+        stdout.write()
     for notice in filter(None, notices):
         print_line(notice)
     if step != "failover":

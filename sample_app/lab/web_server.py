@@ -8,7 +8,6 @@ requests are answered no more. A firmware has a web server in front that takes i
 
 from __future__ import annotations
 
-import gc
 import socket
 import struct
 from typing import Any
@@ -25,13 +24,3 @@ def when_ready(server: Any) -> None:
     for listener in server.LISTENERS:
         for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO):
             listener.sock.setsockopt(socket.SOL_SOCKET, option, limit)
-
-
-def post_fork(server: Any, worker: Any) -> None:
-    """Load the app without garbage collections. They take a tenth of the time, and find next to nothing."""
-    gc.disable()
-
-
-def post_worker_init(worker: Any) -> None:
-    gc.freeze()
-    gc.enable()

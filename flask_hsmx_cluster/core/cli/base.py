@@ -29,6 +29,7 @@ from ..logs import logs_to_journal
 from ..rpc.request import VERBS, ControlRequest, Reply
 from ..values import write
 from ..web.state import is_development_pair, state
+from . import stdout
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 ClickCommand = TypeVar("ClickCommand", bound=click.Command)
@@ -183,7 +184,10 @@ def get_login_name() -> str:
 
 def echo(text: str, *, err: bool = False) -> None:
     """Print a line of untrusted text, with its control characters escaped."""
-    click.echo(escape_controls(text), err=err)
+    if err:
+        click.echo(escape_controls(text), err=True)
+    else:
+        stdout.write(escape_controls(text))
 
 
 def print_json(data: object) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import sys
 import textwrap
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -13,6 +12,7 @@ import click
 
 from ..health.text import SIGNS, Kind
 from ..i18n.formats import escape_controls
+from . import stdout
 
 #: The minimum width, in characters, to which a text is wrapped.
 MIN_WIDTH = 30
@@ -41,13 +41,13 @@ def print_line(text: str, kind: Kind | None = None, prefix: str = "", bold: bool
     first, *rest = _wrap_text(escape_controls(text), len(indent))
     colour = _COLOURS.get(kind or "")
     text_colour = None if kind == "ok" else colour  # only warnings and errors are highlighted
-    click.echo(prefix + _style_text(sign, colour, bold) + _style_text(first, text_colour, bold))
+    stdout.write(prefix + _style_text(sign, colour, bold) + _style_text(first, text_colour, bold))
     for line in rest:
-        click.echo(indent + _style_text(line, text_colour, bold))
+        stdout.write(indent + _style_text(line, text_colour, bold))
 
 
 def _wrap_text(text: str, indent: int) -> list[str]:
-    if not sys.stdout.isatty():
+    if not stdout.get_stream().isatty():
         return [text]
     width = max(MIN_WIDTH, shutil.get_terminal_size().columns - indent)
     return textwrap.wrap(text, width, break_long_words=False, break_on_hyphens=False) or [""]

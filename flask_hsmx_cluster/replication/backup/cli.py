@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import os
 import signal
-import sys
 import threading
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, redirect_stdout, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from contextvars import copy_context
 from dataclasses import asdict
 from functools import partial
@@ -17,6 +16,7 @@ from typing import IO, TYPE_CHECKING, Any
 import click
 from flask.cli import ScriptInfo
 
+from ...core.cli import stdout
 from ...core.cli.base import AS_APP_KEY, Output, echo, send, subcommand
 from ...errors import ClusterError, RequestRefused, cause_of
 from ..cli import database
@@ -54,29 +54,24 @@ def backup(file: str, force: bool) -> Output:
     former = signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the unfinished file is removed
     click.get_current_context().call_on_close(lambda: signal.signal(signal.SIGTERM, former))
     path = Path(file)
-    output = _take_standard_output() if file in ("-", "/dev/stdout") else None
+    output = _take_standard_output() if file in ("-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1") else None
     place = "the standard output" if output else path
     with _log_in(f"{'The standard output' if output else path} cannot be written") as login:
         if output or path.is_fifo():
-            with output or path.open("wb") as pipe:
+            with nullcontext(output) if output else path.open("wb") as pipe:
                 size = send_backup(login, pipe, force)
+                pipe.flush()
         else:
             write_backup(login, path, force)
             size = path.stat().st_size
     return Output({"file": str(path), "bytes": size}, f"The backup is in {place} ({size:,} bytes).")
 
 
-def _take_standard_output() -> AbstractContextManager[IO[bytes]]:
+def _take_standard_output() -> IO[bytes]:
     """Return the standard output. Whatever the command or the app prints from now on goes to the standard error."""
-    stdout = sys.stdout
-    if stdout.isatty():
+    if stdout.get_stream().isatty():
         raise RequestRefused("A backup cannot be written to a terminal.", "Name a file, or add a pipe.")
-    click.get_current_context().with_resource(redirect_stdout(sys.stderr))
-    if stdout is not sys.__stdout__:  # as under Click's test runner
-        return nullcontext(stdout.buffer)
-    descriptor = os.dup(1)
-    os.dup2(2, 1)
-    return open(descriptor, "wb")
+    return click.get_current_context().with_resource(stdout.take_for_bytes())
 
 
 def restore_file(file: str, local: bool, confirmed: bool) -> Output:

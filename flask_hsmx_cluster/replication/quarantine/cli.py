@@ -8,6 +8,7 @@ from typing import TypedDict, Unpack
 
 import click
 
+from ...core.cli import stdout
 from ...core.cli.base import Function, HelpSection, Output, command, echo, send, subcommand, wants_json
 from ...core.cli.options import make_int_range
 from ...core.i18n.translate import format_time
@@ -129,7 +130,7 @@ def quarantine(
     if export is None:
         return Output(send(api.ListChanges.matching(only)), _print_page)
     for line in generate_export_lines(send, only, export):
-        click.echo(line, nl=False)
+        stdout.write(line, nl=False)
     return None
 
 
