@@ -136,14 +136,13 @@ class InvitationManager(AgentPart, Manager):
         state = self._store.pairing()
         if state is None or self._cluster.revision_state() is None:
             self._offerer = None
-        elif self._offerer is None:
+            return None
+        if self._offerer is None:
             self._offerer = pairing.PairingServer(
-                self._cluster.node_id,
-                state.code_hash,
-                state.expires_at_s,
-                state.joiner,
-                self._on_wrong_code,
+                self._cluster.node_id, state.code_hash, state.expires_at_s, self._on_wrong_code
             )
+        # The agent may have ended between a join and its record.
+        self._offerer.is_used = bool(state.joiner) or self._cluster.peer() is not None
         return self._offerer
 
     def _on_wrong_code(self) -> None:
@@ -192,20 +191,11 @@ class InvitationManager(AgentPart, Manager):
             raise ValueError("the node id is not the sender's")
         revision_state = self._cluster.require_revision_state()
         own = describe_this_gateway(self._cluster, self._heartbeat, self._config)
-        members = revision_state.applied.settings.node_names
-        if len(members) == 2 and request.sender not in members:
-            raise ChecksFailed(list(checks.check_not_already_clustered(own)))
         # The joiner is too old to read the settings in the reply.
         if request.facts.protocol < revision_state.applied.settings.protocol:
             raise ChecksFailed(list(checks.check_versions(own, request.facts)))
         self._joiner = _JoiningGateway(request.facts, request.ends)
-        # A joining gateway that is already a member is only retrying after a lost reply, so the cluster is not full.
-        own_facts = replace(own, in_cluster=False)
-        return {
-            "facts": own_facts,
-            "settings": to_dict(revision_state.applied.settings),
-            "member": request.sender in members,
-        }
+        return {"facts": own, "settings": to_dict(revision_state.applied.settings), "member": False}
 
     @handles(pairing_api.GetInventory)
     def get_inventory(self, request: pairing_api.GetInventory) -> inventory.Inventory:
@@ -270,15 +260,11 @@ class InvitationManager(AgentPart, Manager):
             self._store.record("preflight", "warning", finding.text, [finding.remedy])
         with cluster.change(), cluster.state_lock:
             revision_state = cluster.require_revision_state()
-            if revision_state.applied.settings == settings:
-                revision = revision_state.applied
-                lineage = revision_state.lineage
-            else:
-                name = self._config.node_name
-                key = cluster.signing_key()
-                revision = revisions.draft_revision(revision_state, settings, own.node_id, name, wall_time(), key)
-                self._store.save_revision_state(revisions.prepare(revision_state, revision))
-                lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
+            name = self._config.node_name
+            key = cluster.signing_key()
+            revision = revisions.draft_revision(revision_state, settings, own.node_id, name, wall_time(), key)
+            self._store.save_revision_state(revisions.prepare(revision_state, revision))
+            lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
         return {
             "revision": revision.to_dict(),
             "lineage": list(lineage),
@@ -326,7 +312,8 @@ class InvitationManager(AgentPart, Manager):
                 self._store.record(
                     "joined", "info", Sentence("%(name)s has joined the cluster.", name=joiner_info.name)
                 )
-            self._reserve_pairing_code_for_gateway(request.sender)
+            if state := self._store.pairing():
+                self._store.set_pairing(replace(state, joiner=request.sender))
         return {"done": True}
 
     @handles(pairing_api.AbortJoin)
@@ -346,14 +333,6 @@ class InvitationManager(AgentPart, Manager):
                 return {"member": True}
             self._store.save_revision_state(revisions.abort(revision_state, request.digest))
         return {"member": False}
-
-    def _reserve_pairing_code_for_gateway(self, joiner_id: str) -> None:
-        """Reserve the pairing code for this joiner, which may need it again after a lost reply."""
-        state = self._store.pairing()
-        if state is not None and not state.joiner:
-            self._store.set_pairing(replace(state, joiner=joiner_id))
-        if self._offerer is not None:
-            self._offerer.joiner = joiner_id
 
     def _require_current_joining_gateway(self, joiner_id: str) -> _JoiningGateway:
         if self._joiner is None or self._joiner.facts.node_id != joiner_id:

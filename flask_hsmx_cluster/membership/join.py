@@ -139,25 +139,37 @@ class JoinManager(AgentPart, Manager):
         ends = parse_link_endpoints(request.ends)
         with self._cluster.change(REPEAT_TIMEOUT_S):
             client = self._connect(request.address, request.code, ends)
-            own = self._describe_this_gateway()
-            inviter, settings, is_member = _exchange_gateway_descriptions(client, own, ends)
-            report = self._run_preflight(client, own, inviter, settings, is_member)
-            if report.blocking:
-                client.abort()
-                raise ChecksFailed(report.findings)
-            if self._replication is not None:
-                self._replication.supervisor.renew_secrets()
-            self._commit_join(client, settings, client.route.remote, client.port)
-            for finding in report.findings:  # The report has no blocking findings at this point, only warnings.
-                self._store.record("preflight", "warning", finding.text, [finding.remedy])
-        warnings = [*report.findings, *self._path_mtu.findings()]
+            try:
+                peer_name, findings = self._check_and_join(client, ends)
+            except pairing.CodeUsed:
+                joining, peer = self._store.joining(), self._store.peer()
+                if not (joining and peer and self._ask_peer_whether_join_committed(*joining) == "joined"):
+                    raise
+                peer_name, findings = peer.name, []
+            settings = self._cluster.require_settings()
+        warnings = [*findings, *self._path_mtu.findings()]
         if self._replication is not None:
             warnings += self._replication.follower.await_replication_start()
         return {
             "settings": strip_passwords(to_dict(settings)),
-            "peer": inviter.name,
+            "peer": peer_name,
             "findings": [finding.as_dict() for finding in warnings],
         }
+
+    def _check_and_join(self, client: _PairingClient, ends: Ends) -> tuple[str, list[Finding]]:
+        """Return the inviter's name, and the warnings of the checks."""
+        own = self._describe_this_gateway()
+        inviter, settings, is_member = _exchange_gateway_descriptions(client, own, ends)
+        report = self._run_preflight(client, own, inviter, settings, is_member)
+        if report.blocking:
+            client.abort()
+            raise ChecksFailed(report.findings)
+        if self._replication is not None:
+            self._replication.supervisor.renew_secrets()
+        self._commit_join(client, settings, client.route.remote, client.port)
+        for finding in report.findings:
+            self._store.record("preflight", "warning", finding.text, [finding.remedy])
+        return inviter.name, report.findings
 
     @handles(api.PreviewJoin)
     def preview_join(self, request: api.PreviewJoin) -> api.JoinPreview:
@@ -166,7 +178,13 @@ class JoinManager(AgentPart, Manager):
         with self._cluster.change(REPEAT_TIMEOUT_S):
             client = self._connect(request.address, request.code, ends)
             own_info = self._describe_this_gateway()
-            inviter, settings, _member = _exchange_gateway_descriptions(client, own_info, ends)
+            try:
+                inviter, settings, _member = _exchange_gateway_descriptions(client, own_info, ends)
+            except pairing.CodeUsed:
+                if not (self._store.joining() and (agreed := self._store.peer())):
+                    raise
+                unknown = Inventory()  # the join only lacks its confirmation, so nothing is left to decide
+                return {"own": unknown.summarize(own_info.name), "peer": unknown.summarize(agreed.name), "findings": []}
             own = inventory.count_shared_data(self._config, self._replication)
             peer = _fetch_peer_data_inventory(client)
             if peer.database_bytes is not None and self._replication is not None:

@@ -15,7 +15,7 @@ recorded exchange.
 Wrong attempts do not invalidate a code. Nobody guesses 95 random bits in ten minutes, and a lockout would let any guest
 keep a gateway from joining.
 
-The offerer keeps no state for a HELLO (its key pair lives as long as the code), so there is nothing to flood. A
+The offerer keeps no state for a HELLO (all joiners get the same public key), so there is nothing to flood. A
 request repeated byte by byte gets the same answer again: that is how a lost answer is recovered.
 
 No sockets and no clock here: bytes in, bytes out, time is an argument (boot-time clock, s).
@@ -93,8 +93,10 @@ _REFUSALS = {
         ),
     ),
     _USED: (
-        Sentence("The pairing code has already been used by another gateway."),
-        Sentence("If that was not you, show a new code on the other gateway."),
+        Sentence("The pairing code has already been used."),
+        Sentence(
+            "On the other gateway, check which gateway has joined. `flask cluster replace` there shows a new code."
+        ),
     ),
     _BUSY: (Sentence("The other gateway is busy with another pairing."), Sentence("Wait a minute and try again.")),
 }
@@ -244,8 +246,8 @@ class PairingServer:
     :param node_id: this gateway's node id.
     :param secret: the code's hash, see :func:`code_hash`.
     :param expires_at_s: when the code expires, in seconds on the same clock as the methods' ``now`` arguments.
-    :param joiner: the node id of the gateway that has already used the code, if any. No other gateway may use it then.
     :param on_wrong_code: called for the first wrong code only, so that a flood cannot fill the disk.
+    :ivar is_used: whether a gateway has joined. The code then opens nothing, because anybody can state its id.
     """
 
     def __init__(
@@ -253,7 +255,6 @@ class PairingServer:
         node_id: str,
         secret: bytes,
         expires_at_s: float,
-        joiner: str = "",
         on_wrong_code: Callable[[], None] = lambda: None,
     ) -> None:
         self._id = bytes.fromhex(node_id)
@@ -263,7 +264,7 @@ class PairingServer:
         self._wrong_code_reported = False
         self._sessions: OrderedDict[bytes, _Session] = OrderedDict()
         self.expires_at_s = expires_at_s
-        self.joiner = joiner
+        self.is_used = False
 
     def is_valid(self, now: float) -> bool:
         """Return whether the code has not expired."""
@@ -308,7 +309,7 @@ class PairingServer:
             return self._refuse_wrong_code() if count == 0 else _build_refusal(_MALFORMED)
         except InvalidTag:
             return _build_refusal(_MALFORMED)
-        if self.joiner not in ("", joiner.hex()):
+        if self.is_used:
             return _build_refusal(_USED)
         self._store_session(joiner + public, session)
         answer = handle(joiner.hex(), payload)
@@ -335,6 +336,8 @@ class PairingServer:
         self._sessions.move_to_end(key)
         while len(self._sessions) > MAX_SESSIONS:
             self._sessions.popitem(last=False)
+            # A replay could otherwise open the forgotten session again, with the same keys and nonces.
+            self._private = X25519PrivateKey.generate()
 
 
 def build_no_code_refusal() -> bytes:
@@ -356,6 +359,10 @@ def _build_refusal(reason: int) -> bytes:
 
 class SameNodeIdError(PairingFailed):
     """The other gateway has the same node id as this gateway."""
+
+
+class CodeUsed(PairingFailed):
+    """A gateway has joined with this code already."""
 
 
 class JoiningPairingClient:
@@ -441,4 +448,5 @@ def _parse_message_of_expected_kind(kind: int, data: bytes) -> bytes:
 
 
 def _build_refusal_error(reason: int) -> PairingFailed:
-    return PairingFailed(*_REFUSALS.get(reason, _REFUSALS[_MALFORMED]))
+    kind = CodeUsed if reason == _USED else PairingFailed
+    return kind(*_REFUSALS.get(reason, _REFUSALS[_MALFORMED]))

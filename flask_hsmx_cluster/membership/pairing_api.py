@@ -16,7 +16,7 @@ A preview is a conversation of its own: ``introduce``, then ``inventory``. It do
 
 Before ``commit``, the only change is a prepared revision, which is dropped automatically. If the reply to ``commit`` is
 lost, the joiner repeats it. It then keeps asking with the cluster key, even after a restart:
-:meth:`.join.JoinManager.finish`.
+:meth:`.join.JoinManager.finish`. So does a repeated join, because ``commit`` has used the code up.
 """
 
 from __future__ import annotations
@@ -56,7 +56,10 @@ Database = Annotated[DatabasePreflightReport, DatabasePreflightReport.from_dict]
 
 
 class Introduction(TypedDict):
-    """The inviter's reply to :class:`Introduce`. ``member`` is true if the joiner is already in the settings."""
+    """The inviter's reply to :class:`Introduce`.
+
+    ``member`` is true if the joiner is already in the settings. Only versions up to 0.7 answer such a joiner.
+    """
 
     facts: GatewayInfo
     settings: SettingsArgument

@@ -207,6 +207,19 @@ def test_pairing_code_used_by_one_gateway_is_refused_for_another_gateway(world: 
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_used_code_yields_no_key_even_for_the_joiners_id(world: World, restarts: bool) -> None:
+    code = world.a.service.create(make_single_node_settings())["code"]
+    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    world.b.store.forget_cluster()  # it keeps its id
+    for name in "AB" if restarts else "B":
+        world.restart(name)
+    for ask in (world.b.service.join, world.b.service.join_preview):
+        with pytest.raises(PairingFailed, match="already been used"):
+            ask("10.9.0.1", code, ENDS_OF_B)
+    assert world.b.store.keys() == ()
+
+
 def test_garbage_at_the_public_endpoints_is_refused_without_side_effects(world: World) -> None:
     world.form()
     before = capture_state(world)
@@ -484,7 +497,8 @@ def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> 
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert [alarm["key"] for alarm in world.b.service.status()["alarms"]] == ["joining"]
     world.tap = lambda _to, _path, deliver: deliver()
-    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)["findings"] == []
+    assert world.b.service.join("10.9.0.1", code, ENDS_OF_B)["peer"] == "A"
     assert world.a.store.revision_state().applied == world.b.store.revision_state().applied
     assert world.a.store.revision_state().applied.number == 2
 

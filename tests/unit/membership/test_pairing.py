@@ -89,13 +89,16 @@ def test_an_expired_code_is_refused() -> None:
         joiner.on_answer(inviter.receive(joiner.request(b"x"), 100.0, echo))
 
 
-def test_used_pairing_code_works_again_only_for_the_gateway_that_used_it() -> None:
-    inviter = make_offerer(joiner=B)
-    stranger = connect_joiner(inviter, C)
-    with pytest.raises(PairingFailed, match="used by another"):
-        stranger.on_answer(inviter.receive(stranger.request(b"x"), 0, echo))
-    joiner = connect_joiner(inviter, B)
-    assert joiner.on_answer(inviter.receive(joiner.request(b"x"), 0, echo)) == b"answer to x"
+def test_a_used_code_only_gets_its_last_answer_again() -> None:
+    inviter = make_offerer()
+    joiner = connect_joiner(inviter)
+    commit = joiner.request(b"commit")
+    inviter.receive(commit, 0, echo)
+    inviter.is_used = True
+    assert joiner.on_answer(inviter.receive(commit, 0, echo)) == b"answer to commit"
+    for each in (joiner, connect_joiner(inviter, B), connect_joiner(inviter, C)):
+        with pytest.raises(pairing.CodeUsed):
+            each.on_answer(inviter.receive(each.request(b"x"), 0, echo))
 
 
 def test_the_joiner_detects_a_server_that_does_not_know_the_pairing_code() -> None:
@@ -222,3 +225,15 @@ def test_invalid_pairing_code_is_refused_with_the_reason(text: str) -> None:
     with pytest.raises(PairingFailed) as failed:
         code_hash(text)
     assert failed.value.message.isprintable()
+
+
+def test_a_forgotten_session_is_not_answered_again_with_its_key_and_nonce() -> None:
+    inviter = make_offerer()
+    request = connect_joiner(inviter).request(b"x")
+    inviter.receive(request, 0, echo)
+    for _ in range(pairing.MAX_SESSIONS):
+        joiner = connect_joiner(inviter)
+        joiner.on_answer(inviter.receive(joiner.request(b"x"), 0, echo))
+    assert inviter.receive(request, 0, lambda *_: b"another answer")[5] == pairing._REFUSED
+    for each in (joiner, connect_joiner(inviter)):
+        assert each.on_answer(inviter.receive(each.request(b"y"), 0, echo)) == b"answer to y"
