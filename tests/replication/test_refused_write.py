@@ -163,7 +163,10 @@ def test_a_request_that_the_fence_surprises_is_repeated_with_psycopg_patched(pai
         db.engine.dispose()
 
 
-def test_the_manuals_recipe_locks_out_and_uses_up_a_code_on_the_passive_gateway(pair: Pair, tmp_path: Path) -> None:
+@pytest.mark.parametrize("place", ["permission", "login form"])
+def test_the_manuals_recipe_locks_out_and_uses_up_a_code_on_the_passive_gateway(
+    pair: Pair, tmp_path: Path, place: str
+) -> None:
     app = Flask("firmware")
     app.config.update(configure(pair, tmp_path))
     own = SQLAlchemy(app)
@@ -175,6 +178,11 @@ def test_the_manuals_recipe_locks_out_and_uses_up_a_code_on_the_passive_gateway(
         firmware_version="5",
         permission=lambda _: recipe["use_code"](*request.authorization.parameters.values()),
     )
+
+    @app.post("/login")
+    def login() -> tuple[str, int]:
+        return "", 200 if recipe["use_code"](**request.form) else 403
+
     with app.app_context():
         own.create_all()
         code_hash = generate_password_hash("right", "pbkdf2:sha256:1")
@@ -183,6 +191,8 @@ def test_the_manuals_recipe_locks_out_and_uses_up_a_code_on_the_passive_gateway(
         make_passive(pair, host_database().declared().scope)
 
     def log_in(name: str, code: str) -> int:
+        if place == "login form":
+            return app.test_client().post("/login", data={"name": name, "code": code}).status_code
         return app.test_client().get("/network/cluster/api/openapi.json", auth=(name, code)).status_code
 
     assert [log_in("ada", code) for code in ("wrong", "right", "right")] == [403, 200, 403]
