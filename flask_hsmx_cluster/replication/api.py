@@ -301,6 +301,8 @@ class ExpandedReplicationScope(TypedDict):
     """The declaration of shared tables as JSON text, with its name patterns expanded to actual tables."""
 
     scope: str
+    #: The tables that are declared shared but stay local, such as views, each with the reason.
+    unpublishable: NotRequired[dict[str, str]]
 
 
 class GetScope(ControlRequest[ExpandedReplicationScope], name="scope", slow=True):

@@ -136,7 +136,7 @@ def _print_status(status: Status) -> None:
 def coverage() -> Output:
     """Show which tables and columns are shared.
 
-    This works without the agent.
+    Without the agent, it shows what is declared, and cannot tell a view from a table.
     """
     return Output(host_database().coverage(), _print_coverage)
 

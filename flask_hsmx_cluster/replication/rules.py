@@ -140,6 +140,9 @@ RULES = rules_where("wan")
 NOT_DECLARED = Sentence("not declared: shared")
 #: The reason shown for a table that a rule makes local, in a pair that shared it before.
 KEPT = Sentence("not declared: this pair has shared it so far")
+#: The reasons why the database keeps a relation local, whatever is declared.
+VIEW = Sentence("a view: each gateway computes its own")
+UNPUBLISHABLE = Sentence("unlogged or foreign: PostgreSQL cannot replicate it")
 
 
 def rule_for(table: str, rules: tuple[Rule, ...] = RULES) -> Shared | Local | None:

@@ -161,7 +161,7 @@ def test_unreplicable_shared_tables_are_reported(ready: PreparedServer) -> None:
         for finding in findings
         if finding.key != "table_missing"
     )
-    assert reported == [("table_kind", "t.fleeting"), ("table_kind", "t.looked"), ("table_trigger", "watched")]
+    assert reported == [("table_kind", "t.fleeting"), ("table_trigger", "watched")]
     assert any('"Always"' in finding.text for finding in findings)
     assert [finding.text for finding in findings if finding.key == "table_missing"] == [
         "The shared table t.absent does not exist."

@@ -1,7 +1,8 @@
-"""Tables that the database adds to a scope: those of patterns, and those that a pair shares already."""
+"""What the database changes in a scope: patterns, tables that a pair shares already, and what it cannot publish."""
 
 from __future__ import annotations
 
+import re
 from contextlib import closing
 
 import sqlalchemy as sa
@@ -10,8 +11,13 @@ from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.stored_tables import list_still_shared
 from flask_hsmx_cluster.replication.prepare import requirements, table_checks
+from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
+from flask_hsmx_cluster.replication.rules import UNPUBLISHABLE, VIEW
+from flask_hsmx_cluster.replication.scope.coverage import build_coverage
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.streams import publications
+from flask_hsmx_cluster.replication.worker_api import ExpandScope
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
 from .hosted import HostSchemaPair
@@ -69,3 +75,55 @@ def test_formerly_shared_table_stays_shared_only_with_the_same_peer(pair: Pair) 
         assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]
         write_fence.disarm(connection)
         assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == []
+
+
+UNPUBLISHABLE_TABLES = """
+CREATE TABLE sale (id int PRIMARY KEY);
+CREATE VIEW takings AS SELECT * FROM sale;
+CREATE MATERIALIZED VIEW report AS SELECT * FROM sale;
+CREATE UNLOGGED TABLE cache (id serial);
+CREATE UNLOGGED TABLE draft () INHERITS (sale);
+CREATE FOREIGN TABLE room (id int) SERVER pms;
+CREATE TABLE stay (id int) PARTITION BY RANGE (id);
+CREATE FOREIGN TABLE stay_old PARTITION OF stay DEFAULT SERVER pms;
+CREATE TABLE visit (id int PRIMARY KEY) PARTITION BY RANGE (id);
+CREATE UNLOGGED TABLE visit_new PARTITION OF visit DEFAULT;
+"""
+FOREIGN_SERVER = """
+CREATE FOREIGN DATA WRAPPER nowhere;
+CREATE SERVER pms FOREIGN DATA WRAPPER nowhere;
+GRANT USAGE ON FOREIGN SERVER pms TO PUBLIC;
+"""
+
+
+def test_relations_that_cannot_be_published_stop_neither_other_tables_nor_a_rejoin(pair: Pair) -> None:
+    metadata = sa.MetaData()
+    for name in ("sale", "takings", "report", "cache", "room", "stay", "visit"):
+        sa.Table(name, metadata, sa.Column("id", sa.Integer, primary_key=name != "report"))
+    declared = read_sharing_declarations(metadata)
+    scope = declared.scope
+    with closing(HostSchemaPair(pair, UNPUBLISHABLE_TABLES, scope, FOREIGN_SERVER)) as gateways:
+        a, b = gateways.a, gateways.b
+        gateways.app(a, "INSERT INTO sale VALUES (1); INSERT INTO cache VALUES (1); INSERT INTO visit VALUES (1)")
+        gateways.app(b, "INSERT INTO cache VALUES (2)")
+        gateways.arrives("TABLE takings", [(1,)])
+        fork = gateways.promote(b, a)
+        gateways.app(b, "INSERT INTO sale VALUES (2)")
+        gateways.rejoin(a, b, fork)
+        wait_until(lambda: a.execute("TABLE takings ORDER BY 1") == [(1,), (2,)])
+
+        findings = list(table_checks.check_tables(a.connection, scope.shared_table_names(), scope))
+        assert [each.text.split()[0] for each in findings] == [
+            f"public.{name}" for name in ("cache", "room", "stay", "draft", "visit_new")
+        ]
+        advice = dict(re.findall(r'cluster.scope\("(\w+)", "(local)"\)', "".join(each.remedy for each in findings)))
+        mended = read_sharing_declarations(metadata, advice).scope
+        assert not list(table_checks.check_tables(a.connection, mended.shared_table_names(), mended))
+
+    reply = DatabaseInspector().expand_table_patterns(ExpandScope(dsn=pair.a.dsn, scope=scope.to_json()))
+    coverage = build_coverage(metadata, declared, replicable=True, call=lambda _verb: reply)
+    assert {table["name"]: table["why"] for table in coverage["tables"] if table["kind"] == "local"} == {
+        **dict.fromkeys(("public.takings", "public.report"), VIEW),
+        **dict.fromkeys(("public.cache", "public.room", "public.stay"), UNPUBLISHABLE),
+    }
+    assert coverage["warnings"] == []

@@ -32,8 +32,10 @@ INSPECTION_INTERVAL_S: Final = 60.0
 # The digest leaves out transaction ids. Otherwise a repair that changes nothing would trigger the next one.
 _DIGEST: Final = b"""
 WITH watched AS (
-    SELECT oid, relname, relreplident FROM pg_class WHERE relname = ANY(%s::name[]) AND relpersistence <> 't'
-    UNION SELECT oid, relname, relreplident FROM hsmx_cluster.publication_row JOIN pg_class ON oid = member)
+    SELECT oid, relname, relreplident, relpersistence FROM pg_class
+    WHERE relname = ANY(%s::name[]) AND relpersistence <> 't'
+    UNION SELECT oid, relname, relreplident, relpersistence
+    FROM hsmx_cluster.publication_row JOIN pg_class ON oid = member)
 SELECT sum(hashtext(line)) FROM (
     SELECT watched::text FROM watched
     UNION ALL SELECT (attrelid, attname, atttypid, atttypmod)::text FROM watched JOIN pg_attribute ON attrelid = oid

@@ -1,6 +1,7 @@
 """Completes the *scope*, the host app's declaration of shared tables, from PostgreSQL's catalog.
 
-It finds the tables that match declared name patterns, and those that a pair has shared since an older version.
+It finds the tables that match declared name patterns, those that a pair has shared since an older version, and the
+relations that PostgreSQL cannot publish.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from typing import Final
 
 from ...core.i18n.sentence import Sentence
 from ...errors import Finding
+from ..rules import UNPUBLISHABLE, VIEW
 from ..scope import patterns
 from ..scope.scope import Scope, TableScope
 from . import search_path
@@ -23,6 +25,14 @@ SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n
 WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition AND {search_path.HOST_ONLY}
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
 ORDER BY 1, 2
+"""
+#: A foreign partition counts for its table, because a copy of that would change rows on the foreign server.
+_UNPUBLISHABLE: Final = f"""
+WITH foreign_root AS (SELECT coalesce(pg_partition_root(ftrelid), ftrelid)::oid FROM pg_foreign_table)
+SELECT n.nspname::text, c.relname::text, c.relkind IN ('v', 'm')
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE NOT c.relispartition AND {search_path.HOST_ONLY}
+    AND (c.relkind IN ('v', 'm') OR c.relpersistence = 'u' OR c.oid IN (TABLE foreign_root))
 """
 #: Selects the tables that are published or have the write fence. Somebody may have removed one of the two.
 _SHARED: Final = b"""
@@ -39,6 +49,12 @@ def find_tables_matching_patterns(connection: Connection, scope: Scope, known: C
     :param known: the tables that already have a declaration.
     """
     return patterns.expand(scope.patterns, (name for name in _list_replicable_tables(connection) if name not in known))
+
+
+def find_unpublishable(connection: Connection) -> dict[Name, str]:
+    """Return the host's relations that PostgreSQL cannot publish, each with the reason."""
+    rows = connection.execute(_UNPUBLISHABLE.encode())
+    return {(schema, name): VIEW if is_view else UNPUBLISHABLE for schema, name, is_view in rows}
 
 
 def report_patterns_without_tables(connection: Connection, scope: Scope) -> Iterator[Finding]:

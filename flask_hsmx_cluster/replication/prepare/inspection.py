@@ -68,7 +68,10 @@ class DatabaseInspector:
     @handles(worker_api.ExpandScope)
     def expand_table_patterns(self, request: worker_api.ExpandScope) -> ExpandedReplicationScope:
         with _connect_and_parse_scope(request) as (connection, scope):
-            return {"scope": table_checks.expand_patterns(connection, scope).to_json()}
+            return {
+                "scope": table_checks.expand_patterns(connection, scope).to_json(),
+                "unpublishable": table_checks.explain_unpublishable_tables(connection, scope),
+            }
 
     @handles(worker_api.ListStillShared)
     def list_still_shared(self, request: worker_api.ListStillShared) -> worker_api.TableNames:

@@ -17,7 +17,7 @@ from ..postgres import replica_identity, search_path, stored_tables
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables, read_published_tables
 from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
-from ..rules import Local, rule_for
+from ..rules import UNPUBLISHABLE, Local, rule_for
 from ..scope.scope import Scope, TableScope
 from ..scope.table_schema import ColumnLayout, Layout, shorten_to_single_line
 from ..storage.migration_state import list_undeclared_tables
@@ -92,11 +92,13 @@ def restrict_scope_to_existing_tables(connection: Connection, declared: Scope) -
     """Return the part of a scope that can be shared now.
 
     Missing tables and columns are omitted, since a migration may run after the firmware upgrade. Partitions are shared
-    with their table. An inheriting table follows its parent unless it is declared itself.
+    with their table. An inheriting table follows its parent unless it is declared itself. What PostgreSQL cannot
+    publish becomes local.
     """
     scope = resolve_schemas(connection, expand_patterns(connection, declared))
     scope = Scope((*scope.tables, *_find_inheriting_tables(connection, scope)))
     scope = Scope((*scope.tables, *list_undeclared_tables(connection, scope)))
+    scope = scope.with_local_tables(stored_tables.find_unpublishable(connection))
     existing = describe_tables(connection, build_table_specs(scope))
     partitions = {(part.schema, part.name) for table in existing.values() for part in table.partitions}
     sent = {(table.schema, table.table): table.columns for table in read_published_tables(connection, PUBLICATIONS)}
@@ -107,6 +109,16 @@ def restrict_scope_to_existing_tables(connection: Connection, declared: Scope) -
             if (name := (entry.schema, entry.table)) not in partitions and (entry.kind == "local" or name in existing)
         )
     )
+
+
+def explain_unpublishable_tables(connection: Connection, declared: Scope) -> dict[str, str]:
+    """Return why tables cannot be shared, by their declared names."""
+    reasons = stored_tables.find_unpublishable(connection)
+    return {
+        entry.name: reason
+        for entry, real in zip(declared.tables, resolve_schemas(connection, declared).tables, strict=True)
+        if entry.kind != "local" and (reason := reasons.get((real.schema, real.table)))
+    }
 
 
 def _find_inheriting_tables(connection: Connection, scope: Scope) -> Iterator[TableScope]:
@@ -195,10 +207,15 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
     """
     scope = declared or Scope(tuple(TableScope(*name, "shared") for name in tables))
     with translate_errors(Sentence("The shared tables cannot be inspected")):
-        shared = describe_existing_shared_tables(connection, restrict_scope_to_existing_tables(connection, scope))
+        present = restrict_scope_to_existing_tables(connection, scope)
+        shared = describe_existing_shared_tables(connection, present)
         relations = {(relation.schema, relation.name): relation.oid for table in shared for relation in table.relations}
         places = search_path.resolve_table_names(connection, [(table.schema, table.table) for table in scope.tables])
-        yield from (_build_missing_table_finding(connection, *name) for name in tables if places[name] not in relations)
+        found = {*relations, *((entry.schema, entry.table) for entry in present.tables)}
+        yield from (_build_missing_table_finding(connection, *name) for name in tables if places[name] not in found)
+        declared_as = {place: name for name, place in places.items()}
+        for place in ((entry.schema, entry.table) for entry in present.tables if entry.why == UNPUBLISHABLE):
+            yield _build_unpublishable_finding(place, declared_as.get(place, place))
         for table in shared:
             yield from _check_table(connection, table)
         for owner, name in connection.execute(_NOT_VALID, {"oids": list(relations.values())}).fetchall():
@@ -295,20 +312,24 @@ def _build_missing_table_finding(connection: Connection, schema: str, name: str)
     return Finding("table_missing", text, remedy)
 
 
+def _build_unpublishable_finding(relation: Name, declared_as: Name) -> Finding:
+    return Finding(
+        "table_kind",
+        Sentence(
+            "%(name)s is not replicated, because its rows are in an unlogged or foreign table.", name=".".join(relation)
+        ),
+        Sentence(
+            "Declare it local on both gateways, in place of any other declaration: %(line)s. An unlogged table can be "
+            "shared after ALTER TABLE ... SET LOGGED.",
+            line=f'cluster.scope("{".".join(declared_as).removeprefix("public.")}", "local")',
+        ),
+    )
+
+
 def _check_table(connection: Connection, table: SharedTable) -> Iterator[Finding]:
     name = f"{table.schema}.{table.name}"
-    if unlogged := [relation for relation in table.relations if not relation.logged]:
-        yield Finding(
-            "table_kind",
-            Sentence(
-                "%(schema)s.%(name)s is not an ordinary, logged table.",
-                schema=unlogged[0].schema,
-                name=unlogged[0].name,
-            ),
-            Sentence(
-                "Declare %(name)s local. An unlogged table can be shared after ALTER TABLE ... SET LOGGED.", name=name
-            ),
-        )
+    if unlogged := [relation for relation in table.partitions if not relation.logged]:
+        yield _build_unpublishable_finding((unlogged[0].schema, unlogged[0].name), (table.schema, table.name))
         return
     if table.needs_full_identity and (
         columns := replica_identity.find_columns_preventing_full_identity(connection, table)

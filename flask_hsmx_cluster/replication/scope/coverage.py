@@ -4,7 +4,8 @@ The page *What is shared* and ``flask cluster coverage`` show it. It is built fr
 
 A *scope* lists each table as shared, local or *bulk* (shared, but allowed to lag). The running agent may share more
 than the app declares by name: tables that match a pattern, and *formerly shared* ones. Those are local by default, but
-stay shared in a pair that already shares them. Their reason is ``KEPT``.
+stay shared in a pair that already shares them. Their reason is ``KEPT``. It may also share less, because only the
+database knows that a model stands for a view.
 """
 
 from __future__ import annotations
@@ -34,20 +35,26 @@ def build_coverage(
     """Return a report of which tables and columns are replicated, with the tables sorted by name.
 
     :param replicable: whether the app's database is PostgreSQL.
-    :param call: sends a request to the agent, which knows the tables without models.
+    :param call: sends a request to the agent, which knows the tables of the database.
     """
     models = {get_name(table): table for table in metadata.tables.values()} if metadata is not None else {}
     scope = declared.scope
     tables = {table.name: table for table in (*scope.tables, *scope.patterns)}
-    if call is not None and replicable and (scope.patterns or scope.formerly_shared):
+    reasons: dict[str, str] = {}
+    if call is not None and replicable:
         with suppress(ClusterError):  # without the agent or its database, the declarations are shown
-            tables = _merge_declared_and_running_scope(scope, Scope.from_json(call("scope")["scope"]))
+            reply = call("scope")
+            reasons = reply.get("unpublishable", {})
+            scope = scope.with_local_tables(
+                {(each.schema, each.table): reasons.get(each.name, "") for each in scope.tables}
+            )
+            tables = _merge_declared_and_running_scope(scope, Scope.from_json(reply["scope"]))
     covered = [_build_table_coverage(tables[name], models.get(name)) for name in sorted(tables)]
     counts = {kind: sum(table["kind"] == kind for table in covered) for kind in ("shared", "bulk", "local")}
     return Coverage(
         replicable=replicable,
         tables=covered,
-        warnings=[warning.as_dict() for warning in declared.warnings],
+        warnings=[warning.as_dict() for warning in declared.warnings if warning.field not in reasons],
         counts={**counts, "not_declared": sum(not table["declared"] for table in covered)},
     )
 

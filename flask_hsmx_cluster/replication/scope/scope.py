@@ -251,6 +251,15 @@ class Scope:
         kept = {table.name: table for table in self.formerly_shared if table.name in names}
         return replace(self, tables=tuple(kept.get(table.name, table) for table in self.tables), formerly_shared=())
 
+    def with_local_tables(self, reasons: Mapping[tuple[str, str], str]) -> Scope:
+        """Return a copy of this scope in which the given tables are local, each for its reason."""
+        local = {
+            table.name: TableScope(table.schema, table.table, "local", key=table.key, why=reason)
+            for table in self.shared()
+            if (reason := reasons.get((table.schema, table.table)))
+        }
+        return replace(self, tables=tuple(local.get(table.name, table) for table in self.tables))
+
     def basic(self) -> Scope:
         """Return the part of the scope that version 0.1 can read."""
         return Scope(tuple(replace(table, local=(), label=()) for table in self.tables))

@@ -72,7 +72,7 @@ def _drop_slots_of_altered_publications(connection: Connection) -> None:
 
 def list_missing_setup_statements(connection: Connection, scope: Scope) -> list[sql.Composed]:
     """Return the SQL statements that must still run before the shared tables can be replicated."""
-    tables = [table for table in table_checks.describe_existing_shared_tables(connection, scope) if table.logged]
+    tables = table_checks.describe_existing_shared_tables(connection, scope)
     return [
         *replica_identity.build_replica_identity_fixes(connection, tables),
         *search_path.build_set_search_path_statements(connection, tables),
