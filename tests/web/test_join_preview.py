@@ -65,7 +65,8 @@ def test_join_command_shows_the_data_and_prompts_only_interactively(
 ) -> None:
     set_join_preview(joining, warned)
     stdin = SimpleNamespace(isatty=lambda: terminal, readline=lambda: CODE)
-    monkeypatch.setattr(membership_cli, "sys", SimpleNamespace(stdin=stdin, stdout=stdin, stderr=stdin))
+    monkeypatch.setattr(membership_cli, "sys", SimpleNamespace(stdin=stdin, stderr=stdin))
+    monkeypatch.setattr(membership_cli.stdout, "get_stream", lambda: stdin)
     command = ["cluster", "join", "192.168.254.2", *arguments, "--sync", "192.168.254.1/30@sync0"]
     result = app.test_cli_runner().invoke(args=command, input=f"{answer}\n")
     assert "Joining replaces this gateway's shared data with that of gateway-b" in result.stderr
@@ -83,6 +84,7 @@ def test_join_command_does_not_prompt_if_its_output_is_captured(
     monkeypatch.setattr(
         membership_cli, "sys", SimpleNamespace(**streams | {captured: SimpleNamespace(isatty=lambda: False)})
     )
+    monkeypatch.setattr(membership_cli.stdout, "get_stream", lambda: membership_cli.sys.stdout)
     command = ["cluster", "join", "192.168.254.2", CODE, "--sync", "192.168.254.1/30@sync0"]
     assert app.test_cli_runner().invoke(args=command).exit_code == 0
     assert joining.list_arguments("join")
