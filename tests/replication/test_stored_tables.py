@@ -112,11 +112,9 @@ def test_relations_that_cannot_be_published_stop_neither_other_tables_nor_a_rejo
         gateways.rejoin(a, b, fork)
         wait_until(lambda: a.execute("TABLE takings ORDER BY 1") == [(1,), (2,)])
 
-        findings = list(table_checks.check_tables(a.connection, scope.shared_table_names(), scope))
-        assert [each.text.split()[0] for each in findings] == [
-            f"public.{name}" for name in ("cache", "room", "stay", "draft", "visit_new")
-        ]
-        advice = dict(re.findall(r'cluster.scope\("(\w+)", "(local)"\)', "".join(each.remedy for each in findings)))
+        [finding] = table_checks.check_tables(a.connection, scope.shared_table_names(), scope)
+        assert re.findall(r"public\.(\w+)", finding.text) == ["cache", "room", "stay", "draft", "visit_new"]
+        advice = dict(re.findall(r'cluster.scope\("(\w+)", "(local)"\)', finding.remedy))
         mended = read_sharing_declarations(metadata, advice).scope
         assert not list(table_checks.check_tables(a.connection, mended.shared_table_names(), mended))
 

@@ -5,7 +5,7 @@ It finds their schemas, layouts and sizes, and whatever would keep them from bei
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -213,9 +213,7 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
         places = search_path.resolve_table_names(connection, [(table.schema, table.table) for table in scope.tables])
         found = {*relations, *((entry.schema, entry.table) for entry in present.tables)}
         yield from (_build_missing_table_finding(connection, *name) for name in tables if places[name] not in found)
-        declared_as = {place: name for name, place in places.items()}
-        for place in ((entry.schema, entry.table) for entry in present.tables if entry.why == UNPUBLISHABLE):
-            yield _build_unpublishable_finding(place, declared_as.get(place, place))
+        yield from _check_kinds(present, shared, {place: name for name, place in places.items()})
         for table in shared:
             yield from _check_table(connection, table)
         for owner, name in connection.execute(_NOT_VALID, {"oids": list(relations.values())}).fetchall():
@@ -312,25 +310,30 @@ def _build_missing_table_finding(connection: Connection, schema: str, name: str)
     return Finding("table_missing", text, remedy)
 
 
-def _build_unpublishable_finding(relation: Name, declared_as: Name) -> Finding:
-    return Finding(
-        "table_kind",
-        Sentence(
-            "%(name)s is not replicated, because its rows are in an unlogged or foreign table.", name=".".join(relation)
-        ),
-        Sentence(
-            "Declare it local on both gateways, in place of any other declaration: %(line)s. An unlogged table can be "
-            "shared after ALTER TABLE ... SET LOGGED.",
-            line=f'cluster.scope("{".".join(declared_as).removeprefix("public.")}", "local")',
-        ),
-    )
+def _check_kinds(present: Scope, shared: Sequence[SharedTable], declared_as: Mapping[Name, Name]) -> Iterator[Finding]:
+    """Report unlogged and foreign tables, several at a time, because an alarm quotes only one finding."""
+    found = [(entry.name, (entry.schema, entry.table)) for entry in present.tables if entry.why == UNPUBLISHABLE]
+    for table in shared:
+        unlogged = (part for part in table.partitions if not part.logged)
+        found += ((f"{part.schema}.{part.name}", (table.schema, table.name)) for part in unlogged)
+    for start in range(0, len(found), MAX_NAMES_SHOWN):
+        some = dict(found[start : start + MAX_NAMES_SHOWN])
+        tables = {".".join(declared_as.get(place, place)).removeprefix("public.") for place in some.values()}
+        yield Finding(
+            "table_kind",
+            Sentence(
+                "%(names)s cannot be replicated: the rows are in unlogged or foreign tables.", names=", ".join(some)
+            ),
+            Sentence(
+                "Declare each local on both gateways, in place of any other declaration: %(line)s. An unlogged table "
+                "can be shared after ALTER TABLE ... SET LOGGED.",
+                line="; ".join(f'cluster.scope("{name}", "local")' for name in sorted(tables)),
+            ),
+        )
 
 
 def _check_table(connection: Connection, table: SharedTable) -> Iterator[Finding]:
     name = f"{table.schema}.{table.name}"
-    if unlogged := [relation for relation in table.partitions if not relation.logged]:
-        yield _build_unpublishable_finding((unlogged[0].schema, unlogged[0].name), (table.schema, table.name))
-        return
     if table.needs_full_identity and (
         columns := replica_identity.find_columns_preventing_full_identity(connection, table)
     ):
