@@ -24,6 +24,9 @@ sed -i /CLUSTER_FILES/d /opt/firmware/settings.py
 flask cluster agent install
 systemctl restart hsmx-cluster-agent
 """
+HOLD_COPYING = """
+nft 'table ip closed { chain input { type filter hook input priority 0; tcp dport 22 reject with tcp reset; }; }'
+"""
 OPEN_AS_ROOT = f"""
 chown root {PORTAL}/leases
 systemd-run --unit=lease-server -p Type=exec -p StandardOutput=append:{PORTAL}/leases sleep 600
@@ -53,17 +56,20 @@ def read(gateway, name: str) -> str:
     return gateway.run(f"cat {PORTAL}/{name}", check=False).stdout
 
 
-def test_a_failover_keeps_a_late_upload_and_the_open_file_of_another_users_server(sharing: Pair) -> None:
+def test_a_failover_keeps_the_last_upload_and_the_open_file_of_another_users_server(sharing: Pair) -> None:
     former, new = sharing.active, sharing.passive
     save(former, "leases", "served")
     assert within(10, lambda: read(new, "leases") == "served")
     new.run(OPEN_AS_ROOT)
     sharing.wait_until_whole()
-    former.run("flask cluster failover")
-
-    save(former, "leases", "outdated")
-    save(former, "menu", "late")
-    assert within(10, lambda: read(new, "menu") == "late")
+    former.run(HOLD_COPYING)
+    try:
+        save(former, "leases", "outdated")
+        save(former, "menu", "last")
+        former.run("flask cluster failover --force")
+    finally:
+        former.run("nft delete table ip closed")
+    assert within(10, lambda: read(new, "menu") == "last")
     assert within(10, lambda: read(former, "leases") == read(new, "leases"))
     assert read(new, "leases") == "served"
     sharing.wait_until_whole()
