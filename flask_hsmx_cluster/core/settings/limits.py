@@ -14,7 +14,7 @@ class Limits(NamedTuple):
 class Number(NamedTuple):
     """An advanced setting that is a time or a count.
 
-    :param unit: ``ms``, ``s``, ``min`` or ``h``; empty for a count.
+    :param unit: ``ms``, ``s``, ``min``, ``h`` or ``d``; empty for a count.
     :param protocol: the version of the peer protocol that any value but the default needs.
     """
 
