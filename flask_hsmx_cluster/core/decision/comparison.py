@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
-from .evidence import QUIET_S
 from .guest_ports import GuestPorts
 from .model import (
     DATABASE_DOWN,
@@ -134,7 +133,7 @@ class Comparison:
     def find_unused_ports(self) -> set[str]:
         """Return the idle ports, and those that have lately served nobody while another one has."""
         in_use = self.suspicions.served_ports(IN_USE_S)
-        is_known = in_use and self.state.now - self.state.since >= QUIET_S  # each term begins without observations
+        is_known = in_use and self.state.now - self.state.since >= IN_USE_S  # each term begins without observations
         return self.guest_ports.all() - in_use if is_known else self.guest_ports.idle()
 
     def is_peer_port_blocked(self) -> bool:

@@ -300,7 +300,7 @@ def test_only_a_carrier_gets_time_to_follow_the_peers_return(fault: Cause, delay
         (LAN1, "lan0", 90, 5),
         (LAN1, "lan0 lan1", 90, 0),
         (LAN1, "", 90, 0),
-        (LAN1, "lan0", 1, 0),
+        (LAN1, "lan0", 50, 0),
         (UPLINK_DOWN, "lan0", 90, 0),
     ],
 )
