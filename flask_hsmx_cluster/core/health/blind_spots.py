@@ -30,7 +30,16 @@ HIDDEN_KINDS = {
     ("certificate_unseen",): ("certificate",),
 }
 #: Faults of the site that only one role can check. After a failover, it is the other gateway that finds them.
-KINDS_OF_ONE_ROLE = ("dhcp_lease", "dhcp_renewal", "pppoe_*", "routes", "files_skipped_*", "schema_*")
+KINDS_OF_ONE_ROLE = (
+    "dhcp_lease",
+    "dhcp_renewal",
+    "pppoe_*",
+    "routes",
+    "files_skipped_*",
+    "schema_*",
+    "guests_*",
+    "service_*",
+)
 
 
 def list_hiding_alarms(key: str) -> set[str]:
