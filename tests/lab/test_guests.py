@@ -163,15 +163,15 @@ def test_firewall_rule_that_blocks_only_guest_dns_raises_an_alarm_without_a_fail
 
 
 @pytest.mark.thorough
-def test_hanging_portal_on_the_active_gateway_causes_a_failover(lab: Lab) -> None:
+def test_hanging_portal_on_the_active_gateway_raises_an_alarm_before_any_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     assert active.web is not None
     os.killpg(active.web.pid, signal.SIGSTOP)
     try:
-        wait_for_alarm(active, "could not serve guests after a failover")
+        wait_for_alarm(active, "database lock")
+        stays(active)
     finally:
         os.killpg(active.web.pid, signal.SIGCONT)
-    by_hand(lab)
 
 
 @pytest.mark.thorough

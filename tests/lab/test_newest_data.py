@@ -118,7 +118,7 @@ def test_returning_gateway_catches_up_and_gets_the_role_while_no_web_worker_is_f
     os.killpg(busy.web.pid, signal.SIGSTOP)
     try:
         lab.faults.power_on(returning)
-        # If this takes more than 30 s, the app counts as dead, and the role moves without the request.
+        # If this takes too long, the app counts as dead, and the role moves without the request.
         wait_until(
             lambda: busy.role() == "passive" or (synchronous(busy) and busy.call("status")["readiness"]["ready"])
         )

@@ -189,7 +189,8 @@ class WebAppMonitor(AgentPart, Manager):
 
     def is_busy(self) -> bool:
         """Return whether the app is waiting, or may be beginning to."""
-        return self._is_waiting() or self._queue.is_growing
+        has_full_backlog = self._answers is False and self._queue.longest_wait_s > 0
+        return self._is_waiting() or self._queue.is_growing or has_full_backlog
 
     def measure_outage_s(self) -> float:
         """Return for how long the app has served nobody, in either role; 0 while a restart could explain that."""

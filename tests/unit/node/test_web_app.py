@@ -203,3 +203,10 @@ def test_only_handovers_for_a_wait_are_an_hour_apart(first, why_back, second, ha
     site.become("passive")
     site.become("active", why_back)
     assert site.play(second) == handover_s
+
+
+@pytest.mark.parametrize(("story", "is_busy"), [("waits 5, full 5", True), ("waits 5, stopped 5", False)])
+def test_an_app_whose_backlog_fills_at_once_is_busy(story, is_busy, monkeypatch) -> None:
+    site = Site(monkeypatch)
+    site.play(story)
+    assert site.monitor.is_busy() is is_busy
