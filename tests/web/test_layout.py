@@ -8,10 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from flask import Flask, render_template
+from flask import Flask, flash, render_template
 from jinja2 import DictLoader
 
 import flask_hsmx_cluster
+from flask_hsmx_cluster.core.web.page import show_message
 
 from .conftest import PREFIX
 from .real_agent import RealAgent
@@ -143,3 +144,20 @@ def test_a_layout_gets_the_style_sheets_and_the_script_wherever_its_head_is(
     text = client.get(f"{PREFIX}/history").text
     assert (text.count("/cluster.css"), text.count("/cluster.js"), "/history.css" in text) == (1, 1, True)
     assert "/cluster.css" in client.post("/voucher").text
+
+
+def test_a_layout_that_shows_all_flashed_messages_gets_only_the_hosts(make_app: Any, paired: RealAgent) -> None:
+    app = make_app_with_layout(make_app, "<aside>{{ get_flashed_messages()|join }}</aside>" + BLOCKS)
+
+    @app.get("/save")
+    def save() -> str:
+        flash("Welcome back.")
+        show_message("The target is saved.")
+        return ""
+
+    client = app.test_client()
+    client.get("/save")
+    first, second = (client.get(f"{PREFIX}/").text for _ in range(2))
+    assert "<aside>Welcome back.</aside>" in first
+    assert first.count("The target is saved.") == 1
+    assert "The target is saved." not in second

@@ -86,12 +86,12 @@ def page(template: str, /, **context: Any) -> str:
 
 
 def _take_flashed_messages() -> list[tuple[str, str]]:
-    """Return our messages. Flask removes all at once, so it is not asked while only the host's are waiting."""
-    waiting = session.get("_flashes")
-    if waiting and not any(category in _SEVERITIES for category, _text in waiting):
-        return []
-    flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
-    return [(_SEVERITIES[category], text) for category, text in flashed]
+    """Take only our messages from the session. Flask would take all, and give ours to the host's layout too."""
+    flashed: list[Any] = session.get("_flashes") or get_flashed_messages(with_categories=True)
+    ours = [(_SEVERITIES[category], text) for category, text in flashed if category in _SEVERITIES]
+    if ours and "_flashes" in session:
+        session["_flashes"] = [(category, text) for category, text in flashed if category not in _SEVERITIES]
+    return ours
 
 
 def _get_message_for_unanswered_failover() -> list[tuple[str, str]]:
