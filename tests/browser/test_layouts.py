@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
@@ -22,6 +23,7 @@ WHITE = "body { background: white; color: #212529 } h1, h2, label, th { color: b
 BLACK = "body, table { background: #111; color: oklch(.9 0 0) } h1, h2, p, label, legend, th { color: white }"
 EITHER = f"{WHITE} @media (prefers-color-scheme: dark) {{ {BLACK} }}"
 CARDS = {"light": "rgb(255, 255, 255)", "dark": "rgb(26, 32, 41)"}
+SIZES = "all => all.map(each => [each.tagName, each.offsetWidth, each.offsetHeight])"
 #: A layout's style, and the pages' palette in it with the script and without.
 STYLES = {
     "white": (WHITE, "light", "light"),
@@ -74,3 +76,21 @@ def test_the_hosts_variables_win_and_the_other_colours_suit_them(page: Any, own_
     page.goto(PREFIX + "/")
     expect_cards(page, "rgb(0, 0, 40)")
     assert flaws(page) == {}
+
+
+def measure_elements(page: Any, app: Flask, path: str, style: str, window_px: int) -> list[list[Any]]:
+    app.config["STYLE"] = "body { margin: 0 } .hsmx { padding: 0 !important }" + style
+    page.set_viewport_size({"width": window_px, "height": 800})
+    page.goto(PREFIX + path)
+    return list(page.locator(".hsmx :is(h1, legend, select, .hsmx-button):visible").evaluate_all(SIZES))
+
+
+@pytest.mark.parametrize("path", ["/", "/?tab=settings"])
+def test_sizes_depend_only_on_the_room_that_the_layout_leaves(page: Any, own_app: Flask, path: str) -> None:
+    measure = partial(measure_elements, page, own_app, path)
+    plain = measure("", 560)
+    assert plain
+    assert measure("body { width: 560px }", 1400) == plain
+    assert measure("body { width: fit-content }", 560) == plain
+    assert measure("html { font-size: 10px }", 560) == plain
+    assert measure("legend { font-size: 24px } h1, form select { height: 99px }", 560) == plain
