@@ -229,7 +229,8 @@ def _prints_result(args: Sequence[str]) -> bool:
     for name in args[1:]:
         if isinstance(command, click.Group) and not command.invoke_without_command:
             command = command.commands.get(name)  # None if the host adds it
-    return command is not None and not command.no_args_is_help and args[0] not in ("watch", "hooks")
+    is_daemon = args[0] in ("watch", "hooks") and "--once" not in args
+    return command is not None and not command.no_args_is_help and not is_daemon
 
 
 def _installs(args: Sequence[str]) -> bool:

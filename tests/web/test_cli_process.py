@@ -29,13 +29,14 @@ app.cli.group("cluster")(lambda: None).command("status")(lambda: print("the host
 """
 
 
-def run(directory: Path, app: str, *args: str) -> subprocess.CompletedProcess[str]:
+def run(directory: Path, app: str, *args: str, stdout: int = subprocess.PIPE) -> subprocess.CompletedProcess[str]:
     (directory / "app.py").write_text(app)
     return subprocess.run(
         [sys.executable, "-m", "flask", "--app", "app", "cluster", *args],
         cwd=directory,
         env={**os.environ, "HSMX_CLUSTER_STATE_DIR": str(directory)},
-        capture_output=True,
+        stdout=stdout,
+        stderr=subprocess.PIPE,
         text=True,
     )
 
@@ -50,3 +51,9 @@ def test_the_apps_output_stays_out_of_the_result_and_its_files_are_closed(tmp_pa
 
 def test_a_hosts_command_of_the_same_name_keeps_the_standard_output(tmp_path: Path) -> None:
     assert run(tmp_path, WITHOUT_EXTENSION, "status").stdout == "the host's\n"
+
+
+def test_watch_once_keeps_the_apps_output_off_a_terminal_if_errors_go_elsewhere(tmp_path: Path) -> None:
+    screen, terminal = os.openpty()
+    with open(screen, "rb"), open(terminal, "wb"):
+        assert "noise of a log" in run(tmp_path, APP, "watch", "--once", stdout=terminal).stderr
