@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ..errors import Finding
+from ..files.config import ALWAYS_EXCLUDED, compile_exclusions
 from .processes import find_entry
 
 
@@ -25,9 +26,9 @@ def check_setfacl(directories: Sequence[Path], agent: str) -> Iterator[Finding]:
         yield Finding("program", text, "apt-get install acl", blocking=not is_open)
 
 
-def list_commands(directory: Path, agent: str, web_uid: int) -> Iterator[tuple[str, ...]]:
-    """Yield the commands for a directory, given its real path and the name of the agent's user."""
-    owners = set(_list_owners(directory))
+def list_commands(directory: Path, exclude: Sequence[str], agent: str, web_uid: int) -> Iterator[tuple[str, ...]]:
+    """Yield the commands for a directory, given its real path, its own excluded names and the agent's user."""
+    owners = set(_list_owners(directory, exclude))
     if missing := [str(path) for path in (*reversed(directory.parents), directory) if not path.exists()]:
         owners = {web_uid}
         yield ("install", "-d", "-o", _get_name(web_uid), *missing)
@@ -36,11 +37,24 @@ def list_commands(directory: Path, agent: str, web_uid: int) -> Iterator[tuple[s
             yield ("setfacl", "-m", f"u:{agent}:x", str(parent))
     # Copies belong to the agent, so those who write here need entries too.
     users = sorted({agent, *map(_get_name, owners - {0})})
-    yield ("setfacl", "-R", "-P", "-m", ",".join(f"u:{user}:rwX,d:u:{user}:rwX" for user in users), str(directory))
+    entries = [f"u:{user}:rwX" for user in users]
+    defaults = entries.copy()
+    if not missing and (status := directory.stat()).st_mode & stat.S_IXGRP:
+        # A default ACL replaces the umask, which let this group read new files as "others".
+        defaults.append(f"g:{status.st_gid}:rX")
+    # An entry changes a file's mode, and ssh, for example, then refuses its key.
+    names = [word for pattern in (*ALWAYS_EXCLUDED, *exclude) for word in ("-o", "-iname", pattern)][1:]
+    yield (
+        *("find", str(directory), "!", "-samefile", str(directory), "(", *names, ")", "-prune", "-o"),
+        *("!", "-type", "l", "-exec", "setfacl", "-P", "-m", ",".join(entries), "{}", "+"),
+        *("-type", "d", "-exec", "setfacl", "-P", "-d", "-m", ",".join(defaults), "{}", "+"),
+    )
 
 
-def _list_owners(directory: Path) -> Iterator[int]:
-    for path, _directories, _files in os.walk(directory):
+def _list_owners(directory: Path, exclude: Sequence[str]) -> Iterator[int]:
+    excluded = compile_exclusions(exclude)
+    for path, directories, _files in os.walk(bytes(directory)):
+        directories[:] = [name for name in directories if not excluded.fullmatch(name)]
         with suppress(FileNotFoundError):  # the app is running
             yield os.lstat(path).st_uid
 

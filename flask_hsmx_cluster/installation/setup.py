@@ -266,12 +266,16 @@ class Setup:
     def _plan_files(self) -> Iterator[Step]:
         """This comes before the agent starts, because its unit can open only those directories that exist."""
         agent = self._options.site.account("User")
-        directories = [Path(tree.path).resolve() for tree in self._config.files.trees]
+        directories = {Path(tree.path).resolve(): tree.exclude for tree in self._config.files.trees}
         if not directories or agent in ("", "root"):
             return
-        self.findings += file_access.check_setfacl(directories, agent)
+        self.findings += file_access.check_setfacl(list(directories), agent)
         web_uid = self._options.web.uid or next(filter(None, self._config.allowed_uids), 0)
-        commands = [command for path in directories for command in file_access.list_commands(path, agent, web_uid)]
+        commands = [
+            command
+            for path, exclude in directories.items()
+            for command in file_access.list_commands(path, exclude, agent, web_uid)
+        ]
         plan = [
             f"Let the user {agent} read and write the shared files:",
             *(f"  {shlex.join(each)}" for each in commands),
@@ -287,7 +291,7 @@ class Setup:
             try:
                 run(*command, timeout_s=_FILES_TIMEOUT_S)
             except ToolFailed as error:  # a file system without ACLs may be open to the agent all the same
-                yield f"Give {agent} access to {command[-1]} in another way. This has failed: {error.message}"
+                yield f"Give {agent} access to the shared files in another way. This has failed: {error.message}"
             else:
                 yield shlex.join(command)
 

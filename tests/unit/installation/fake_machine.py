@@ -212,9 +212,9 @@ class FakeMachine:
             case ("useradd", *_):
                 assert not self.has_user
                 self.has_user = True
-            case ("setfacl" | "install" as program, *_):
+            case ("setfacl" | "find" | "install" as program, *_):
                 assert self.has_user
-                if program == "setfacl" and not self.has_acls:
+                if program != "install" and not self.has_acls:
                     raise ToolFailed("setfacl: Operation not supported")
             case ("groupadd", *_):
                 assert not self.has_app_group

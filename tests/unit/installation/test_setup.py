@@ -350,14 +350,14 @@ def test_shared_directories_are_opened_as_planned_before_the_agent_starts(
 ) -> None:
     plan = require_success(with_uploads.setup(CREATE, "y\n")).output.partition("Go ahead?")[0]
     before_start = with_uploads.changes[: with_uploads.changes.index("systemctl start hsmx-cluster-agent.service")]
-    entries = "u:firmware:rwX,d:u:firmware:rwX,u:hsmx-cluster:rwX,d:u:hsmx-cluster:rwX"
     for command in (
         f"install -d -o firmware {tmp_path}/site {tmp_path}/site/uploads",
         f"setfacl -m u:hsmx-cluster:x {tmp_path}",
-        f"setfacl -R -P -m {entries} {tmp_path}/site/uploads",
+        f"find {tmp_path}/site/uploads",
+        "setfacl -P -d -m u:firmware:rwX,u:hsmx-cluster:rwX",
     ):
         assert command in plan
-        assert command in before_start
+        assert any(command in change for change in before_start)
 
 
 def test_setup_needs_acls_only_for_a_directory_that_is_closed_to_the_agent(

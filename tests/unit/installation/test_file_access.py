@@ -1,0 +1,37 @@
+"""The ACL entries that ``setup`` gives to real files."""
+
+import os
+from pathlib import Path
+from subprocess import check_call, check_output
+
+from flask_hsmx_cluster.installation import file_access
+
+AGENT = "54321"
+
+
+def grant(directory: Path, *exclude: str) -> None:
+    *_for_parents, command = file_access.list_commands(directory, exclude, AGENT, os.getuid())
+    check_call(command)
+
+
+def read_acl(path: Path) -> str:
+    return check_output(["getfacl", "-cnp", path], text=True)
+
+
+def test_excluded_names_are_left_alone(tmp_path: Path) -> None:
+    root = tmp_path / "certs"  # only the names below it count
+    for name in ("logo.png", "PMS.Key", ".ssh/config", "private/token"):
+        (root / name).parent.mkdir(exist_ok=True)
+        (root / name).touch(0o600)
+    (root / "link").symlink_to("PMS.Key")
+    grant(root, "priv*")
+    assert [path.name for path in root.rglob("*") if AGENT in read_acl(path)] == ["logo.png"]
+    assert len(list(file_access._list_owners(root, ["priv*"]))) == 1
+
+
+def test_the_directorys_group_can_read_new_files_and_gains_nothing_by_a_second_setup(tmp_path: Path) -> None:
+    tmp_path.chmod(0o750)
+    grant(tmp_path)
+    grant(tmp_path)
+    (tmp_path / "new").touch()
+    assert {f"group:{tmp_path.stat().st_gid}:r-x", "mask::rw-"} <= set(read_acl(tmp_path / "new").split())
