@@ -5,9 +5,13 @@ from __future__ import annotations
 import re
 from contextlib import closing
 
+import pytest
 import sqlalchemy as sa
 
+from flask_hsmx_cluster.replication.checks.checks import check_database
+from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import write_fence
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.stored_tables import list_still_shared
 from flask_hsmx_cluster.replication.prepare import requirements, table_checks
@@ -15,6 +19,7 @@ from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.rules import UNPUBLISHABLE, VIEW
 from flask_hsmx_cluster.replication.scope.coverage import build_coverage
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.streams import publications
 from flask_hsmx_cluster.replication.worker_api import ExpandScope
 from tests.support.waiting import wait_until
@@ -114,6 +119,7 @@ def test_relations_that_cannot_be_published_stop_neither_other_tables_nor_a_rejo
 
         [finding] = table_checks.check_tables(a.connection, scope.shared_table_names(), scope)
         assert re.findall(r"public\.(\w+)", finding.text) == ["cache", "room", "stay", "draft", "visit_new"]
+        assert re.search("SET LOGGED.*cluster.scope.*whole table local", finding.remedy)
         advice = dict(re.findall(r'cluster.scope\("(\w+)", "(local)"\)', finding.remedy))
         mended = read_sharing_declarations(metadata, advice).scope
         assert not list(table_checks.check_tables(a.connection, mended.shared_table_names(), mended))
@@ -125,3 +131,44 @@ def test_relations_that_cannot_be_published_stop_neither_other_tables_nor_a_rejo
         **dict.fromkeys(("public.cache", "public.room", "public.stay"), UNPUBLISHABLE),
     }
     assert coverage["warnings"] == []
+
+
+STAY = Scope((TableScope("public", "stay", "shared"),))
+PARTITIONED = "CREATE TABLE stay (id int) PARTITION BY LIST (id); CREATE TABLE recent PARTITION OF stay DEFAULT;"
+
+
+def renew_and_check(gateways: HostSchemaPair) -> list[str]:
+    gateways.renew(STAY)
+    setup = ReplicatorConfig("", "", None, gateways.scope)
+    return check_database(gateways.b.connection, setup, STAY, gateways.a.connection).done
+
+
+@pytest.mark.parametrize("is_checked_meanwhile", [True, False])
+def test_rows_written_beside_a_foreign_partition_are_copied_once_it_is_detached(
+    pair: Pair, is_checked_meanwhile: bool
+) -> None:
+    with closing(HostSchemaPair(pair, PARTITIONED, STAY, FOREIGN_SERVER)) as gateways:
+        gateways.migrate("CREATE FOREIGN TABLE former PARTITION OF stay FOR VALUES IN (0) SERVER pms")
+        gateways.renew(STAY)
+        if is_checked_meanwhile:
+            renew_and_check(gateways)
+        gateways.app(gateways.a, "INSERT INTO stay VALUES (1)")
+        gateways.migrate("ALTER TABLE stay DETACH PARTITION former")
+        gateways.settle(gateways.a, gateways.b)
+        assert renew_and_check(gateways)
+        gateways.rejoin(gateways.b, gateways.a, ForkPoint(2, "0/0", "0/0"))
+        gateways.arrives("TABLE stay", [(1,)])
+
+
+@pytest.mark.parametrize(
+    ("tables", "name"), [("CREATE TABLE stay (id int);", "stay"), (PARTITIONED, "recent")], ids=["table", "partition"]
+)
+def test_unlogged_rows_are_copied_after_set_logged(pair: Pair, tables: str, name: str) -> None:
+    with closing(HostSchemaPair(pair, f"{tables} ALTER TABLE {name} SET UNLOGGED", STAY)) as gateways:
+        gateways.app(gateways.a, "INSERT INTO stay VALUES (1)")
+        gateways.migrate(f"ALTER TABLE {name} SET LOGGED")
+        gateways.settle(gateways.a, gateways.b)
+        assert renew_and_check(gateways)
+        if name == "recent":  # a table that is subscribed already is copied by a resync
+            gateways.rejoin(gateways.b, gateways.a, ForkPoint(2, "0/0", "0/0"))
+        gateways.arrives("TABLE stay", [(1,)])

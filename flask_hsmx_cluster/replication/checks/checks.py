@@ -76,7 +76,7 @@ def check_database(
         result.findings += disk_space.check_free_space(fetch_first_value(connection, "SHOW data_directory"))
     # During a pending migration the comparison is skipped, because another alarm already gives the remedy.
     if peer is not None and not migration_state.is_pending(connection, peer):
-        forget_local_tables(connection, peer, declared)
+        forget_local_tables(connection, peer, setup.scope)
         schema_findings = compare_schemas(connection, peer, setup.scope, setup.name, setup.peer_name)
         result.findings += schema_findings
         if not any(finding.blocking for finding in schema_findings):

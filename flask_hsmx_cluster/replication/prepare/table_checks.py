@@ -325,8 +325,9 @@ def _check_kinds(present: Scope, shared: Sequence[SharedTable], declared_as: Map
                 "%(names)s cannot be replicated: the rows are in unlogged or foreign tables.", names=", ".join(some)
             ),
             Sentence(
-                "Declare each local on both gateways, in place of any other declaration: %(line)s. An unlogged table "
-                "can be shared after ALTER TABLE ... SET LOGGED.",
+                "To share an unlogged table, run ALTER TABLE ... SET LOGGED on both gateways. Otherwise declare this "
+                "on both, in place of any other declaration: %(line)s. That makes the whole table local, with all its "
+                "partitions and child tables.",
                 line="; ".join(f'cluster.scope("{name}", "local")' for name in sorted(tables)),
             ),
         )

@@ -258,6 +258,7 @@ DECLARE
     roots oid[] := ARRAY(SELECT r.prrelid FROM {_PUBLISHED} WHERE r.prrelid IN (
         SELECT pg_partition_root(objid) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass));
     new_parts regclass[];
+    context text;
 BEGIN
     roots := roots || ARRAY(
         SELECT relation::oid FROM hsmx_cluster.altering WHERE pg_partition_root(relation) = relation);
@@ -273,6 +274,12 @@ BEGIN
     END IF;
     PERFORM hsmx_cluster.adopt(pg_partition_root(part), part) FROM unnest(new_parts) AS part;
     IF TG_TAG = 'ALTER TABLE' THEN
+        -- What was written to a partition while it was unlogged is in no stream.
+        GET DIAGNOSTICS context = PG_CONTEXT;
+        IF concat(context, ' ', current_query()) ~* '\mset\s+logged\M' AND hsmx_cluster.leased() THEN
+            PERFORM hsmx_cluster.announce_distrust(root) FROM pg_event_trigger_ddl_commands(),
+                pg_partition_root(objid) AS root WHERE root = ANY (roots) AND root <> objid;
+        END IF;
         -- DISABLE TRIGGER ALL and ENABLE TRIGGER ALL are meant for the host's own triggers.
         FOR each IN
             SELECT tgrelid::regclass AS relation, tgname, tgname = 'hsmx_cluster_mirror' AS mirrors FROM pg_trigger
