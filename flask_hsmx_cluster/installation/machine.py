@@ -23,7 +23,7 @@ from ..core.linux.nftables import ToolFailed, run
 from ..core.linux.ports import write_sysctl
 from ..core.node.api import GetStatus
 from ..dhcp.config import get_script_path
-from ..errors import AgentUnavailable, ConfigError, RequestRefused
+from ..errors import AgentUnavailable, ConfigError, RequestRefused, cause_of
 from ..files.config import ARCHIVES
 from ..pppoe import pppd
 from . import environment_file, unit
@@ -224,9 +224,16 @@ class Installer:
         if archives.resolve() != archives or not any(archives.glob("*/*")):  # the purge follows no link
             return
         kept = Path(tempfile.mkdtemp(prefix=f"{state_dir.name}-archive-", dir=state_dir.parent))
-        for tree in archives.iterdir():
-            shutil.move(tree, kept)
-        for path in kept.rglob("*"):  # another user may get the agent's id
+        try:
+            archives.chmod(0o700)
+            archives.rename(kept)
+        except OSError as error:
+            kept.rmdir()
+            raise RequestRefused(
+                f"The archived files in {archives} cannot be moved to {kept.parent}: {cause_of(error)}.",
+                "Move them elsewhere, and repeat this command.",
+            ) from None
+        for path in (kept, *kept.rglob("*")):  # another user may get the agent's id
             os.lchown(path, os.geteuid(), os.getegid())
         self._record_change(str(kept), "keeps the archived files, readable by root alone")
 

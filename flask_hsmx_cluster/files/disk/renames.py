@@ -10,6 +10,9 @@ import errno
 import os
 import shutil
 from collections.abc import Callable
+from pathlib import Path
+
+from ...core.linux import file_io
 
 _AT_FDCWD = -100
 _NO_REPLACE = 1
@@ -43,12 +46,18 @@ def exchange(private: bytes, public: bytes, is_untouched: Callable[[bytes], bool
     directory, name = os.path.split(private)
     parked = os.path.join(directory, name[:_MAX_STEM] + b".~old~")
     if not (is_linked := _try_link(public, parked)):
-        shutil.copy2(os.fsdecode(public), os.fsdecode(parked), follow_symlinks=False)
+        _copy(public, parked)
     if not is_untouched(public):
         os.unlink(parked)
         return
     os.rename(private, public)
     os.rename(parked, public if is_linked and not is_untouched(parked) else private)
+
+
+def _copy(source: bytes, target: bytes) -> None:
+    descriptor = os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    with open(descriptor, "rb") as original, file_io.open_replacement(Path(os.fsdecode(target))) as copy:
+        shutil.copyfileobj(original, copy)
 
 
 def _try_rename(source: bytes, target: bytes, flag: int) -> bool:

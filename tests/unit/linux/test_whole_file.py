@@ -59,7 +59,8 @@ def test_no_module_writes_a_file_in_another_way() -> None:
     writes = re.compile(r"""\.write_(text|bytes)\(|shutil\.(copy2?|move)\(|open\((?!descriptor).*["'][wx]b?["']""")
     sources = {name: path.read_text() for name, path in MODULES.items() if not name.startswith("testing.")}
     assert {name for name, text in sources.items() if writes.search(text)} == {
+        "core.cli.stdout",  # the standard output
         "core.linux.ports",  # sysctls
-        "files.modes",  # it flushes and renames by descriptors, because the web app may replace each directory
+        "files.disk.modes",  # it flushes and renames by descriptors, because the web app may replace each directory
         "replication.backup.cli",  # a named pipe, which cannot be replaced
     }
