@@ -178,7 +178,7 @@ def test_hanging_portal_on_the_active_gateway_raises_an_alarm_before_any_failove
 def test_dhcp_that_is_broken_on_the_active_gateway_fails_over(lab: Lab) -> None:
     active = wait_for_roles(lab)
     with broken_dhcp(active):
-        wait_for_roles(lab, lab.other(active))
+        wait_until(lambda: lab.other(active).role() == "active")
         wait_for_alarm(active, "could not serve guests after a failover", "bad option")
     assert "failed check DHCP on lan0" in str(active.call("events"))
     by_hand(lab)
