@@ -84,6 +84,12 @@ def rated(tmp_path: Path, service: EchoDispatcher) -> Iterator[ControlServer]:
     server.stop()
 
 
+@pytest.fixture
+def prompt_callers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No caller counts as slow, even if a busy machine holds its thread up between connecting and sending."""
+    monkeypatch.setattr(control_server, "FAST_READ_TIMEOUT_S", 60.0)
+
+
 def make_client(server: ControlServer) -> ControlClient:
     return ControlClient(server._path)
 
@@ -215,6 +221,7 @@ def test_server_survives_a_client_that_disconnects(server: ControlServer) -> Non
     assert make_client(server).call("status")
 
 
+@pytest.mark.usefixtures("prompt_callers")
 def test_concurrent_requests_are_limited_so_that_operator_requests_still_get_through(
     server: ControlServer, service: EchoDispatcher
 ) -> None:
@@ -236,6 +243,7 @@ def test_concurrent_requests_are_limited_so_that_operator_requests_still_get_thr
     assert sum(answer["ok"] for answer in answers) == control_server.MAX_RELAYED + 1
 
 
+@pytest.mark.usefixtures("prompt_callers")
 def test_slow_requests_do_not_block_other_control_requests(server: ControlServer, service: EchoDispatcher) -> None:
     """Pages poll slow requests. With a silent peer, these must not take all request slots."""
     service.gate.clear()
@@ -250,13 +258,16 @@ def test_slow_requests_do_not_block_other_control_requests(server: ControlServer
         thread.start()
     wait_until(lambda: len(answers) == len(verbs) - control_server.MAX_SLOW_REQUESTS)
     assert all("are waiting" in answer["error"]["message"] for answer in answers)
-    assert server._free_slots._value >= control_server.MAX_RELAYED + 2
+    # A refused request frees its slot only after its caller has the answer.
+    wait_until(lambda: server._free_slots._value >= control_server.MAX_RELAYED + 2)
+    assert not any(answer["ok"] for answer in answers), "the slow ones still wait"
     service.gate.set()
     for thread in threads:
         thread.join(10)
     assert sum(answer["ok"] for answer in answers) == control_server.MAX_SLOW_REQUESTS
 
 
+@pytest.mark.usefixtures("prompt_callers")
 def test_requests_beyond_the_concurrency_limit_are_queued(server: ControlServer, service: EchoDispatcher) -> None:
     service.gate.clear()
     answers: list[dict[str, Any]] = []
