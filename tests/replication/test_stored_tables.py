@@ -20,11 +20,13 @@ from flask_hsmx_cluster.replication.rules import UNPUBLISHABLE, VIEW
 from flask_hsmx_cluster.replication.scope.coverage import build_coverage
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE, list_archives
 from flask_hsmx_cluster.replication.streams import publications
 from flask_hsmx_cluster.replication.worker_api import ExpandScope
 from tests.support.waiting import wait_until
 
 from .conftest import Pair
+from .gateways import Gateway
 from .hosted import HostSchemaPair
 
 TABLES = """
@@ -137,10 +139,10 @@ STAY = Scope((TableScope("public", "stay", "shared"),))
 PARTITIONED = "CREATE TABLE stay (id int) PARTITION BY LIST (id); CREATE TABLE recent PARTITION OF stay DEFAULT;"
 
 
-def renew_and_check(gateways: HostSchemaPair) -> list[str]:
-    gateways.renew(STAY)
+def renew_and_check(gateways: HostSchemaPair, declared: Scope = STAY) -> list[str]:
+    gateways.renew(declared)
     setup = ReplicatorConfig("", "", None, gateways.scope)
-    return check_database(gateways.b.connection, setup, STAY, gateways.a.connection).done
+    return check_database(gateways.b.connection, setup, declared, gateways.a.connection).done
 
 
 @pytest.mark.parametrize("is_checked_meanwhile", [True, False])
@@ -172,3 +174,39 @@ def test_unlogged_rows_are_copied_after_set_logged(pair: Pair, tables: str, name
         if name == "recent":  # a table that is subscribed already is copied by a resync
             gateways.rejoin(gateways.b, gateways.a, ForkPoint(2, "0/0", "0/0"))
         gateways.arrives("TABLE stay", [(1,)])
+
+
+def read_archives(gateway: Gateway) -> list[list[tuple[int]]]:
+    copies = [table["copy"] for archive in list_archives(gateway.connection) for table in archive["listed"]]
+    return [gateway.execute(f'TABLE {ASIDE}."{copy}"') for copy in copies]
+
+
+@pytest.mark.parametrize("only_on_active", [False, True])
+def test_set_logged_after_a_failover_archives_the_former_gateways_rows(pair: Pair, only_on_active: bool) -> None:
+    with closing(HostSchemaPair(pair, f"{PARTITIONED} ALTER TABLE recent SET UNLOGGED", STAY)) as gateways:
+        a, b = gateways.a, gateways.b
+        gateways.app(a, "INSERT INTO stay VALUES (1)")
+        fork = gateways.promote(b, a)
+        gateways.rejoin(a, b, fork)
+        gateways.app(b, "INSERT INTO stay VALUES (2)")
+        assert not read_archives(a)
+        for gateway in [b] if only_on_active else [a, b]:
+            gateways.app(gateway, "ALTER TABLE recent SET LOGGED")
+        gateways.settle(b, a)
+        for _ in range(2):
+            gateways.rejoin(a, b, fork)
+        assert (a.execute("TABLE stay"), read_archives(a)) == ([(2,)], [[(1,)]])
+        gateways.settle(b, a)
+        summary = gateways.rejoin(b, a, gateways.promote(a, b))
+        assert (summary["replaced"], read_archives(b)) == (0, []), "the next failover is an ordinary one"
+
+
+def test_rows_of_a_table_that_was_local_for_a_while_are_archived(pair: Pair) -> None:
+    with closing(HostSchemaPair(pair, PARTITIONED, STAY)) as gateways:
+        a, b = gateways.a, gateways.b
+        renew_and_check(gateways, Scope((TableScope("public", "stay", "local"),)))
+        gateways.app(b, "INSERT INTO stay VALUES (1)")
+        gateways.app(a, "INSERT INTO stay VALUES (2)")
+        assert renew_and_check(gateways)
+        gateways.rejoin(b, a, ForkPoint(2, "0/0", "0/0"))
+        assert (b.execute("TABLE stay"), read_archives(b)) == ([(2,)], [[(1,)]])

@@ -29,7 +29,7 @@ from ..failover.promotion import ForkPoint
 from ..postgres.catalog import Name, SchemaMismatch, SharedTable, read_shared_tables
 from ..postgres.connections import Gateways, fetch_first_value, translate_errors
 from ..scope.scope import Scope
-from ..storage import migration_state
+from ..storage import archived_copies, migration_state
 from ..storage.quarantine_store import Slot, Source, quarantine_writes
 from ..storage.resync_report import report_resync
 from ..storage.schema import is_writable
@@ -195,7 +195,7 @@ class _Rejoin:
         tables = read_shared_tables(self._peer, plan.stream.publications, self._scope)
         ours = set(tables) | set(read_shared_tables(self._own, plan.stream.publications))
         never_synced = frozenset[Name]()
-        if was_passive:  # the tables contain no local writes
+        if was_passive:
             synced_tables.mark_recreated_tables(self._own, tables.values())
         elif not only_migrated:
             never_synced = self._list_never_synced_tables(tables.values())
@@ -205,6 +205,8 @@ class _Rejoin:
                 Sentence("The active gateway does not share the table %(lacking)s.", lacking=".".join(min(lacking))),
                 Sentence("Install the same firmware on both gateways."),
             )
+        if only_migrated or subscriptions.was_only_passive(self._own):  # what is replaced skips the quarantine
+            self._archive_unreplicated_tables(tables[each] for each in (tables if only_migrated else dirty))
         resync = StreamResync(
             self._gateways, self._scope, self._source, self._progress, plan, never_synced, name in self._stalled
         )
@@ -213,6 +215,12 @@ class _Rejoin:
         self._summary["replaced"] += resync.replaced
         synced_tables.record_synced_tables(self._own, tables.values())
         subscriptions.alter(self._own, name, "ENABLE")
+
+    def _archive_unreplicated_tables(self, tables: Iterable[SharedTable]) -> None:
+        """Keep the rows that were written here while their table was local or unlogged. No slot has them."""
+        with self._own.transaction():
+            if names := synced_tables.take_unreplicated_tables(self._own, tables):
+                archived_copies.archive_tables(self._own, names, archived_copies.make_timestamp(self._own))
 
     def _list_never_synced_tables(self, tables: Iterable[SharedTable]) -> frozenset[Name]:
         """Return the tables that were too new to be replicated when the gateways' data diverged.

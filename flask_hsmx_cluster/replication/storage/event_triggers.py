@@ -38,6 +38,8 @@ CREATE UNLOGGED TABLE IF NOT EXISTS hsmx_cluster.altering (
 CREATE TABLE IF NOT EXISTS hsmx_cluster.local_column (relation oid NOT NULL, name name NOT NULL);
 -- Tables whose replica identity the cluster has set.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.identified (relation oid PRIMARY KEY);
+-- Tables that may have rows which were written here and are in no stream. They are archived before a new copy.
+CREATE TABLE IF NOT EXISTS hsmx_cluster.unreplicated (relation regclass PRIMARY KEY);
 
 CREATE OR REPLACE FUNCTION hsmx_cluster.mentions(source text, wanted text, after text DEFAULT '(^|\W)') RETURNS boolean
 IMMUTABLE RETURN strpos(lower(source COLLATE "C"), replace(lower(wanted COLLATE "C"), '"', '""')) > 0
@@ -61,6 +63,8 @@ RETURN ARRAY(SELECT concat_ws(' ', attnum, atttypid, atttypmod) FROM pg_attribut
 CREATE OR REPLACE FUNCTION hsmx_cluster.distrust(root regclass) {_HELPER} AS $$
 BEGIN
     DELETE FROM hsmx_cluster.followed WHERE here = root;
+    INSERT INTO hsmx_cluster.unreplicated SELECT root FROM hsmx_cluster.tree(root) AS part JOIN pg_class ON oid = part
+    WHERE relpersistence = 'u' ON CONFLICT DO NOTHING;
     IF root IN (SELECT srrelid FROM pg_subscription_rel) AND NOT hsmx_cluster.leased() THEN
         EXECUTE format('REVOKE SELECT ON %s FROM hsmx_cluster_apply',
             (SELECT string_agg(part::text, ', ') FROM hsmx_cluster.tree(root) AS part));
@@ -276,9 +280,14 @@ BEGIN
     IF TG_TAG = 'ALTER TABLE' THEN
         -- What was written to a partition while it was unlogged is in no stream.
         GET DIAGNOSTICS context = PG_CONTEXT;
-        IF concat(context, ' ', current_query()) ~* '\mset\s+logged\M' AND hsmx_cluster.leased() THEN
-            PERFORM hsmx_cluster.announce_distrust(root) FROM pg_event_trigger_ddl_commands(),
-                pg_partition_root(objid) AS root WHERE root = ANY (roots) AND root <> objid;
+        IF concat(context, ' ', current_query()) ~* '\mset\s+logged\M' THEN
+            FOR each IN
+                SELECT root FROM pg_event_trigger_ddl_commands(), pg_partition_root(objid) AS root
+                WHERE root = ANY (roots) AND root <> objid
+            LOOP
+                INSERT INTO hsmx_cluster.unreplicated VALUES (each.root) ON CONFLICT DO NOTHING;
+                PERFORM hsmx_cluster.announce_distrust(each.root) WHERE hsmx_cluster.leased();
+            END LOOP;
         END IF;
         -- DISABLE TRIGGER ALL and ENABLE TRIGGER ALL are meant for the host's own triggers.
         FOR each IN

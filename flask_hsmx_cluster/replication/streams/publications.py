@@ -25,6 +25,7 @@ from ..storage.schema import read_peer_id as recorded_peer_id
 from .sequences import SharedSequences
 from .slots import drop_slot
 from .subscriptions import PUBLICATIONS_OF, get_slot_name
+from .synced_tables import record_unreplicated_tables
 
 log = logging.getLogger(__name__)
 _ALL = "insert, update, delete, truncate"
@@ -55,6 +56,7 @@ def publish(connection: Connection, scope: Scope) -> None:
         for entry in scope.tables:
             if entry.why == UNPUBLISHABLE:
                 connection.execute(_ANNOUNCE_GAP, (table(entry.schema, entry.table).as_string(connection),))
+        record_unreplicated_tables(connection, scope)
         # Drop and create in one transaction: a row written while a publication is missing would block the slot for
         # good.
         unpublish(connection)

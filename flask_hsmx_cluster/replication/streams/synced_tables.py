@@ -52,6 +52,16 @@ _UNCOPIED = f"""
 SELECT schema_name, table_name FROM ({_CURRENT_OIDS}) AS now
 WHERE here NOT IN ({_COMPLETE}) OR (here, there) NOT IN (SELECT here, there FROM hsmx_cluster.followed)
 """
+_RECORD_UNREPLICATED = f"""
+INSERT INTO hsmx_cluster.unreplicated SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE (nspname, relname) IN (SELECT * FROM unnest(%s::text[], %s::text[])) AND c.oid IN ({_COMPLETE})
+ON CONFLICT DO NOTHING
+"""
+_TAKE_UNREPLICATED = f"""
+DELETE FROM hsmx_cluster.unreplicated USING ({_CURRENT_OIDS}) AS now
+WHERE relation = here AND here IN (SELECT member FROM hsmx_cluster.publication_row)
+RETURNING schema_name, table_name
+"""
 
 
 def record_synced_tables(own: Connection, published: Iterable[SharedTable]) -> None:
@@ -83,6 +93,17 @@ def forget_local_tables(own: Connection, peer: Connection, scope: Scope) -> None
     for name in own.execute("SELECT schema_name, table_name FROM hsmx_cluster.followed").fetchall():
         if is_local(scope, *name) and name not in read_shared_tables(peer, PUBLICATIONS):
             own.execute("DELETE FROM hsmx_cluster.followed WHERE (schema_name, table_name) = (%s, %s)", name)
+
+
+def record_unreplicated_tables(own: Connection, scope: Scope) -> None:
+    """Record the subscribed tables that have become local. If they are shared again, they will not count as new."""
+    local = [entry for entry in scope.tables if entry.kind == "local"]
+    own.execute(_RECORD_UNREPLICATED.encode(), ([entry.schema for entry in local], [entry.table for entry in local]))
+
+
+def take_unreplicated_tables(own: Connection, published: Iterable[SharedTable]) -> list[Name]:
+    """Return and forget the tables that both gateways share again, and of which only this one may have some rows."""
+    return list(own.execute(_TAKE_UNREPLICATED.encode(), _split_into_schema_and_table_arrays(published)))
 
 
 def mark_recreated_tables(own: Connection, published: Iterable[SharedTable]) -> list[str]:
