@@ -39,8 +39,8 @@ def list_commands(directory: Path, exclude: Sequence[str], agent: str, web_uid: 
     users = sorted({agent, *map(_get_name, owners - {0})})
     entries = [f"u:{user}:rwX" for user in users]
     defaults = entries.copy()
+    # A default ACL replaces the umask, which let all who may enter a directory read its new files.
     if not missing and (status := directory.stat()).st_mode & stat.S_IXGRP:
-        # A default ACL replaces the umask, which let this group read new files as "others".
         defaults.append(f"g:{status.st_gid}:rX")
     # An entry changes a file's mode, and ssh, for example, then refuses its key.
     names = [word for pattern in (*ALWAYS_EXCLUDED, *exclude) for word in ("-o", "-iname", pattern)][1:]
@@ -48,6 +48,7 @@ def list_commands(directory: Path, exclude: Sequence[str], agent: str, web_uid: 
         *("find", str(directory), "!", "-samefile", str(directory), "(", *names, ")", "-prune", "-o"),
         *("!", "-type", "l", "-exec", "setfacl", "-P", "-m", ",".join(entries), "{}", "+"),
         *("-type", "d", "-exec", "setfacl", "-P", "-d", "-m", ",".join(defaults), "{}", "+"),
+        *("-perm", "-o=x", "-exec", "setfacl", "-P", "-d", "-m", "o::rx", "{}", "+"),
     )
 
 

@@ -4,6 +4,8 @@ import os
 from pathlib import Path
 from subprocess import check_call, check_output
 
+import pytest
+
 from flask_hsmx_cluster.installation import file_access
 
 AGENT = "54321"
@@ -35,3 +37,11 @@ def test_the_directorys_group_can_read_new_files_and_gains_nothing_by_a_second_s
     grant(tmp_path)
     (tmp_path / "new").touch()
     assert {f"group:{tmp_path.stat().st_gid}:r-x", "mask::rw-"} <= set(read_acl(tmp_path / "new").split())
+
+
+@pytest.mark.parametrize(("mode", "rights"), [(0o700, "---"), (0o711, "r--"), (0o755, "r--"), (0o777, "r--")])
+def test_others_who_may_enter_a_directory_can_only_read_its_new_files(tmp_path: Path, mode: int, rights: str) -> None:
+    tmp_path.chmod(mode)
+    grant(tmp_path)
+    (tmp_path / "new").touch()
+    assert f"other::{rights}" in read_acl(tmp_path / "new").split()
