@@ -29,14 +29,13 @@ app.cli.group("cluster")(lambda: None).command("status")(lambda: print("the host
 """
 
 
-def run(directory: Path, app: str, *args: str, stdout: int = subprocess.PIPE) -> subprocess.CompletedProcess[str]:
+def run(directory: Path, app: str, *args: str) -> subprocess.CompletedProcess[str]:
     (directory / "app.py").write_text(app)
     return subprocess.run(
         [sys.executable, "-m", "flask", "--app", "app", "cluster", *args],
         cwd=directory,
         env={**os.environ, "HSMX_CLUSTER_STATE_DIR": str(directory)},
-        stdout=stdout,
-        stderr=subprocess.PIPE,
+        capture_output=True,
         text=True,
     )
 
@@ -53,7 +52,14 @@ def test_a_hosts_command_of_the_same_name_keeps_the_standard_output(tmp_path: Pa
     assert run(tmp_path, WITHOUT_EXTENSION, "status").stdout == "the host's\n"
 
 
-def test_watch_once_keeps_the_apps_output_off_a_terminal_if_errors_go_elsewhere(tmp_path: Path) -> None:
+def test_watch_once_keeps_the_apps_output_out_of_its_result(tmp_path: Path) -> None:
+    assert "noise of a log" in run(tmp_path, APP, "watch", "--once").stderr
+
+
+def test_a_question_reaches_the_terminal_if_errors_go_to_a_log() -> None:
+    program = "import click; from flask_hsmx_cluster.core.cli import stdout; stdout.reserve(); click.confirm('Go?')"
     screen, terminal = os.openpty()
     with open(screen, "rb"), open(terminal, "wb"):
-        assert "noise of a log" in run(tmp_path, APP, "watch", "--once", stdout=terminal).stderr
+        result = subprocess.run([sys.executable, "-c", program], input=b"y\n", stdout=terminal, stderr=subprocess.PIPE)
+        assert result.stderr == b""
+        assert b"Go?" in os.read(screen, 100)

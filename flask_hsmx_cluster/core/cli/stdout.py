@@ -19,11 +19,9 @@ _reserved: TextIO | None = None
 
 
 def reserve() -> None:
-    """From now on, send all but the command's own output to the standard error. A terminal shows both anyway."""
+    """From now on, send all but the command's own output to the standard error. A terminal is left alone."""
     global _reserved
-    if _reserved or not (sys.stdout and sys.stderr) or (sys.stdout.isatty() and sys.stderr.isatty()):
-        return
-    if sys.stdout is not sys.__stdout__:
+    if _reserved or not (sys.stdout and sys.stderr) or sys.stdout.isatty() or sys.stdout is not sys.__stdout__:
         return
     usual = click.open_file("-", "w", errors=None)  # Click replaces the encoding of a misconfigured locale
     encoding, errors = getattr(usual, "encoding", None), getattr(usual, "errors", None)
