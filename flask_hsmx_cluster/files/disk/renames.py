@@ -57,7 +57,9 @@ def exchange(private: bytes, public: bytes, is_untouched: Callable[[bytes], bool
 def _copy(source: bytes, target: bytes) -> None:
     descriptor = os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
     with open(descriptor, "rb") as original, file_io.open_replacement(Path(os.fsdecode(target))) as copy:
+        status = os.fstat(descriptor)
         shutil.copyfileobj(original, copy)
+    os.utime(target, ns=(status.st_atime_ns, status.st_mtime_ns))
 
 
 def _try_rename(source: bytes, target: bytes, flag: int) -> bool:
