@@ -20,6 +20,7 @@ from ..core.cli.base import (
 )
 from ..core.cli.options import make_int_range, yes_option
 from ..core.decision.bounds import Site
+from ..core.health.status import Status
 from ..core.health.text import describe_failover
 from ..core.i18n.formats import format_duration
 from ..core.linux.clock import boot_time_s
@@ -173,8 +174,7 @@ def _wait_for_fetch(deadline: float) -> bool:
     while boot_time_s() <= deadline:
         with suppress(AgentUnavailable):
             status = send(GetStatus())
-            heard_ms = status["peer"]["heard_ms"] if status["peer"] else None
-            if status["node"]["role"] != "passive" or heard_ms is None or heard_ms > PEER_GONE_MS:
+            if status["node"]["role"] != "passive" or _is_peer_gone(status):
                 return False
             if not is_fetch_pending(status):
                 return True
@@ -182,6 +182,13 @@ def _wait_for_fetch(deadline: float) -> bool:
     raise ClusterError(
         f"Maintenance is on. {FETCH_PENDING}", "Run `flask cluster files status` on the active gateway to see why."
     )
+
+
+def _is_peer_gone(status: Status) -> bool:
+    if status["peer"] is None:
+        return True
+    heard_ms = status["peer"]["heard_ms"]  # None if this agent has heard nothing since its start
+    return (1000 * status["node"]["since_s"] if heard_ms is None else heard_ms) > PEER_GONE_MS
 
 
 @command(HelpSection.STATE, order=80)

@@ -23,16 +23,18 @@ def test_the_command_warns_and_succeeds(start_maintenance):
     assert (result.exit_code, FETCH_ADVICE in result.output) == (0, True)
 
 
-def test_wait_lasts_until_the_fetch_is_over_also_through_a_short_silence(start_maintenance, passive):
+@pytest.mark.parametrize("heard_ms", [3000, None], ids=["peer restarts", "own agent restarts"])
+def test_wait_lasts_until_the_fetch_is_over_also_through_a_short_silence(start_maintenance, passive, heard_ms):
     pending = [False, True, True]
-    passive.amend("status", peer={"role": "unknown", "heard_ms": 3000})
+    passive.amend("status", peer={"role": "unknown", "heard_ms": heard_ms}, node={"since_s": 3})
     passive.amend("status", files=lambda _status: files_status(pending.pop()))
     result = start_maintenance("--wait")
     assert (result.exit_code, FETCH_ADVICE in result.output, pending) == (0, False, [])
 
 
-def test_wait_ends_with_a_warning_if_the_peer_is_gone(start_maintenance, passive):
-    passive.amend("status", peer={"role": "unknown", "heard_ms": 60_000})
+@pytest.mark.parametrize("heard_ms", [60_000, None])
+def test_wait_ends_with_a_warning_if_the_peer_is_gone(start_maintenance, passive, heard_ms):
+    passive.amend("status", peer={"role": "unknown", "heard_ms": heard_ms}, node={"since_s": 60})
     result = start_maintenance("--wait")
     assert (result.exit_code, FETCH_ADVICE in result.output) == (0, True)
 
