@@ -280,6 +280,7 @@ class Pppd:
         """Read the pending log output; return whether pppd still runs."""
         if self.code is not None:
             return False
+        has_exited = self._process.poll() is not None  # asked first, or its last lines could stay unread
         closed = False
         left = MAX_LOG
         with contextlib.suppress(BlockingIOError):
@@ -297,8 +298,10 @@ class Pppd:
             else:
                 self.log.fault = Sentence("pppd was killed because it flooded its log.")
                 self.kill()
+        if not (has_exited or closed):
+            return True
         try:
-            code = self._process.wait(0.2 if closed else 0)
+            code = self._process.wait(0.2)
         except subprocess.TimeoutExpired:
             return True
         self._remove_options_file()
