@@ -133,6 +133,9 @@ class HistoryManager(AgentPart, Manager):
             return ""
         if peer["role"] == "unknown":
             return _describe_unreachable_peer(peer)
+        if self._problem == _describe_unreachable_peer(peer):  # it has returned since the last copy
+            self._wake(COPY_JOB)
+            return ""
         if boot_time_s() - self._last_copy_at > MAX_COPY_AGE_S:
             self._wake(COPY_JOB)
         return self._problem

@@ -43,6 +43,7 @@ def test_both_gateways_report_the_same_incident_for_a_power_failure(pair: Pair) 
     assert "A is unreachable" in alone["problem"]
     link = alone["last_failover"]["id"]
     pair.power_on_a()
+    assert "unreachable" not in pair.ask("B", "history")["problem"]
     pair.run(2)
     assert pair.ask("A", "history") == pair.ask("B", "history")
     assert list_lane_states(pair, "A")["A"] == ["unknown", "active", "off", "passive"]
