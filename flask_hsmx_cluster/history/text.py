@@ -9,7 +9,7 @@ from ..core.health.events import EventJson
 from ..core.health.text import describe_link
 from ..core.health.titles import EVENT_TITLES
 from ..core.health.verdict import HEADLINES
-from ..core.i18n.formats import format_duration, format_milliseconds, format_size
+from ..core.i18n.formats import format_duration, format_estimate, format_milliseconds, format_size
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import format_time, ngettext, number
@@ -66,7 +66,7 @@ def describe_reason(incident: IncidentSummary) -> str:
 def format_outage(incident: IncidentSummary) -> str:
     outage = incident["outage"]
     if outage and outage["until"] == "served":
-        return _("about %(time)s", time=format_duration(outage["ms"] / 1000))
+        return _("about %(time)s", time=format_estimate(outage["ms"] / 1000))
     if outage and outage["until"] == "unknown":
         return _("at least %(time)s", time=format_duration(outage["ms"] / 1000))
     return format_milliseconds(outage["ms"]) if outage and not is_simulated() else ""

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from ..core.health.snapshot import StaleDataStatus
 from ..core.health.status import Status
 from ..core.health.text import SIGNS, Kind, describe_separation
-from ..core.i18n.formats import format_duration, format_size
+from ..core.i18n.formats import format_duration, format_estimate, format_size
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import format_time, number
 from ..core.i18n.translate import gettext as _
@@ -287,7 +287,7 @@ def _describe_copy_progress(following: CopyOrRejoinStatus) -> Iterator[str]:
     if size := following.get("total_bytes"):
         yield _("%(done)s of %(total)s", done=format_size(following["done_bytes"]), total=format_size(size))
     if (left_s := following.get("left_s")) is not None:
-        yield _("about %(time)s left", time=format_duration(left_s))
+        yield _("about %(time)s left", time=format_estimate(left_s))
 
 
 def _list_details(data: DataStatus, peer: str) -> Details:

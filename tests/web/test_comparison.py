@@ -37,6 +37,13 @@ def test_database_comparison_starts_when_the_user_requests_it(client: Any, paire
     assert '<meta http-equiv="refresh" content="3">' in page
 
 
+def test_the_last_moment_is_about_a_second(client: Any, paired: RealAgent) -> None:
+    comparison = make_running_comparison()
+    comparison["progress"]["left_s"] = 0.2
+    paired.dictate(verified=comparison)
+    assert "About 1 s left." in get_page(client)
+
+
 def test_comparison_page_shows_the_progress(client: Any, paired: RealAgent) -> None:
     paired.dictate(verified=make_running_comparison())
     for path in (PAGE, PAGE + "/progress"):

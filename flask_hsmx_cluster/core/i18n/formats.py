@@ -35,6 +35,11 @@ def format_duration(seconds: float | None) -> str:
     return f"{remainder} s"
 
 
+def format_estimate(seconds: float) -> str:
+    """Return a length of time that can follow the word "about"."""
+    return format_duration(max(1, seconds))
+
+
 def format_milliseconds(value: float | None) -> str:
     """Return a measured time: ``0.3 ms``, ``45 ms``, ``2.1 s``, ``1 min 5 s``. A simulated pair has none."""
     if value is None or is_simulated():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from types import SimpleNamespace
 
-from ...core.i18n.formats import escape_controls, format_duration, format_size
+from ...core.i18n.formats import escape_controls, format_estimate, format_size
 from ...core.i18n.sentence import shorten
 from ...core.i18n.translate import format_time, ngettext, number
 from ...core.i18n.translate import gettext as _
@@ -208,7 +208,7 @@ def describe_comparison_progress(state: Comparison) -> Progress:
         total=number(step["all_expected"]),
     )
     if (left_s := step.get("left_s")) is not None:
-        text += " " + _("About %(time)s left.", time=format_duration(left_s))
+        text += " " + _("About %(time)s left.", time=format_estimate(left_s))
     return Progress(text, step["all_rows"], step["all_expected"])
 
 
@@ -359,7 +359,7 @@ def describe_bulk_progress(state: BulkActionState) -> Progress:
         "delete": _("Deleting changes: %(done)s of %(total)s.", **values),
     }[state["action"]]
     if state["left_s"] is not None:
-        text += " " + _("About %(time)s left.", time=format_duration(state["left_s"]))
+        text += " " + _("About %(time)s left.", time=format_estimate(state["left_s"]))
     return Progress(text, processed, state["total"])
 
 
