@@ -215,5 +215,6 @@ def tree(gateway: Gateway) -> Path:
 
 def put(path: Path, data: bytes) -> None:
     """Write a file as the firmware's own user."""
-    path.write_bytes(data)
-    os.chown(path, WEB_UID, GROUP)
+    with path.open("wb") as file:  # a passive gateway may archive the path at once
+        os.fchown(file.fileno(), WEB_UID, GROUP)
+        file.write(data)

@@ -40,6 +40,7 @@ from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
 from flask_hsmx_cluster.errors import ClusterError
 from tests.etcd import Authority
 from tests.support.waiting import within
+from tests.support.workers import run_first_in_workers
 from tests.unit.heartbeat.statuses import NOW, runtime_of
 
 from .examples import HEADER, build_ok_response
@@ -443,9 +444,9 @@ def test_unusable_certificate_files_are_reported(authority: Authority, tmp_path:
 
 
 def test_client_falls_back_to_the_next_etcd_member_and_remembers_it(authority: Authority, serve: Any) -> None:
+    server = serve(FakeEtcd())
     with socket.create_server(("127.0.0.1", 0)) as closed:
         port = closed.getsockname()[1]
-    server = serve(FakeEtcd())
     with client(make_config(authority, port, server.port)) as etcd:
         etcd.probe()
         assert etcd.hold("/k", "a", 6)
@@ -466,8 +467,13 @@ def test_closed_idle_connection_is_reopened(authority: Authority, serve: Any) ->
 
 @pytest.fixture
 def arbiter_client(
-    authority: Authority, serve: Any
+    authority: Authority, serve: Any, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[tuple[ArbiterClient, ArbiterManager, FakeEtcd, Server]]:
+    run_first_in_workers(
+        monkeypatch,
+        "import functools; from flask_hsmx_cluster.arbiter import worker\n"
+        "worker.Etcd.__init__ = functools.partialmethod(worker.Etcd.__init__, step_s=60)",
+    )
     model = FakeEtcd()
     server = serve(model)
     arbiter_client = ArbiterClient(ArbiterProcess(), required=True)

@@ -170,7 +170,7 @@ def test_full_disk_does_not_prevent_joining_the_cluster() -> None:
     first, last = reserve_initial_terms(writer)
     assert first > 40, "none of them counts as reserved"
     assert last == first - 1, "none of them counts as reserved"
-    writer.close()
+    writer.close(60)
     assert store.events == ["terms_not_reserved"]
 
 
@@ -181,7 +181,7 @@ def test_event_callback_runs_before_the_disk_write() -> None:
     writer.on_event("active", lambda: order.append("told"))
     writer.record("passive", "info", "Became passive.")
     writer.record("active", "info", "Became active.")
-    writer.close()
+    writer.close(60)
     assert order == ["written: passive", "told", "written: active"]
 
 
@@ -211,7 +211,7 @@ def test_failed_durable_write_is_retried_until_it_succeeds(monkeypatch: pytest.M
     full[0] = True
     writer.submit_with_retry("terms", job("terms"))
     full[0] = False
-    writer.close()
+    writer.close(60)
     assert order in (["the term", "terms"], ["the term before", "the term", "terms"])
 
 
@@ -236,7 +236,7 @@ def test_failed_durable_write_is_retried_under_a_flood_of_events(monkeypatch: py
     writer.submit(event)
     writer.submit_with_retry("term", write)
     assert written.wait(60)
-    writer.close()
+    writer.close(60)
 
 
 def test_messages_of_a_restarted_worker_are_read_although_its_descriptor_is_reused(

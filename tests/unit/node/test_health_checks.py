@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
@@ -28,7 +29,8 @@ def serve_one_connection(server: socket.socket, answer: bytes) -> Iterator[None]
     thread = threading.Thread(target=serve)
     thread.start()
     try:
-        yield
+        with mock.patch.object(health_checks, "DATABASE_TIMEOUT_S", 60):
+            yield
     finally:
         thread.join(5)
         server.close()

@@ -21,8 +21,11 @@ UP = """echo "PPP session is 7"
 echo "Connected to 02:AA:BB:CC:DD:EE via interface lo"
 echo "local  IP address 10.60.0.10"
 """
-STAYS = "trap 'echo Sent PADT; exit 5' TERM; while :; do sleep 0.02; done"
-DEAF = "trap '' TERM; while :; do sleep 0.02; done"
+WAITS = "while :; do sleep 0.02; done"
+ENDS_CLEANLY = "trap 'echo Sent PADT; exit 5' TERM\n"
+SEARCHES = ENDS_CLEANLY + WAITS
+STAYS = ENDS_CLEANLY + UP + WAITS
+DEAF = "trap '' TERM\n" + UP + WAITS
 ROW = {"name": "fibre", "port": "lo", "user": "hotel", "password": "secret"}
 PEERS = {"name": "fibre", "session": 9, "concentrator_mac": "02:aa:bb:cc:dd:ee", "mac": "02:00:00:00:00:0b"}
 PEERS_PADT = ("lo", "02:00:00:00:00:0b", "02:aa:bb:cc:dd:ee", 9)
@@ -66,6 +69,12 @@ def make(tmp_path: Path, padts: list[tuple[Any, ...]]) -> Iterator[Make]:
         pppoe.close()
 
 
+@pytest.fixture
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """pppd may end by itself, however busy the machine is."""
+    monkeypatch.setattr(participant, "DISCONNECT_TIMEOUT_S", 60)
+
+
 def connection_status(pppoe: PPPoE, name: str = "fibre") -> dict[str, Any]:
     status: dict[str, Any] = next(row for row in pppoe.status()["connections"] if row["name"] == name)
     return status
@@ -92,7 +101,7 @@ def is_up(pppoe: PPPoE) -> bool:
 
 
 def test_nothing_is_dialled_before_the_gateway_is_active(make: Make, tmp_path: Path) -> None:
-    pppoe = make(UP + STAYS)
+    pppoe = make(STAYS)
     pppoe.before_active()
     pppoe.after_passive()
     pppoe.tick(0.0)
@@ -100,10 +109,11 @@ def test_nothing_is_dialled_before_the_gateway_is_active(make: Make, tmp_path: P
     assert not count_dials(tmp_path)
 
 
+@pytest.mark.usefixtures("patient")
 def test_connection_is_dialled_when_active_and_ended_at_a_handover(
     make: Make, tmp_path: Path, padts: list[Any]
 ) -> None:
-    pppoe = make(UP + STAYS)
+    pppoe = make(STAYS)
     become_active(pppoe)
     wait_until(lambda: is_up(pppoe))
     assert pppoe.status()["alarms"] == []
@@ -119,7 +129,7 @@ def test_connection_is_dialled_when_active_and_ended_at_a_handover(
 
 
 def test_dialling_waits_until_the_other_gateway_had_time_to_end_its_pppoe_session(make: Make, tmp_path: Path) -> None:
-    pppoe = make(UP + STAYS, bound_s=600.0)
+    pppoe = make(STAYS, bound_s=600.0)
     pppoe.after_active()
     assert connection_status(pppoe)["state"] == "waiting"
     assert "Waiting" in connection_status(pppoe)["text"]
@@ -131,7 +141,7 @@ def test_dialling_waits_until_the_other_gateway_had_time_to_end_its_pppoe_sessio
 
 
 def test_pppd_that_ignores_sigterm_is_killed_and_a_padt_is_sent(make: Make, padts: list[Any]) -> None:
-    pppoe = make(UP + DEAF)
+    pppoe = make(DEAF)
     become_active(pppoe)
     wait_until(lambda: is_up(pppoe))
     pppoe.before_passive()
@@ -142,7 +152,7 @@ def test_pppd_that_ignores_sigterm_is_killed_and_a_padt_is_sent(make: Make, padt
 
 
 def test_emergency_stop_from_any_thread_ends_the_session(make: Make, padts: list[Any]) -> None:
-    pppoe = make(UP + STAYS)
+    pppoe = make(STAYS)
     become_active(pppoe)
     wait_until(lambda: is_up(pppoe))
     thread = threading.Thread(target=pppoe.stop_now)
@@ -178,7 +188,7 @@ def test_a_lost_session_is_dialled_again(make: Make, tmp_path: Path, monkeypatch
 
 
 def test_manual_disconnect_lasts_until_the_next_failover(make: Make) -> None:
-    pppoe = make(UP + STAYS)
+    pppoe = make(STAYS)
     with pytest.raises(RequestRefused):
         set_connection(pppoe, "fibre", connect=True)
     become_active(pppoe)
@@ -195,7 +205,7 @@ def test_manual_disconnect_lasts_until_the_next_failover(make: Make) -> None:
 
 def test_settings_change_affects_only_the_changed_connection(make: Make, tmp_path: Path) -> None:
     spare = {**ROW, "name": "spare", "enabled": False}
-    pppoe = make(UP + STAYS, ROW, spare)
+    pppoe = make(STAYS, ROW, spare)
     become_active(pppoe)
     wait_until(lambda: is_up(pppoe))
     setup = {"program": str(tmp_path / "fake-pppd"), "directory": str(tmp_path / "pppoe"), "bound_s": 0.0}
@@ -210,7 +220,7 @@ def test_settings_change_affects_only_the_changed_connection(make: Make, tmp_pat
 
 
 def test_renamed_connection_is_disconnected_before_it_is_dialled_under_its_new_name(make: Make, tmp_path: Path) -> None:
-    pppoe = make(UP + DEAF)
+    pppoe = make(DEAF)
     become_active(pppoe)
     wait_until(lambda: is_up(pppoe))
     setup = {"program": str(tmp_path / "fake-pppd"), "directory": str(tmp_path / "pppoe"), "bound_s": 0.0}
@@ -224,7 +234,7 @@ def test_renamed_connection_is_disconnected_before_it_is_dialled_under_its_new_n
 def test_the_peers_session_is_terminated_before_dialling_in_every_term(
     make: Make, padts: list[Any], released: bool
 ) -> None:
-    pppoe = make(UP + STAYS, others=[PEERS, {**PEERS, "name": "else"}])
+    pppoe = make(STAYS, others=[PEERS, {**PEERS, "name": "else"}])
     pppoe._transition.released = released
     for term in (1, 2):
         pppoe.after_active()
@@ -246,8 +256,9 @@ def test_a_lost_session_is_terminated_before_each_attempt_until_another_is_up(
     assert [session["session"] for session in pppoe.status()["sessions"]] == [7, 8]
 
 
+@pytest.mark.usefixtures("patient")
 def test_a_session_id_that_another_connection_has_now_is_left_alone(make: Make, padts: list[Any]) -> None:
-    pppoe = make(UP + STAYS, ROW, {**ROW, "name": "spare"})
+    pppoe = make(STAYS, ROW, {**ROW, "name": "spare"})
     become_active(pppoe)
     wait_until(lambda: is_up(pppoe) and connection_status(pppoe, "spare")["state"] == "up")
     set_connection(pppoe, "fibre", connect=False)
@@ -257,15 +268,15 @@ def test_a_session_id_that_another_connection_has_now_is_left_alone(make: Make, 
     assert not padts
 
 
-@pytest.mark.parametrize("first", ["exit 1", STAYS], ids=["delayed", "searching"])
+@pytest.mark.parametrize("first", ["exit 1", SEARCHES], ids=["delayed", "searching"])
 @pytest.mark.parametrize("news", ["carrier", "session"])
 def test_a_returned_carrier_or_a_late_report_of_the_peers_session_starts_a_new_attempt(
     make: Make, tmp_path: Path, padts: list[Any], monkeypatch: pytest.MonkeyPatch, first: str, news: str
 ) -> None:
     monkeypatch.setattr(participant, "REDIAL_DELAYS_S", (600.0, 600.0))
-    pppoe = make(f"if mkdir {tmp_path}/once; then {first}; fi\n{UP}{STAYS}")
+    pppoe = make(f"if mkdir {tmp_path}/once; then {first}; fi\n{STAYS}")
     become_active(pppoe)
-    wait_until(lambda: (tmp_path / "once").exists() and (first == STAYS or connection_status(pppoe)["fault"]))
+    wait_until(lambda: (tmp_path / "once").exists() and (first == SEARCHES or connection_status(pppoe)["fault"]))
     if news == "carrier":
         monkeypatch.setattr(participant, "count_carrier_returns", lambda _port: 99)
         pppoe.tick(boot_time_s())

@@ -297,6 +297,22 @@ def test_pppd_is_not_killed_for_many_short_log_writes(tmp_path: Path, monkeypatc
         read_until_exit(run)
 
 
+def test_last_lines_count_if_pppd_exits_just_after_a_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    script = f"while [ ! -e {tmp_path}/go ]; do sleep 0.02; done; echo PPP session is 7; echo Sent PADT"
+    run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
+
+    def find_nothing_before_the_exit(_file: int, _most: int) -> bytes:
+        (tmp_path / "go").touch()
+        run._process.wait(60)
+        raise BlockingIOError
+
+    with monkeypatch.context() as patched:
+        patched.setattr(pppd.os, "read", find_nothing_before_the_exit)
+        run.read()
+    read_until_exit(run)
+    assert run.log.session == 7
+
+
 def test_dialling_on_a_missing_network_port_reports_an_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="no interface gone0"):
         pppd.Pppd(Connection("fibre", "gone0", "hotel", "geheim"), create_fake_pppd(tmp_path, "exit 2"), tmp_path)

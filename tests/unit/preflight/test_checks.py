@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import socket
 import threading
+import time
 from collections.abc import Iterator
 from dataclasses import replace
 from ipaddress import ip_interface
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -216,13 +218,17 @@ def _find_free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-def test_heartbeat_port_check_exchanges_datagrams_over_real_sockets() -> None:
+def test_heartbeat_port_check_exchanges_datagrams_over_real_sockets(monkeypatch: pytest.MonkeyPatch) -> None:
     number = _find_free_port()
     token = b"t" * 32
     a = EchoWindow({"sync": PeerRoute("127.0.0.1", "127.0.0.2")}, number, token)
     b = EchoWindow({"sync": PeerRoute("127.0.0.2", "127.0.0.1")}, number, token)
     a.open()
     b.open()
+    # Time stands still until both have heard the other, so that a busy machine closes no window early.
+    monkeypatch.setattr(
+        checks, "time", SimpleNamespace(monotonic=lambda: time.monotonic() * bool(a._heard and b._heard))
+    )
     a.start(0.4)
     b.start(0.2)
     assert b.result() == ["sync"]

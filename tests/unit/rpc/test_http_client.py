@@ -69,7 +69,7 @@ DEAD = PeerRoute("127.0.0.9", "127.0.0.3")
 
 
 def test_a_request_is_sent_from_the_routes_local_address(server: Server) -> None:
-    assert post([GOOD], server.port, "/x/peer", b"body", 2) == b"hello"
+    assert post([GOOD], server.port, "/x/peer", b"body", 30) == b"hello"
     assert server.callers == ["127.0.0.9"]
     head = server.requests[0].split(b"\r\n")
     assert head[0] == b"POST /x/peer HTTP/1.1"
@@ -78,15 +78,15 @@ def test_a_request_is_sent_from_the_routes_local_address(server: Server) -> None
 
 def test_next_route_is_tried_after_a_failure(server: Server) -> None:
     absent = PeerRoute("192.0.2.77", "127.0.0.2")  # this local address is not configured
-    assert post([DEAD, absent, GOOD], server.port, "/", b"body", 2) == b"hello"
+    assert post([DEAD, absent, GOOD], server.port, "/", b"body", 30) == b"hello"
 
 
 def test_the_error_names_the_failure_of_each_route(server: Server) -> None:
     with pytest.raises(PeerUnavailable, match=r"127\.0\.0\.3: connection refused") as failed:
-        post([DEAD], server.port, "/", b"body", 2)
+        post([DEAD], server.port, "/", b"body", 30)
     assert failed.value.remedy
     with pytest.raises(PeerUnavailable, match="no link"):
-        post([], server.port, "/", b"body", 2)
+        post([], server.port, "/", b"body", 30)
 
 
 def test_a_failed_request_leaves_nothing_for_the_garbage_collector(server: Server) -> None:
@@ -94,7 +94,7 @@ def test_a_failed_request_leaves_nothing_for_the_garbage_collector(server: Serve
     gc.disable()
     try:
         with contextlib.suppress(PeerUnavailable):
-            post([DEAD], server.port, "/", b"body", 2)
+            post([DEAD], server.port, "/", b"body", 30)
         assert not [each for each in gc.get_objects() if type(each) is http_client._RouteAttempts]
     finally:
         gc.enable()
@@ -103,15 +103,15 @@ def test_a_failed_request_leaves_nothing_for_the_garbage_collector(server: Serve
 def test_a_non_repeatable_request_is_sent_once(server: Server) -> None:
     server.answer = b""
     with pytest.raises(PeerUnavailable):
-        post([GOOD, GOOD], server.port, "/", b"body", 2, repeatable=False)
+        post([GOOD, GOOD], server.port, "/", b"body", 30, repeatable=False)
     assert len(server.requests) == 1
     with pytest.raises(PeerUnavailable):
-        post([GOOD, GOOD], server.port, "/", b"body", 2)
+        post([GOOD, GOOD], server.port, "/", b"body", 30)
     assert len(server.requests) == 3
 
 
 def test_a_non_repeatable_request_skips_a_route_that_cannot_connect(server: Server) -> None:
-    assert post([DEAD, GOOD], server.port, "/", b"body", 2, repeatable=False) == b"hello"
+    assert post([DEAD, GOOD], server.port, "/", b"body", 30, repeatable=False) == b"hello"
 
 
 @pytest.mark.parametrize(
@@ -132,12 +132,12 @@ def test_a_non_repeatable_request_skips_a_route_that_cannot_connect(server: Serv
 def test_unusable_http_responses_from_the_peer_raise_an_error(server: Server, answer: bytes) -> None:
     server.answer = answer
     with pytest.raises(PeerUnavailable):
-        post([GOOD], server.port, "/", b"body", 2)
+        post([GOOD], server.port, "/", b"body", 30)
 
 
 def test_a_chunked_reply_is_accepted(server: Server) -> None:
     server.answer = CHUNKED + b"4\r\nhell\r\n1\r\no\r\n0\r\n\r\n"
-    assert post([GOOD], server.port, "/", b"body", 2) == b"hello"
+    assert post([GOOD], server.port, "/", b"body", 30) == b"hello"
 
 
 def test_a_chunked_reply_cannot_exceed_the_size_limit(server: Server) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 SLEEP = ["/bin/sleep", "3600"]
@@ -17,3 +18,12 @@ def find_marked_processes(mark: str) -> list[int]:
         except OSError:
             continue
     return pids
+
+
+def is_running(program: str, mark: str) -> bool:
+    """Return whether a process with a mark has become a program. Its launcher carries the mark already."""
+    for pid in find_marked_processes(mark):
+        with suppress(OSError):  # it has ended meanwhile
+            if Path("/proc", str(pid), "comm").read_text() == f"{program}\n":
+                return True
+    return False

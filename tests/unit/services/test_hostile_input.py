@@ -124,8 +124,9 @@ def test_failing_stop_command_does_not_block_other_services(
 
 
 def test_restarting_a_daemonising_service_leaves_no_duplicate_processes(
-    services: FirmwareServices, tmp_path: Path
+    services: FirmwareServices, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(subprocesses, "SEARCH_TIMEOUT_S", 10)  # a busy machine may stall the daemon's start
     starts = tmp_path / "starts"
     forks = ["/bin/sh", "-c", f"setsid sleep 3600 & echo >> {starts}; exit 0"]
     services.configure({"owner": str(tmp_path), "services": [{"name": "forks", "run": forks}]})

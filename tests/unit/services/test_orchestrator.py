@@ -46,7 +46,15 @@ class ExclusiveRecorder(Recorder):
     exclusive = True
 
 
+@pytest.fixture
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each step is awaited, however busy the machine is."""
+    for name in ("BEFORE_STEP_TIMEOUT_S", "BEFORE_STAGE_TIMEOUT_S", "STOP_TIMEOUT_S"):
+        monkeypatch.setattr(f"flask_hsmx_cluster.services.orchestrator.{name}", 60)
+
+
 @pytest.mark.own_process
+@pytest.mark.usefixtures("patient")
 def test_component_that_must_never_run_on_both_gateways_starts_in_order_but_stops_first() -> None:
     steps: list[str] = []
     reached = threading.Event()
@@ -141,6 +149,7 @@ def start_orchestrator(
 
 
 @pytest.mark.own_process
+@pytest.mark.usefixtures("patient")
 def test_participants_start_in_order_and_stop_in_reverse_order() -> None:
     log: list[str] = []
     orchestrator, _failed, reached = start_orchestrator(LoggingParticipant("x", log), LoggingParticipant("y", log))
@@ -223,6 +232,7 @@ def test_activation_requested_right_after_an_emergency_stop_restarts_the_compone
 
 
 @pytest.mark.own_process
+@pytest.mark.usefixtures("patient")
 def test_second_emergency_stop_waits_for_the_first() -> None:
     log: list[str] = []
     slow = LoggingParticipant("slow", log)

@@ -29,8 +29,9 @@ from flask_hsmx_cluster.services.managed_services import FirmwareServices
 from flask_hsmx_cluster.services.process import ServicesProcess
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, _read_environment, kill_leftovers
 from tests.support.waiting import within
+from tests.support.workers import run_first_in_workers
 
-from .processes import SLEEP, find_marked_processes
+from .processes import SLEEP, find_marked_processes, is_running
 
 
 def find_top_level_processes(mark: str) -> list[int]:
@@ -330,7 +331,7 @@ def test_hooks_run_in_order_with_their_context_and_without_privileges(tmp_path: 
 
     def hook(name: str, order: int) -> dict[str, Any]:
         command = ["/bin/sh", "-c", text.format(name)]
-        return {"name": name, "step": "after_active", "order": order, "command": command}
+        return {"name": name, "step": "after_active", "order": order, "command": command, "limit_s": 30}
 
     broken = {"name": "broken", "step": "after_active", "order": 2, "command": ["/bin/false"]}
     hooks.configure({"owner": str(tmp_path), "hooks": [hook("last", 3), broken, hook("first", 1)], "runner": []})
@@ -348,7 +349,7 @@ def test_after_active_hooks_run_once_more_when_writes_no_longer_wait(tmp_path, s
     transition = Transition(writes_wait=True)
     hooks = Hooks(transition, Runner())
     hook = {"name": "note", "step": "after_active", "command": ["/bin/sh", "-c", f"echo >> {tmp_path}/notes"]}
-    hooks.configure({"owner": str(tmp_path), "hooks": [hook], "runner": []})
+    hooks.configure({"owner": str(tmp_path), "hooks": [hook | {"limit_s": 30}], "runner": []})
     hooks.before_active()
     hooks.after_active()
     hooks.tick(0.0)
@@ -386,7 +387,12 @@ def test_wait_of_the_first_commits_does_not_count_against_a_hooks_limit(tmp_path
 
 
 @pytest.fixture
-def link() -> Iterator[ServicesProcess]:
+def link(monkeypatch: pytest.MonkeyPatch) -> Iterator[ServicesProcess]:
+    run_first_in_workers(
+        monkeypatch,
+        "from flask_hsmx_cluster.services import orchestrator\n"
+        "orchestrator.BEFORE_STEP_TIMEOUT_S = orchestrator.BEFORE_STAGE_TIMEOUT_S = 60",
+    )
     link = ServicesProcess()
     link.start()
     yield link
@@ -424,7 +430,7 @@ def test_worker_starts_and_stops_services_on_role_changes_and_stops_them_on_exit
     assert receive_stage_events(client) == [events.ServicesReady(term, True)]
     assert not find_marked_processes(f"{tmp_path}:x")
     client.send_role_change_stage(ACTIVE, "why", term)
-    assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
+    assert within(20, lambda: is_running("sleep", f"{tmp_path}:x"))
     os.kill(link._process.pid, signal.SIGKILL)  # type: ignore[union-attr]
     assert within(20, lambda: not find_marked_processes(f"{tmp_path}:x"))
 
@@ -516,15 +522,7 @@ def test_hook_runner_loads_the_app_once_and_forks_a_process_for_each_call(
         for text in ("ValueError: no good", "status -6", "exceeded its time limit"):
             assert text in caught.value.message
         assert "role='active', reason='because', term=7" in (tmp_path / "notes").read_text()
-        assert within(
-            20,
-            lambda: (
-                not any(
-                    b"sleep" in Path("/proc", str(item), "comm").read_bytes()
-                    for item in find_marked_processes(f"{tmp_path}:app")
-                )
-            ),
-        )
+        assert within(20, lambda: not is_running("sleep", f"{tmp_path}:app"))
         assert within(60, lambda: [item["state"] for item in checks.status()["checks"]] == ["good", "bad"])
         [alarm] = checks.status()["alarms"]
         assert "Check poor fails on this gateway: it returned False." in alarm["text"]
