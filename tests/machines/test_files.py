@@ -60,6 +60,8 @@ def test_a_failover_keeps_the_last_upload_and_the_open_file_of_another_users_ser
     former, new = sharing.active, sharing.passive
     save(former, "leases", "served")
     assert within(10, lambda: read(new, "leases") == "served")
+    # A fetch needs a common state, which a directory has only after its first complete copy.
+    assert within(10, lambda: "1 file, 6 B, identical" in former.run("flask cluster files status", check=False).stdout)
     new.run(OPEN_AS_ROOT)
     sharing.wait_until_whole()
     former.run(HOLD_COPYING)
