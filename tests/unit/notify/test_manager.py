@@ -330,7 +330,9 @@ def test_alarm_of_the_pair_does_not_end_with_the_gateway_that_found_it(pair: Pai
     assert pair.run(120) == []
 
 
-@pytest.mark.parametrize(("key", "successor"), [("dhcp_lease", "dhcp_lease"), ("not_ready", "peer")])
+@pytest.mark.parametrize(
+    ("key", "successor"), [*((key, key) for key in ("dhcp_lease", "guests_dns", "service_dns")), ("not_ready", "peer")]
+)
 def test_alarm_that_gives_way_to_another_gets_no_all_clear(pair: Pair, key: str, successor: str) -> None:
     pair.is_ready = False
     pair.alarms["B"] = [key]
