@@ -19,7 +19,10 @@ _reserved: TextIO | None = None
 
 
 def reserve() -> None:
-    """From now on, send all but the command's own output to the standard error. A terminal is left alone."""
+    """From now on, send all but the command's own output to the standard error.
+
+    A terminal is left alone, so that questions reach it even if the errors go to a log.
+    """
     global _reserved
     if _reserved or not (sys.stdout and sys.stderr) or sys.stdout.isatty() or sys.stdout is not sys.__stdout__:
         return

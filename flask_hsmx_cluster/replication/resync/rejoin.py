@@ -205,8 +205,11 @@ class _Rejoin:
                 Sentence("The active gateway does not share the table %(lacking)s.", lacking=".".join(min(lacking))),
                 Sentence("Install the same firmware on both gateways."),
             )
-        if only_migrated or subscriptions.was_only_passive(self._own):  # what is replaced skips the quarantine
-            self._archive_unreplicated_tables(tables[each] for each in (tables if only_migrated else dirty))
+        # In these two cases, the rows that are replaced do not go to quarantine.
+        if only_migrated:
+            self._archive_unreplicated_tables(tables.values())
+        elif subscriptions.was_only_passive(self._own):
+            self._archive_unreplicated_tables(tables[each] for each in dirty)
         resync = StreamResync(
             self._gateways, self._scope, self._source, self._progress, plan, never_synced, name in self._stalled
         )

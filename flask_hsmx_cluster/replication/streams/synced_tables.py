@@ -2,6 +2,9 @@
 
 A migration may drop a table and create another of the same name, which only the oid reveals. So the cluster's table
 ``followed`` has each synced table's oid on this gateway (``here``) and on the peer (``there``).
+
+The table ``unreplicated`` lists those that were local or partly unlogged for a while. An entry starts nothing. It stays
+until a resync is about to replace that table's rows, and has them archived first.
 """
 
 from __future__ import annotations

@@ -226,9 +226,8 @@ def test_heartbeat_port_check_exchanges_datagrams_over_real_sockets(monkeypatch:
     a.open()
     b.open()
     # Time stands still until both have heard the other, so that a busy machine closes no window early.
-    monkeypatch.setattr(
-        checks, "time", SimpleNamespace(monotonic=lambda: time.monotonic() * bool(a._heard and b._heard))
-    )
+    clock = SimpleNamespace(monotonic=lambda: time.monotonic() if a._heard and b._heard else 0.0)
+    monkeypatch.setattr(checks, "time", clock)
     a.start(0.4)
     b.start(0.2)
     assert b.result() == ["sync"]
