@@ -21,6 +21,8 @@ from ...core.i18n.sentence import Sentence
 from ...core.linux import file_io
 from ...errors import ClusterError
 from ..config import HOLDING
+from ..disk.modes import pin
+from ..disk.renames import rename_without_replacing
 from ..state_files import StateFiles
 from ..tracking.manifest import FileVersionStamp, make_file_stamp
 from ..transport.dry_run import has_space
@@ -28,6 +30,8 @@ from ..transport.dry_run import has_space
 log = logging.getLogger(__name__)
 #: An archive keeps at most this many versions of one file. A further version replaces the newest one.
 MAX_VERSIONS = 10
+#: Marks a holding directory whose files have left their paths only for a moment: see :func:`.renames.exchange`.
+PARKED_SUFFIX = b".parked"
 
 
 class Archive:
@@ -122,22 +126,7 @@ class Archive:
 
         Return the archive's path, or an empty string if nothing was archived.
         """
-        try:
-            descriptor = os.open(Path(root, HOLDING), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-        except OSError:
-            return ""
-        try:
-            if os.fstat(descriptor).st_uid != os.geteuid():
-                return ""
-            # Use the open descriptor instead of the name, because the web app could replace the name with a link.
-            pinned = b"/proc/self/fd/%d" % descriptor
-            archive_paths = [
-                self._archive_or_discard_file(root, *entry) for entry in _drain_holding_directories(pinned)
-            ]
-        finally:
-            os.close(descriptor)
-        with suppress(OSError):
-            Path(root, HOLDING).rmdir()
+        archive_paths = [self._archive_or_discard_file(root, *entry) for entry in _drain_holding_directories(root)]
         return next(filter(None, archive_paths), "")
 
     def _archive_or_discard_file(self, root: str, displaced: bytes, path: bytes) -> str:
@@ -161,6 +150,13 @@ class Archive:
         return str(self._directory)
 
 
+def restore_parked_files(root: str) -> None:
+    """Move back each file that a crash has left parked. If its path is taken, the next pass archives it."""
+    for parked, path in _drain_holding_directories(root, PARKED_SUFFIX):
+        with suppress(OSError), pin(root, path) as place:
+            rename_without_replacing(parked, place)
+
+
 def _is_from_rsync(status: os.stat_result) -> bool:
     """Return whether rsync wrote a file last. Its copies belong to the agent's user, and have a backdated ``mtime``."""
     return status.st_uid == os.geteuid() and status.st_mtime_ns != status.st_ctime_ns
@@ -181,9 +177,29 @@ def create_private_directory(path: Path) -> Path:
     return path
 
 
-def _drain_holding_directories(top: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield each file that rsync has moved aside, with its former path. Then remove the emptied directories."""
-    directories = [(os.path.join(top, name), b"") for name in os.listdir(top)]
+def _drain_holding_directories(root: str, suffix: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+    """Yield each file in the holding directories whose names have this suffix, with its former path."""
+    try:
+        descriptor = os.open(Path(root, HOLDING), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    except OSError:
+        return
+    try:
+        if os.fstat(descriptor).st_uid != os.geteuid():
+            return
+        # Use the open descriptor instead of the name, because the web app could replace the name with a link.
+        pinned = b"/proc/self/fd/%d" % descriptor
+        for name in os.listdir(pinned):
+            if name.endswith(suffix):
+                yield from _drain_directory(os.path.join(pinned, name))
+    finally:
+        os.close(descriptor)
+    with suppress(OSError):
+        Path(root, HOLDING).rmdir()
+
+
+def _drain_directory(top: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yield each file's full and relative path. Then remove the directories that the caller has emptied."""
+    directories = [(top, b"")]
     for directory, above in directories:  # The loop appends subdirectories to its own list, which avoids recursion.
         entries = []
         with suppress(OSError):

@@ -31,7 +31,7 @@ from ..transport import dry_run
 from ..transport.rsync import Source, pull
 from ..worker_api import PullResult
 from . import moves
-from .archive import create_private_directory
+from .archive import PARKED_SUFFIX, create_private_directory
 from .merge_base import Copies, MergeBase, read_version
 from .puller import Puller
 from .sync_pass import SyncPass, require_free_disk_space
@@ -170,6 +170,11 @@ def _is_idle(path: bytes, version: str) -> bool:
     return read_version(path) == version
 
 
+def _was_touched(path: bytes, version: str) -> bool:
+    """Return whether a program has opened, changed or replaced an idle file, perhaps with one that cannot be read."""
+    return read_version(path) != version or not _is_idle(path, version)
+
+
 def _list_parents(path: bytes) -> Iterator[bytes]:
     while path := os.path.dirname(path):
         yield path
@@ -183,7 +188,7 @@ def _delete(
         if not _is_idle(place, base.versions[path]):
             return
         os.rename(place, held)
-        if not _is_idle(held, base.versions[path]):  # a program has opened or changed it since the check
+        if _was_touched(held, base.versions[path]):
             renames.rename_without_replacing(held, place)
             return
     del base.versions[path]
@@ -206,9 +211,14 @@ def _install(
         if path not in base.versions:
             renames.rename_without_replacing(fetched, place)
         elif _is_idle(place, base.versions[path]):
-            with pin(root, os.path.join(holding, path), create=True) as held:
+            with (
+                pin(root, os.path.join(holding, path), create=True) as held,
+                pin(root, os.path.join(holding + PARKED_SUFFIX, path), create=True) as parked,
+            ):
                 os.rename(fetched, held)
-                renames.exchange(held, place, lambda name: _is_idle(name, base.versions[path]))
+                renames.exchange(held, place, parked)
+                if _was_touched(held, base.versions[path]) and read_version(place) == version:
+                    renames.exchange(held, place, parked)
         if base.is_unchanged(path):
             return False
         base.versions[path] = version

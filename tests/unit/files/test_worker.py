@@ -13,7 +13,7 @@ import pytest
 
 from flask_hsmx_cluster.core.rpc.worker import AgentSocket
 from flask_hsmx_cluster.files import participant, worker
-from flask_hsmx_cluster.files.config import STEPS_SOCKET, Files, Tree
+from flask_hsmx_cluster.files.config import HOLDING, STEPS_SOCKET, Files, Tree
 from flask_hsmx_cluster.files.tracking.manifest import Manifest
 from flask_hsmx_cluster.files.worker import FilesWorker
 from flask_hsmx_cluster.files.worker_api import Configure, GetReport, PeerKeys
@@ -122,3 +122,21 @@ def test_scan_handles_a_tree_deeper_than_the_recursion_limit(tmp_path: Path) -> 
         while deepest != tmp_path:
             os.rmdir(deepest)
             deepest = deepest.parent
+
+
+@pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
+@pytest.mark.own_process
+def test_worker_starts_by_restoring_the_files_that_a_crash_left_parked(tmp_path: Path) -> None:
+    root = tmp_path / "portal"
+    held = {f"{HOLDING}/1.parked/saved": "old", f"{HOLDING}/1/deleted": "old"}
+    for name, text in {f"{HOLDING}/1.parked/en/page": "parked", "en/logo": "logo", "saved": "new", **held}.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+    files = Files((Tree("portal", str(root)),)).to_json()
+    files_worker = FilesWorker(cast(AgentSocket, FakeSocket()))
+    files_worker.configure(
+        Configure(files=files, state_dir=str(tmp_path / "state"), role="active", way="ssh", own=[], peer=PeerKeys())
+    )
+    files_worker._trackers["portal"].end()
+    found = {str(path.relative_to(root)): path.read_text() for path in root.rglob("*") if path.is_file()}
+    assert found == {"en/page": "parked", "en/logo": "logo", "saved": "new", **held}
