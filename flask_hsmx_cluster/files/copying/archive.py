@@ -126,6 +126,10 @@ class Archive:
 
         Return the archive's path, or an empty string if nothing was archived.
         """
+        try:
+            restore_parked_files(root)
+        except OSError:  # Archiving a parked file would leave its path empty for good.
+            return str(Path(root, HOLDING))
         archive_paths = [self._archive_or_discard_file(root, *entry) for entry in _drain_holding_directories(root)]
         return next(filter(None, archive_paths), "")
 
@@ -151,9 +155,12 @@ class Archive:
 
 
 def restore_parked_files(root: str) -> None:
-    """Move back each file that a crash has left parked. If its path is taken, the next pass archives it."""
+    """Move back each file that a crash or an error has left parked. If its path is taken, it stays to be archived.
+
+    :raises OSError: a file cannot be moved.
+    """
     for parked, path in _drain_holding_directories(root, PARKED_SUFFIX):
-        with suppress(OSError), pin(root, path) as place:
+        with suppress(FileExistsError, NotADirectoryError), pin(root, path, create=True) as place:
             rename_without_replacing(parked, place)
 
 
@@ -178,7 +185,7 @@ def create_private_directory(path: Path) -> Path:
 
 
 def _drain_holding_directories(root: str, suffix: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-    """Yield each file in the holding directories whose names have this suffix, with its former path."""
+    """Yield each file in the holding directories with this suffix, and its former path. Remove emptied directories."""
     try:
         descriptor = os.open(Path(root, HOLDING), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     except OSError:

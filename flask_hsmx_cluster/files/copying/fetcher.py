@@ -31,10 +31,10 @@ from ..transport import dry_run
 from ..transport.rsync import Source, pull
 from ..worker_api import PullResult
 from . import moves
-from .archive import PARKED_SUFFIX, create_private_directory
+from .archive import PARKED_SUFFIX, create_private_directory, restore_parked_files
 from .merge_base import Copies, MergeBase, read_version
 from .puller import Puller
-from .sync_pass import SyncPass, require_free_disk_space
+from .sync_pass import SyncPass, report_write_errors, require_free_disk_space
 
 #: Held while a merge base is recorded or loaded, so that a fetch waits for the record.
 _recording = threading.Lock()
@@ -67,6 +67,8 @@ class FetchPass(SyncPass):
 
     def merge(self, base: MergeBase, repair: bool) -> None:
         """Merge the whole tree. With ``repair``, contents are compared too."""
+        with report_write_errors(self._tree):
+            restore_parked_files(self._tree.path)  # or they would count as deleted by this gateway
         dry = self._build_dry_run_command(checksum=repair, exact=True)
         changes = list(dry_run.items(self._rsync.run(dry, b"", self._result)))
         peer_items = {item.path: item for item in changes}
@@ -171,7 +173,8 @@ def _is_idle(path: bytes, version: str) -> bool:
 
 
 def _was_touched(path: bytes, version: str) -> bool:
-    """Return whether a program has opened, changed or replaced an idle file, perhaps with one that cannot be read."""
+    """Return whether a program has opened, changed or replaced a file that was idle."""
+    # The version comes first, because the agent may be unable to open a replacement.
     return read_version(path) != version or not _is_idle(path, version)
 
 
@@ -207,7 +210,8 @@ def _install(
             if parent in peer_items and peer_items[parent].update == "c":
                 apply_file_permissions(root, parent, peer_items[parent].mode)
         version = read_version(fetched) or ""
-        base.drop_superseded_change(path, os.lstat(fetched).st_mtime_ns)
+        saved_ns = os.lstat(fetched).st_mtime_ns
+        base.drop_superseded_change(path, saved_ns)
         if path not in base.versions:
             renames.rename_without_replacing(fetched, place)
         elif _is_idle(place, base.versions[path]):
@@ -217,7 +221,8 @@ def _install(
             ):
                 os.rename(fetched, held)
                 renames.exchange(held, place, parked)
-                if _was_touched(held, base.versions[path]) and read_version(place) == version:
+                # If the app has just used the old file, it gets that back, unless it has saved a newer one already.
+                if _was_touched(held, base.versions[path]) and os.lstat(place).st_mtime_ns == saved_ns:
                     renames.exchange(held, place, parked)
         if base.is_unchanged(path):
             return False

@@ -121,7 +121,7 @@ class SyncPass:
         """
         archive = self._state.archive
         received: list[bytes] = []
-        with _report_write_errors(self._tree):
+        with report_write_errors(self._tree):
             holding = archive.create_holding_directory(self._tree.path)
             since_ns = os.stat(holding).st_ctime_ns
         try:
@@ -168,7 +168,7 @@ def prepare_tree(tree: Tree) -> None:
             Sentence("%(path)s is not a directory on this gateway.", path=tree.path),
             join_sentences([Sentence("Create the directory."), ACCESS_REMEDY]),
         )
-    with _report_write_errors(tree):
+    with report_write_errors(tree):
         # Remove the temporary files that an interrupted transfer has left behind.
         for former in create_private_directory(root / TEMPORARY).iterdir():
             former.unlink()
@@ -182,7 +182,7 @@ def remove_staging_directories(tree: Tree) -> None:
 
 
 @contextlib.contextmanager
-def _report_write_errors(tree: Tree) -> Iterator[None]:
+def report_write_errors(tree: Tree) -> Iterator[None]:
     try:
         yield
     except OSError as error:

@@ -1,7 +1,7 @@
 """Renames files in a directory that the app is using, without overwriting what the app saves meanwhile.
 
-The flags of renameat2(2) do that in one step. NFS and ZFS before 2.2 lack them, so there a file gets its new name as a
-hard link, which fails if the name is taken.
+The flags of renameat2(2) do that in one step. Some file systems lack them, such as ZFS before 2.2. There, a file gets
+its new name as a hard link, which fails if the name is taken. A plain rename is the last resort.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def exchange(private: bytes, public: bytes, parked: bytes) -> None:
     """Swap a file that nobody else uses with a public one.
 
     :param parked: an unused name. Without the flags, the public file moves there first, because a rename onto its path
-        would erase whatever the app has just put there. After a crash, the caller must move it back.
+        would erase whatever the app has just put there. A crash or an error may leave the file parked.
     :raises FileExistsError: the app has created the public file anew while it was parked. All three files stay.
     """
     if _try_rename(private, public, _EXCHANGE):
@@ -54,11 +54,11 @@ def _try_rename(source: bytes, target: bytes, flag: int) -> bool:
 def _rename_by_link(source: bytes, target: bytes) -> None:
     try:
         os.link(source, target, follow_symlinks=False)
-    except OSError as error:
-        if error.errno not in (errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP):
-            raise
-        # The file is another user's and read-only, or the file system has no hard links. The target is free, because
-        # the kernel tests that first.
+    except OSError:
+        if os.path.lexists(target):
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST)) from None
+        # Some file systems have no hard links, and Linux refuses them for another user's read-only file. No system call
+        # then protects a file that appears at the target in this instant.
         os.rename(source, target)
     else:
         os.unlink(source)
