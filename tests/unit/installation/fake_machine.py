@@ -255,7 +255,7 @@ class FakeMachine:
     def _find_user(self, name: str) -> SimpleNamespace:
         if name == machine.USER and not self.has_user:
             raise KeyError(name)
-        return SimpleNamespace(pw_gid=0, pw_dir=str(self.root), pw_shell="/bin/sh")
+        return SimpleNamespace(pw_uid=54321, pw_gid=0, pw_dir=str(self.root), pw_shell="/bin/sh")
 
     def _find_group(self, name: str) -> SimpleNamespace:
         if not {machine.USER: self.has_user, machine.APP_GROUP: self.has_app_group}.get(name, True):

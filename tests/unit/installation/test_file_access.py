@@ -1,6 +1,7 @@
 """The ACL entries that ``setup`` gives to real files."""
 
 import os
+import pwd
 from pathlib import Path
 from subprocess import check_call, check_output
 
@@ -11,8 +12,8 @@ from flask_hsmx_cluster.installation import file_access
 AGENT = "54321"
 
 
-def grant(directory: Path, *exclude: str) -> None:
-    *_for_parents, command = file_access.list_commands(directory, exclude, AGENT, os.getuid())
+def grant(directory: Path, *exclude: str, web_uid: int = os.getuid()) -> None:
+    *_for_parents, command = file_access.list_commands(directory, exclude, AGENT, web_uid)
     check_call(command)
 
 
@@ -28,7 +29,7 @@ def test_excluded_names_are_left_alone(tmp_path: Path) -> None:
     (root / "link").symlink_to("PMS.Key")
     grant(root, "priv*")
     assert [path.name for path in root.rglob("*") if AGENT in read_acl(path)] == ["logo.png"]
-    assert len(list(file_access._list_owners(root, ["priv*"]))) == 1
+    assert len(list(file_access._list_writers(root, ["priv*"], os.getuid()))) == 1
 
 
 def test_the_directorys_group_can_read_new_files_and_gains_nothing_by_a_second_setup(tmp_path: Path) -> None:
@@ -45,3 +46,19 @@ def test_others_who_may_enter_a_directory_can_only_read_its_new_files(tmp_path: 
     grant(tmp_path)
     (tmp_path / "new").touch()
     assert f"other::{rights}" in read_acl(tmp_path / "new").split()
+
+
+@pytest.mark.parametrize(
+    ("mode", "is_in_group", "may_write"),
+    [(0o777, False, True), (0o775, True, True), (0o775, False, False), (0o750, True, False)],
+)
+def test_app_that_writes_another_users_directory_may_change_the_copies(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: int, is_in_group: bool, may_write: bool
+) -> None:
+    web_uid = pwd.getpwnam("daemon").pw_uid
+    monkeypatch.setattr(os, "getgrouplist", lambda *_: [tmp_path.stat().st_gid] if is_in_group else [])
+    tmp_path.chmod(mode)
+    for _ in range(2):  # a second setup grants nothing more
+        grant(tmp_path, web_uid=web_uid)
+    (tmp_path / "copy").touch()
+    assert (f"user:{web_uid}:rw" in read_acl(tmp_path / "copy")) == may_write
