@@ -28,10 +28,12 @@ def check_setfacl(directories: Sequence[Path], agent: str) -> Iterator[Finding]:
 
 def list_commands(directory: Path, exclude: Sequence[str], agent: str, web_uid: int) -> Iterator[tuple[str, ...]]:
     """Yield the commands for a directory, given its real path, its own excluded names and the agent's user."""
-    writers = set(_list_writers(directory, exclude, web_uid))
+    writers = set(_list_owners(directory, exclude))
     if missing := [str(path) for path in (*reversed(directory.parents), directory) if not path.exists()]:
         writers = {web_uid}
         yield ("install", "-d", "-o", _get_name(web_uid), *missing)
+    elif _may_write_as_group_or_other(directory, _get_name(web_uid)):
+        writers.add(web_uid)
     for parent in filter(Path.exists, directory.parents):
         if not _get_rights(parent, agent) & stat.S_IXOTH:
             yield ("setfacl", "-m", f"u:{agent}:x", str(parent))
@@ -52,24 +54,20 @@ def list_commands(directory: Path, exclude: Sequence[str], agent: str, web_uid: 
     )
 
 
-def _list_writers(directory: Path, exclude: Sequence[str], web_uid: int) -> Iterator[int]:
-    """Yield the owners of a tree's directories, and the app's user if it may write one of another user."""
-    web_user = _get_name(web_uid)
+def _list_owners(directory: Path, exclude: Sequence[str]) -> Iterator[int]:
     excluded = compile_exclusions(exclude)
     for path, directories, _files in os.walk(bytes(directory)):
         directories[:] = [name for name in directories if not excluded.fullmatch(name)]
         with suppress(FileNotFoundError):  # the app is running
-            yield (owner := os.lstat(path).st_uid)
-            # With an ACL, as after an earlier setup, the mode shows its mask instead of the group's rights.
-            if owner != web_uid and not _has_acl(path) and _get_rights(path, web_user) & stat.S_IWOTH:
-                yield web_uid
+            yield os.lstat(path).st_uid
 
 
-def _has_acl(path: bytes) -> bool:
-    try:
-        return bool(os.getxattr(path, "system.posix_acl_access"))
-    except OSError:
-        return False
+def _may_write_as_group_or_other(directory: Path, user: str) -> bool:
+    with suppress(OSError):
+        # With an ACL, as after an earlier setup, the mode shows its mask instead of the group's rights.
+        if os.getxattr(directory, "system.posix_acl_access"):
+            return bool(directory.stat().st_mode & stat.S_IWOTH)
+    return bool(_get_rights(directory, user) & stat.S_IWOTH)
 
 
 def _get_name(uid: int) -> str:
@@ -79,9 +77,9 @@ def _get_name(uid: int) -> str:
         return str(uid)
 
 
-def _get_rights(path: Path | bytes, user: str) -> int:
+def _get_rights(path: Path, user: str) -> int:
     """Return the three bits of a file's mode that apply to a user, who may not exist yet."""
-    status = os.stat(path)
+    status = path.stat()
     account = find_entry(pwd.getpwnam, user)
     if account and account.pw_uid == status.st_uid:
         return status.st_mode >> 6 & stat.S_IRWXO

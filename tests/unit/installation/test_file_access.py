@@ -29,7 +29,7 @@ def test_excluded_names_are_left_alone(tmp_path: Path) -> None:
     (root / "link").symlink_to("PMS.Key")
     grant(root, "priv*")
     assert [path.name for path in root.rglob("*") if AGENT in read_acl(path)] == ["logo.png"]
-    assert len(list(file_access._list_writers(root, ["priv*"], os.getuid()))) == 1
+    assert len(list(file_access._list_owners(root, ["priv*"]))) == 1
 
 
 def test_the_directorys_group_can_read_new_files_and_gains_nothing_by_a_second_setup(tmp_path: Path) -> None:
@@ -58,6 +58,8 @@ def test_app_that_writes_another_users_directory_may_change_the_copies(
     web_uid = pwd.getpwnam("daemon").pw_uid
     monkeypatch.setattr(os, "getgrouplist", lambda *_: [tmp_path.stat().st_gid] if is_in_group else [])
     tmp_path.chmod(mode)
+    (tmp_path / "stray").mkdir()
+    (tmp_path / "stray").chmod(0o777)
     for _ in range(2):  # a second setup grants nothing more
         grant(tmp_path, web_uid=web_uid)
     (tmp_path / "copy").touch()
