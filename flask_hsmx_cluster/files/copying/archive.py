@@ -126,11 +126,10 @@ class Archive:
 
         Return the archive's path, or an empty string if nothing was archived.
         """
-        try:
+        with suppress(OSError):  # the file stays parked, and a fetch reports that
             restore_parked_files(root)
-        except OSError:  # Archiving a parked file would leave its path empty for good.
-            return str(Path(root, HOLDING))
-        archive_paths = [self._archive_or_discard_file(root, *entry) for entry in _drain_holding_directories(root)]
+        held = _drain_holding_directories(root, parked=False)
+        archive_paths = [self._archive_or_discard_file(root, *entry) for entry in held]
         return next(filter(None, archive_paths), "")
 
     def _archive_or_discard_file(self, root: str, displaced: bytes, path: bytes) -> str:
@@ -155,13 +154,19 @@ class Archive:
 
 
 def restore_parked_files(root: str) -> None:
-    """Move back each file that a crash or an error has left parked. If its path is taken, it stays to be archived.
+    """Move back each file that a crash or an error has left parked.
+
+    If the app has taken its path or removed its directory, the file awaits archiving instead.
 
     :raises OSError: a file cannot be moved.
     """
-    for parked, path in _drain_holding_directories(root, PARKED_SUFFIX):
-        with suppress(FileExistsError, NotADirectoryError), pin(root, path, create=True) as place:
-            rename_without_replacing(parked, place)
+    for parked, path in _drain_holding_directories(root, parked=True):
+        try:
+            with pin(root, path) as place:
+                rename_without_replacing(parked, place)
+        except (FileExistsError, FileNotFoundError, NotADirectoryError):
+            with pin(root, _full_path(f"{HOLDING}/{secrets.token_hex(4)}", path), create=True) as held:
+                os.rename(parked, held)
 
 
 def _is_from_rsync(status: os.stat_result) -> bool:
@@ -184,8 +189,8 @@ def create_private_directory(path: Path) -> Path:
     return path
 
 
-def _drain_holding_directories(root: str, suffix: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-    """Yield each file in the holding directories with this suffix, and its former path. Remove emptied directories."""
+def _drain_holding_directories(root: str, *, parked: bool) -> Iterator[tuple[bytes, bytes]]:
+    """Yield either the parked files or the others, each with its former path. Remove emptied directories."""
     try:
         descriptor = os.open(Path(root, HOLDING), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     except OSError:
@@ -196,7 +201,7 @@ def _drain_holding_directories(root: str, suffix: bytes = b"") -> Iterator[tuple
         # Use the open descriptor instead of the name, because the web app could replace the name with a link.
         pinned = b"/proc/self/fd/%d" % descriptor
         for name in os.listdir(pinned):
-            if name.endswith(suffix):
+            if name.endswith(PARKED_SUFFIX) == parked:
                 yield from _drain_directory(os.path.join(pinned, name))
     finally:
         os.close(descriptor)

@@ -201,6 +201,17 @@ def _delete(
                 os.rmdir(place)
 
 
+@contextmanager
+def _reserve_parking(root: str, path: bytes, holding: bytes) -> Iterator[bytes]:
+    """Yield a name under which a file can be parked. After an error, move the file back at once."""
+    try:
+        with pin(root, os.path.join(holding + PARKED_SUFFIX, path), create=True) as parked:
+            yield parked
+    except OSError:
+        restore_parked_files(root)
+        raise
+
+
 def _install(
     root: str, path: bytes, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, dry_run.RsyncItem]
 ) -> bool:
@@ -217,7 +228,7 @@ def _install(
         elif _is_idle(place, base.versions[path]):
             with (
                 pin(root, os.path.join(holding, path), create=True) as held,
-                pin(root, os.path.join(holding + PARKED_SUFFIX, path), create=True) as parked,
+                _reserve_parking(root, path, holding) as parked,
             ):
                 os.rename(fetched, held)
                 renames.exchange(held, place, parked)

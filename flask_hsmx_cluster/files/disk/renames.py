@@ -34,11 +34,7 @@ def exchange(private: bytes, public: bytes, parked: bytes) -> None:
     if _try_rename(private, public, _EXCHANGE):
         return
     os.rename(public, parked)
-    try:
-        _rename_by_link(private, public)
-    except OSError:
-        _rename_by_link(parked, public)
-        raise
+    _rename_by_link(private, public)
     os.rename(parked, private)
 
 

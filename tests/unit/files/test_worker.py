@@ -139,4 +139,5 @@ def test_worker_starts_by_restoring_the_files_that_a_crash_left_parked(tmp_path:
     )
     files_worker._trackers["portal"].end()
     found = {str(path.relative_to(root)): path.read_text() for path in root.rglob("*") if path.is_file()}
-    assert found == {"en/page": "parked", "en/logo": "logo", "saved": "new", **held}
+    assert [found.pop(name) for name in ("en/page", "en/logo", "saved")] == ["parked", "logo", "new"]
+    assert [name.startswith(HOLDING) and ".parked" not in name for name in found] == [True, True]
