@@ -13,7 +13,7 @@ import os
 import secrets
 import shutil
 import stat
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -21,17 +21,14 @@ from ...core.i18n.sentence import Sentence
 from ...core.linux import file_io
 from ...errors import ClusterError
 from ..config import HOLDING
-from ..disk.modes import pin
-from ..disk.renames import rename_without_replacing
 from ..state_files import StateFiles
 from ..tracking.manifest import FileVersionStamp, make_file_stamp
 from ..transport.dry_run import has_space
+from .holding import drain_holding_directories, restore_parked_files
 
 log = logging.getLogger(__name__)
 #: An archive keeps at most this many versions of one file. A further version replaces the newest one.
 MAX_VERSIONS = 10
-#: Marks a holding directory whose files have left their paths only for a moment: see :func:`.renames.exchange`.
-PARKED_SUFFIX = b".parked"
 
 
 class Archive:
@@ -128,7 +125,7 @@ class Archive:
         """
         with suppress(OSError):  # the file stays parked, and a fetch reports that
             restore_parked_files(root)
-        held = _drain_holding_directories(root, parked=False)
+        held = drain_holding_directories(root, parked=False)
         archive_paths = [self._archive_or_discard_file(root, *entry) for entry in held]
         return next(filter(None, archive_paths), "")
 
@@ -153,22 +150,6 @@ class Archive:
         return str(self._directory)
 
 
-def restore_parked_files(root: str) -> None:
-    """Move back each file that a crash or an error has left parked.
-
-    If the app has taken its path or removed its directory, the file awaits archiving instead.
-
-    :raises OSError: a file cannot be moved.
-    """
-    for parked, path in _drain_holding_directories(root, parked=True):
-        try:
-            with pin(root, path) as place:
-                rename_without_replacing(parked, place)
-        except (FileExistsError, FileNotFoundError, NotADirectoryError):
-            with pin(root, _full_path(f"{HOLDING}/{secrets.token_hex(4)}", path), create=True) as held:
-                os.rename(parked, held)
-
-
 def _is_from_rsync(status: os.stat_result) -> bool:
     """Return whether rsync wrote a file last. Its copies belong to the agent's user, and have a backdated ``mtime``."""
     return status.st_uid == os.geteuid() and status.st_mtime_ns != status.st_ctime_ns
@@ -187,44 +168,6 @@ def create_private_directory(path: Path) -> Path:
     if path.stat().st_mode & 0o700 != 0o700:  # a recursive chmod may have removed the owner's access
         path.chmod(0o700)
     return path
-
-
-def _drain_holding_directories(root: str, *, parked: bool) -> Iterator[tuple[bytes, bytes]]:
-    """Yield either the parked files or the others, each with its former path. Remove emptied directories."""
-    try:
-        descriptor = os.open(Path(root, HOLDING), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-    except OSError:
-        return
-    try:
-        if os.fstat(descriptor).st_uid != os.geteuid():
-            return
-        # Use the open descriptor instead of the name, because the web app could replace the name with a link.
-        pinned = b"/proc/self/fd/%d" % descriptor
-        for name in os.listdir(pinned):
-            if name.endswith(PARKED_SUFFIX) == parked:
-                yield from _drain_directory(os.path.join(pinned, name))
-    finally:
-        os.close(descriptor)
-    with suppress(OSError):
-        Path(root, HOLDING).rmdir()
-
-
-def _drain_directory(top: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield each file's full and relative path. Then remove the directories that the caller has emptied."""
-    directories = [(top, b"")]
-    for directory, above in directories:  # The loop appends subdirectories to its own list, which avoids recursion.
-        entries = []
-        with suppress(OSError):
-            entries = list(os.scandir(directory))
-        for entry in entries:
-            path = os.path.join(above, entry.name)
-            if entry.is_dir(follow_symlinks=False):
-                directories.append((entry.path, path))
-            else:
-                yield entry.path, path
-    for directory, _above in reversed(directories):
-        with suppress(OSError):
-            os.rmdir(directory)
 
 
 def _is_parent_path_a_file_or_link(directory: Path, path: bytes) -> bool:

@@ -31,7 +31,8 @@ from ..transport import dry_run
 from ..transport.rsync import Source, pull
 from ..worker_api import PullResult
 from . import moves
-from .archive import PARKED_SUFFIX, create_private_directory, restore_parked_files
+from .archive import create_private_directory
+from .holding import reserve_parking, restore_parked_files
 from .merge_base import Copies, MergeBase, read_version
 from .puller import Puller
 from .sync_pass import SyncPass, report_write_errors, require_free_disk_space
@@ -201,17 +202,6 @@ def _delete(
                 os.rmdir(place)
 
 
-@contextmanager
-def _reserve_parking(root: str, path: bytes, holding: bytes) -> Iterator[bytes]:
-    """Yield a name under which a file can be parked. After an error, move the file back at once."""
-    try:
-        with pin(root, os.path.join(holding + PARKED_SUFFIX, path), create=True) as parked:
-            yield parked
-    except OSError:
-        restore_parked_files(root)
-        raise
-
-
 def _install(
     root: str, path: bytes, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, dry_run.RsyncItem]
 ) -> bool:
@@ -228,7 +218,7 @@ def _install(
         elif _is_idle(place, base.versions[path]):
             with (
                 pin(root, os.path.join(holding, path), create=True) as held,
-                _reserve_parking(root, path, holding) as parked,
+                reserve_parking(root, path, holding) as parked,
             ):
                 os.rename(fetched, held)
                 renames.exchange(held, place, parked)
