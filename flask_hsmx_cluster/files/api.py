@@ -111,7 +111,7 @@ declare_alarms(
     #: The passive gateway's copy stays out of date, or can't be compared. Fix: Check the links and both agents' logs.
     AlarmKind("files_behind_*", _DIRECTORY, delay_s=20, caused_by=(*PEER_ABSENT, "files", NO_CABLE)),
     #: A gateway's last changes as the active one were archived, and may exist nowhere else. It failed or was stopped
-    #: before they were fetched. Or the other one has those files open, or an older version.
+    #: before they were fetched. Or the other one has those files open, or its version or file system can't fetch.
     #: Fix: Copy what you need to the active gateway, and remove the archive.
     AlarmKind("files_unfetched_*", _DIRECTORY),
     #: Many deletions await approval. Fix: If they are intended, run ``flask cluster files allow-deletions NAME`` on the

@@ -5,5 +5,6 @@ from ..core.i18n.sentence import Sentence
 
 EVENT_TITLES.update(
     files_aside=Sentence("Files archived"),
+    files_conflict=Sentence("Conflict file kept"),
     files_allowed=Sentence("File deletions approved"),
 )

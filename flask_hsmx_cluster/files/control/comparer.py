@@ -220,12 +220,12 @@ class Comparer(AgentPart):
             self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
             if self._client.configuration and self._client.configuration.role == "active":
                 self._offers.fetch(request.offers)
-        offered = self._state.offered_at
-        fetched = tuple(name for name in offered if not self._state.awaits_fetch(name))
         in_use = tuple(name for name, result in self._state.report.results.items() if result.in_use)
         # A peer with version 0.5.0 or older would overwrite its changes before they are fetched. An empty digest
         # prevents that, because it makes the directory seem to be missing here.
-        hidden = dict.fromkeys(offered.keys() - fetched, "") if request.offers is None else {}
+        awaited = filter(self._state.awaits_fetch, self._state.offered_at)
+        hidden = dict.fromkeys(awaited, "") if request.offers is None else {}
+        fetched = self._offers.list_fetched()
         return DigestsReply(
             self._cluster.role(), report.digests | hidden, extract_tree_details(report), fetched, in_use
         )

@@ -166,7 +166,7 @@ class Offers(AgentPart):
         """Stop protecting the own changes that the active gateway has by now, or will never fetch."""
         for name in self._own_changes.list_changed(request.trees):
             if delivery := self._find_delivery(name, request, reply):
-                if self._own_changes.release(name):
+                if self._own_changes.release(name, is_unfetched=not _is_delivered(name, request, reply)):
                     self._state.delivered[name] = delivery
                 self._state.evidence[name].retries.reset()
                 self._wake(FULL_PASS_JOB)
@@ -247,6 +247,15 @@ class Offers(AgentPart):
             is_needless = name in state.report.in_full_pass or state.matches(name)
             if not is_needless and self._state.evidence[name].retries.begin_attempt_if_due(now):
                 self.pull({name: None}, state.report.trees[name].size <= MAX_CHECKSUM_SIZE)
+
+    def list_fetched(self) -> tuple[str, ...] | None:
+        """Return the offered directories that are fetched; None if only those are left that can never be fetched."""
+        state = self._state
+        done = [name for name in state.offered_at if not state.awaits_fetch(name)]
+        refused = {name for name, result in state.report.results.items() if name in done and result.cannot_fetch}
+        if refused and refused == state.offered_at.keys():
+            return None
+        return tuple(name for name in done if name not in refused)
 
 
 def _is_delivered(name: str, request: ExchangeDigests, reply: DigestsReply) -> bool:

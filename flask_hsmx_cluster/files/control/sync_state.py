@@ -30,7 +30,7 @@ class Delivery(Enum):
     """What has become of the changes that a gateway had not delivered at the end of its term."""
 
     FETCHED = auto()
-    REFUSED = auto()  #: the active gateway has the files open, or its version cannot fetch
+    REFUSED = auto()  #: the active gateway has the files open, or its version or file system cannot fetch
     INTERRUPTED = auto()  #: this gateway was stopped before the fetch
 
 

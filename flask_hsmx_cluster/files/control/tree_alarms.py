@@ -171,7 +171,7 @@ def _describe_failed_delivery(name: str, delivery: Delivery) -> Sentence:
         )
     return Sentence(
         "Changes in directory %(name)s were archived. The active gateway has these files open, or its "
-        "version cannot fetch them.",
+        "version or file system cannot fetch them.",
         name=name,
     )
 

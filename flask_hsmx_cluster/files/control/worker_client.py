@@ -38,7 +38,7 @@ class WorkerClient(AgentPart):
         self._configured_at = float("-inf")
         #: The worker's digests are ignored until it has checked the directories after this time on the boot clock.
         self.digests_valid_from = float("-inf")
-        self._recorded: set[str] = set()  # the archives for which an event has been recorded
+        self._recorded: set[str] = set()  # the archives and conflict files for which an event has been recorded
 
     def build_configuration(self, role: str, peer: Credentials | None) -> Configure:
         routes = self._list_peer_routes()
@@ -93,6 +93,7 @@ class WorkerClient(AgentPart):
             report.trees = {}  # as before the first scan: the digests may lack the term's last write
         self._state.report = report
         self._record_archive_events(report)
+        self._record_conflict_events(report)
         return report
 
     def _record_archive_events(self, report: WorkerReport) -> None:
@@ -106,3 +107,13 @@ class WorkerClient(AgentPart):
                     name=name,
                 )
                 self._store.record("files_aside", "info", text, [result.aside])
+
+    def _record_conflict_events(self, report: WorkerReport) -> None:
+        for path in {path for result in report.results.values() for path in result.conflicts} - self._recorded:
+            self._recorded.add(path)
+            text = Sentence(
+                "A program saved a file just as the other gateway's changes were fetched. What it saved is in "
+                "%(path)s. Rename that file to use it, or delete it.",
+                path=path,
+            )
+            self._store.record("files_conflict", "warning", text, [path])

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import secrets
 import shutil
 import signal
 import stat
@@ -39,6 +40,15 @@ from .sync_pass import SyncPass, report_write_errors, require_free_disk_space
 
 #: Held while a merge base is recorded or loaded, so that a fetch waits for the record.
 _recording = threading.Lock()
+#: The name of a conflict file begins with at most this many bytes of the original's, which leaves room for its suffix.
+_MAX_CONFLICT_STEM = 200
+
+
+class _Conflict(Exception):
+    """A file that the app has just used cannot move back to its path, and has this name now."""
+
+    def __init__(self, name: bytes) -> None:
+        self.name = name
 
 
 class Fetcher(Puller):
@@ -77,6 +87,10 @@ class FetchPass(SyncPass):
         gone = (item.path for item in changes if item.is_deleted or item.is_directory)
         leaving = moves.read_sizes(self._tree.path, filter(base.is_unchanged, gone))
         inbox = str(create_private_directory(Path(self._tree.path, FETCHED)))
+        with report_write_errors(self._tree):
+            if (coming or leaving) and not renames.can_rename_without_replacing(os.fsencode(inbox)):
+                self._result.cannot_fetch = True
+                return
         arrived = self._download(replace(self._tree, path=inbox), coming)
         unmoved = leaving.keys() - moves.find_moves(self._tree.path, leaving, arrived, inbox).keys()
         deleted = sorted(unmoved - _select_short_lived(self._tree, unmoved))
@@ -124,6 +138,9 @@ class FetchPass(SyncPass):
             yield
         except (FileExistsError, FileNotFoundError, NotADirectoryError):
             pass  # a change of this gateway is in the way, and wins
+        except _Conflict as conflict:
+            kept = dry_run.printable_path(os.path.join(os.path.dirname(path), conflict.name))
+            self._result.conflicts += (str(Path(self._tree.path, kept)),)
         except OSError as error:
             name = Path(self._tree.path, dry_run.printable_path(path))
             self._result.partly = Sentence("%(path)s cannot be written: %(why)s.", path=name, why=cause_of(error))
@@ -179,6 +196,21 @@ def _was_touched(path: bytes, version: str) -> bool:
     return read_version(path) != version or not _is_idle(path, version)
 
 
+@contextmanager
+def _keep_as_conflict_if_refused(held: bytes, place: bytes) -> Iterator[None]:
+    """Guard the way back of a file that the app has just used. If that is refused, rename it to lie beside its path.
+
+    It is not archived, because that may take a copy, which would lack what the app has yet to write.
+    """
+    try:
+        yield
+    except PermissionError:
+        directory, name = os.path.split(place)
+        name = b"%b.conflict-%b" % (name[:_MAX_CONFLICT_STEM], secrets.token_hex(8).encode())
+        os.rename(held, os.path.join(directory, name))
+        raise _Conflict(name) from None
+
+
 def _list_parents(path: bytes) -> Iterator[bytes]:
     while path := os.path.dirname(path):
         yield path
@@ -193,7 +225,8 @@ def _delete(
             return
         os.rename(place, held)
         if _was_touched(held, base.versions[path]):
-            renames.rename_without_replacing(held, place)
+            with _keep_as_conflict_if_refused(held, place):
+                renames.rename_without_replacing(held, place)
             return
     del base.versions[path]
     for parent in _list_parents(path):
@@ -224,7 +257,8 @@ def _install(
                 renames.exchange(held, place, parked)
                 # If the app has just used the old file, it gets that back, unless it has saved a newer one already.
                 if _was_touched(held, base.versions[path]) and os.lstat(place).st_mtime_ns == saved_ns:
-                    renames.exchange(held, place, parked)
+                    with _keep_as_conflict_if_refused(held, place):
+                        renames.exchange(held, place, parked)
         if base.is_unchanged(path):
             return False
         base.versions[path] = version

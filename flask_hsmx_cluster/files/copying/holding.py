@@ -1,7 +1,7 @@
 """Empties a tree's *holding directories*, into which a pass moves the files that it replaces or deletes.
 
-Most of these files go on to the :mod:`.archive`. A *parked* file has left its path only for the moment of a swap
-(:func:`.renames.exchange`), so it moves back if that swap is interrupted.
+Most of these files go on to the :mod:`.archive`. A *parked* file is on the way to its path in a swap
+(:func:`.renames.exchange`), so it moves there if that swap is interrupted.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ PARKED_SUFFIX = b".parked"
 
 @contextmanager
 def reserve_parking(root: str, path: bytes, holding: bytes) -> Iterator[bytes]:
-    """Yield a name under which a file can be parked. After an error, move the file back at once."""
+    """Yield a name under which a file can be parked. After an error, move the file to its path at once."""
     try:
         with pin(root, os.path.join(holding + PARKED_SUFFIX, path), create=True) as parked:
             yield parked
@@ -32,7 +32,7 @@ def reserve_parking(root: str, path: bytes, holding: bytes) -> Iterator[bytes]:
 
 
 def restore_parked_files(root: str) -> None:
-    """Move back each file that a crash or an error has left parked.
+    """Move each file that a crash or an error has left parked to its path.
 
     If the app has taken its path or removed its directory, the file awaits archiving instead.
 

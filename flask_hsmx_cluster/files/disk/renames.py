@@ -1,7 +1,8 @@
 """Renames files in a directory that the app is using, without overwriting what the app saves meanwhile.
 
 The flags of renameat2(2) do that in one step. Some file systems lack them, such as ZFS before 2.2. There, a file gets
-its new name as a hard link, which fails if the name is taken. A plain rename is the last resort.
+its new name as a hard link, which fails if the name is taken. A plain rename would erase the file that has taken it, so
+its target is always a name that the app does not know.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import tempfile
 
 _AT_FDCWD = -100
 _NO_REPLACE = 1
@@ -19,23 +21,46 @@ def rename_without_replacing(source: bytes, target: bytes) -> None:
     """Rename a file.
 
     :raises FileExistsError: the target exists.
+    :raises PermissionError: it needs a hard link, which Linux refuses for another user's file that is read-only here.
     """
     if not _try_rename(source, target, _NO_REPLACE):
-        _rename_by_link(source, target)
+        os.link(source, target, follow_symlinks=False)
+        os.unlink(source)
 
 
 def exchange(private: bytes, public: bytes, parked: bytes) -> None:
     """Swap a file that nobody else uses with a public one.
 
-    :param parked: an unused name. Without the flags, the public file moves there first, because a rename onto its path
-        would erase whatever the app has just put there. A crash or an error may leave the file parked.
-    :raises FileExistsError: the app has created the public file anew while it was parked. All three files stay.
+    :param parked: an unused name. Without the flags, the private file waits there while the public one moves out of its
+        way. A crash or an error may leave it parked.
+    :raises FileExistsError: the app has created the public file anew in between. All three files stay.
     """
     if _try_rename(private, public, _EXCHANGE):
         return
-    os.rename(public, parked)
-    _rename_by_link(private, public)
-    os.rename(parked, private)
+    rename_without_replacing(private, parked)  # If this file cannot be linked, that shows before the path is emptied.
+    try:
+        os.rename(public, private)
+    except OSError:
+        os.rename(parked, private)
+        raise
+    rename_without_replacing(parked, public)
+
+
+def can_rename_without_replacing(directory: bytes) -> bool:
+    """Return whether the file system of a private directory has the flags or hard links.
+
+    :raises OSError: the directory cannot be written.
+    """
+    with tempfile.TemporaryDirectory(dir=directory) as trial:
+        descriptor, source = tempfile.mkstemp(dir=trial)
+        os.close(descriptor)
+        try:
+            rename_without_replacing(source, os.path.join(trial, b"renamed"))
+        except OSError as error:
+            if error.errno in (errno.ENOSPC, errno.EDQUOT):
+                raise
+            return False  # file systems refuse a link with all sorts of errors
+    return True
 
 
 def _try_rename(source: bytes, target: bytes, flag: int) -> bool:
@@ -45,16 +70,3 @@ def _try_rename(source: bytes, target: bytes, flag: int) -> bool:
     if (code := ctypes.get_errno()) in (errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP):
         return False
     raise OSError(code, os.strerror(code))
-
-
-def _rename_by_link(source: bytes, target: bytes) -> None:
-    try:
-        os.link(source, target, follow_symlinks=False)
-    except OSError:
-        if os.path.lexists(target):
-            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST)) from None
-        # Some file systems have no hard links, and Linux refuses them for another user's read-only file. No system call
-        # then protects a file that appears at the target in this instant.
-        os.rename(source, target)
-    else:
-        os.unlink(source)
