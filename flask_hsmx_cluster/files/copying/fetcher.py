@@ -4,16 +4,14 @@ It runs in the files worker of the active gateway, when the peer offers changes 
 merge, file by file, against the files with which this gateway became active (:mod:`.merge_base`).
 
 The app and the services keep writing meanwhile. So rsync copies into a private directory, and a file moves from there
-to its path only if this gateway has not changed that path. An interrupted fetch can be repeated safely.
+to its path only if this gateway has not changed that path (:mod:`.placement`). An interrupted fetch can be repeated
+safely.
 """
 
 from __future__ import annotations
 
-import fcntl
 import os
-import secrets
 import shutil
-import signal
 import stat
 import threading
 import time
@@ -26,29 +24,21 @@ from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError, cause_of
 from ..config import FETCHED, TEMPORARY, Tree
 from ..disk import renames
-from ..disk.modes import apply_file_permissions, compute_permissions_of_copy, pin
+from ..disk.modes import compute_permissions_of_copy
 from ..tracking.manifest import flush_file_system
 from ..transport import dry_run
 from ..transport.rsync import Source, pull
 from ..worker_api import PullResult
 from . import moves
 from .archive import create_private_directory
-from .holding import reserve_parking, restore_parked_files
-from .merge_base import Copies, MergeBase, read_version
+from .holding import restore_parked_files
+from .merge_base import Copies, MergeBase
+from .placement import Conflict, delete_file, install_file
 from .puller import Puller
 from .sync_pass import SyncPass, report_write_errors, require_free_disk_space
 
 #: Held while a merge base is recorded or loaded, so that a fetch waits for the record.
 _recording = threading.Lock()
-#: The name of a conflict file begins with at most this many bytes of the original's, which leaves room for its suffix.
-_MAX_CONFLICT_STEM = 200
-
-
-class _Conflict(Exception):
-    """A file that the app has just used cannot move back to its path, and has this name now."""
-
-    def __init__(self, name: bytes) -> None:
-        self.name = name
 
 
 class Fetcher(Puller):
@@ -103,10 +93,10 @@ class FetchPass(SyncPass):
             try:
                 for path in leaving:
                     with self._change(path):
-                        _delete(self._tree.path, path, holding, base, peer_items)
+                        delete_file(self._tree.path, path, holding, base, peer_items)
                 for path in arrived:
                     with self._change(path):
-                        self._result.in_use |= not _install(self._tree.path, path, holding, base, peer_items)
+                        self._result.in_use |= not install_file(self._tree.path, path, holding, base, peer_items)
             finally:
                 # Flush now, because the peer stops protecting its originals once the fetch is reported.
                 flush_file_system(os.fsencode(self._tree.path))
@@ -138,7 +128,7 @@ class FetchPass(SyncPass):
             yield
         except (FileExistsError, FileNotFoundError, NotADirectoryError):
             pass  # a change of this gateway is in the way, and wins
-        except _Conflict as conflict:
+        except Conflict as conflict:
             kept = dry_run.printable_path(os.path.join(os.path.dirname(path), conflict.name))
             self._result.conflicts += (str(Path(self._tree.path, kept)),)
         except OSError as error:
@@ -168,98 +158,3 @@ def _is_wanted(tree: Tree, base: MergeBase, item: dry_run.RsyncItem) -> bool:
         if not item.is_received and compute_permissions_of_copy(mode) == compute_permissions_of_copy(item.mode):
             return False
     return base.may_replace(item.path)
-
-
-def _is_idle(path: bytes, version: str) -> bool:
-    """Return whether a file has this version, and no program has it open for writing.
-
-    A program such as a DHCP server would lose its later writes if its open file were replaced. The test is to ask for a
-    read lease (see fcntl(2)), which the kernel refuses while the file has a writer.
-    """
-    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
-    try:
-        # If a writer opens the file now, the kernel sends a signal. SIGIO, the default, would end this process.
-        fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)
-        fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_RDLCK)
-    except BlockingIOError:
-        return False
-    except OSError:
-        pass  # The file system has no leases, or the file is another user's and the agent's unit lacks CAP_LEASE.
-    finally:
-        os.close(descriptor)
-    return read_version(path) == version
-
-
-def _was_touched(path: bytes, version: str) -> bool:
-    """Return whether a program has opened, changed or replaced a file that was idle."""
-    # The version comes first, because the agent may be unable to open a replacement.
-    return read_version(path) != version or not _is_idle(path, version)
-
-
-@contextmanager
-def _keep_as_conflict_if_refused(held: bytes, place: bytes) -> Iterator[None]:
-    """Guard the way back of a file that the app has just used. If that is refused, rename it to lie beside its path.
-
-    It is not archived, because that may take a copy, which would lack what the app has yet to write.
-    """
-    try:
-        yield
-    except PermissionError:
-        directory, name = os.path.split(place)
-        name = b"%b.conflict-%b" % (name[:_MAX_CONFLICT_STEM], secrets.token_hex(8).encode())
-        os.rename(held, os.path.join(directory, name))
-        raise _Conflict(name) from None
-
-
-def _list_parents(path: bytes) -> Iterator[bytes]:
-    while path := os.path.dirname(path):
-        yield path
-
-
-def _delete(
-    root: str, path: bytes, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, dry_run.RsyncItem]
-) -> None:
-    """Move a file that the peer has deleted into the holding directory, unless it is open or has changed here."""
-    with pin(root, path) as place, pin(root, os.path.join(holding, path), create=True) as held:
-        if not _is_idle(place, base.versions[path]):
-            return
-        os.rename(place, held)
-        if _was_touched(held, base.versions[path]):
-            with _keep_as_conflict_if_refused(held, place):
-                renames.rename_without_replacing(held, place)
-            return
-    del base.versions[path]
-    for parent in _list_parents(path):
-        if parent in peer_items and not stat.S_ISDIR(peer_items[parent].mode):
-            with suppress(OSError), pin(root, parent) as place:  # it stays unless it is empty
-                os.rmdir(place)
-
-
-def _install(
-    root: str, path: bytes, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, dry_run.RsyncItem]
-) -> bool:
-    """Move a fetched file to its path. Return False if the outdated file stays there, because it is open."""
-    with pin(root, path, create=True) as place, pin(root, os.path.join(FETCHED.encode(), path)) as fetched:
-        for parent in _list_parents(path):
-            if parent in peer_items and peer_items[parent].update == "c":
-                apply_file_permissions(root, parent, peer_items[parent].mode)
-        version = read_version(fetched) or ""
-        saved_ns = os.lstat(fetched).st_mtime_ns
-        base.drop_superseded_change(path, saved_ns)
-        if path not in base.versions:
-            renames.rename_without_replacing(fetched, place)
-        elif _is_idle(place, base.versions[path]):
-            with (
-                pin(root, os.path.join(holding, path), create=True) as held,
-                reserve_parking(root, path, holding) as parked,
-            ):
-                os.rename(fetched, held)
-                renames.exchange(held, place, parked)
-                # If the app has just used the old file, it gets that back, unless it has saved a newer one already.
-                if _was_touched(held, base.versions[path]) and os.lstat(place).st_mtime_ns == saved_ns:
-                    with _keep_as_conflict_if_refused(held, place):
-                        renames.exchange(held, place, parked)
-        if base.is_unchanged(path):
-            return False
-        base.versions[path] = version
-        return True
