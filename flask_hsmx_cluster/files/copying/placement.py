@@ -65,15 +65,16 @@ def install_file(
             renames.rename_without_replacing(fetched, place)
         elif _is_idle(place, base.versions[path]):
             with (
+                suppress(FileExistsError),  # the app's file stays
                 pin(root, os.path.join(holding, path), create=True) as held,
                 reserve_parking(root, path, holding) as parked,
             ):
                 os.rename(fetched, held)
-                renames.exchange(held, place, parked)
+                renames.exchange(held, place, parked, lambda: _was_touched(place, base.versions[path]))
                 # If the app has just used the old file, it gets that back, unless it has saved a newer one already.
                 if _was_touched(held, base.versions[path]) and os.lstat(place).st_mtime_ns == saved_ns:
                     with _keep_as_conflict_if_refused(held, place):
-                        renames.exchange(held, place, parked)
+                        renames.exchange(held, place, parked, lambda: _was_touched(place, version))
         if base.is_unchanged(path):
             return False
         base.versions[path] = version

@@ -11,6 +11,7 @@ import ctypes
 import errno
 import os
 import tempfile
+from collections.abc import Callable
 
 _AT_FDCWD = -100
 _NO_REPLACE = 1
@@ -28,17 +29,20 @@ def rename_without_replacing(source: bytes, target: bytes) -> None:
         os.unlink(source)
 
 
-def exchange(private: bytes, public: bytes, parked: bytes) -> None:
+def exchange(private: bytes, public: bytes, parked: bytes, is_in_use: Callable[[], bool]) -> None:
     """Swap a file that nobody else uses with a public one.
 
     :param parked: an unused name. Without the flags, the private file waits there while the public one moves out of its
         way. A crash or an error may leave it parked.
-    :raises FileExistsError: the app has created the public file anew in between. All three files stay.
+    :param is_in_use: tests the public file at the last moment. Without the flags, it might be unable to move back.
+    :raises FileExistsError: the public file is in use, or the app has created it anew in between. All files stay.
     """
     if _try_rename(private, public, _EXCHANGE):
         return
     rename_without_replacing(private, parked)  # If this file cannot be linked, that shows before the path is emptied.
     try:
+        if is_in_use():
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST))
         os.rename(public, private)
     except OSError:
         os.rename(parked, private)
