@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 
 from ..config import FETCHED
 from ..disk import renames
-from ..disk.modes import apply_file_permissions, pin
+from ..disk.modes import create_directory, pin
 from ..transport import dry_run
 from .holding import reserve_parking
 from .merge_base import MergeBase, read_version
@@ -54,10 +54,10 @@ def install_file(
     root: str, path: bytes, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, dry_run.RsyncItem]
 ) -> bool:
     """Move a fetched file to its path. Return False if the outdated file stays there, because it is open."""
+    for parent in reversed(list(_list_parents(path))):
+        if parent in peer_items and peer_items[parent].update == "c":
+            create_directory(root, parent, peer_items[parent].mode)
     with pin(root, path, create=True) as place, pin(root, os.path.join(FETCHED.encode(), path)) as fetched:
-        for parent in _list_parents(path):
-            if parent in peer_items and peer_items[parent].update == "c":
-                apply_file_permissions(root, parent, peer_items[parent].mode)
         version = read_version(fetched) or ""
         saved_ns = os.lstat(fetched).st_mtime_ns
         base.drop_superseded_change(path, saved_ns)

@@ -54,6 +54,29 @@ def apply_file_permissions(root: str, path: bytes, original: int) -> bool:
     return True
 
 
+def create_directory(root: str, path: bytes, original: int) -> None:
+    """Create a directory with the mode of a copy, unless the path is taken. No link is followed.
+
+    :param original: the ``st_mode`` on the other gateway.
+    """
+    mode = compute_permissions_of_copy(original)
+    *parents, name = path.split(b"/")
+    with open_subdirectory(root, parents, create=True) as parent, suppress(FileExistsError):
+        os.mkdir(name, mode, dir_fd=parent)
+        with _open_in_directory(name, _DIRECTORY, parent) as new:
+            _complete_mode(new, mode)
+
+
+def _complete_mode(directory: int, mode: int) -> None:
+    """Give a new directory the permission bits that a default ACL has removed from its mode."""
+    created = os.fstat(directory).st_mode
+    if created & 0o777 != mode:
+        try:
+            os.chmod(directory, mode | _get_preserved_mode_bits(created))
+        except PermissionError:  # setting the setgid bit is forbidden
+            os.chmod(directory, mode)
+
+
 def _get_preserved_mode_bits(mode: int) -> int:
     """Return the mode bits to preserve: a directory's setgid bit, which lets the agent read the web app's new files."""
     return mode & stat.S_ISGID if stat.S_ISDIR(mode) else 0
@@ -81,9 +104,7 @@ def _recreate_directory(parent: int, name: bytes, mode: int) -> None:
         os.mkdir(name + _NEW, mode, dir_fd=parent)
         with _open_in_directory(name + _NEW, _DIRECTORY, parent) as new:
             try:
-                # A default ACL may have removed some of the requested permission bits.
-                if os.fstat(new).st_mode & 0o777 != mode:
-                    os.chmod(new, mode)
+                _complete_mode(new, mode)
                 _move_directory_entries(former, new)
                 os.rename(name + _NEW, name, src_dir_fd=parent, dst_dir_fd=parent)
             except OSError:
