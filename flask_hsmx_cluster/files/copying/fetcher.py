@@ -20,7 +20,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from ...core.i18n.sentence import Sentence
+from ...core.i18n.sentence import Sentence, replace_unprintable
 from ...errors import ClusterError, cause_of
 from ..config import FETCHED, TEMPORARY, Tree
 from ..disk import renames
@@ -33,7 +33,7 @@ from . import moves
 from .archive import create_private_directory
 from .holding import restore_parked_files
 from .merge_base import Copies, MergeBase
-from .placement import Conflict, delete_file, install_file
+from .placement import Placement
 from .puller import Puller
 from .sync_pass import SyncPass, report_write_errors, require_free_disk_space
 
@@ -72,7 +72,6 @@ class FetchPass(SyncPass):
             restore_parked_files(self._tree.path)  # or they would count as deleted by this gateway
         dry = self._build_dry_run_command(checksum=repair, exact=True)
         changes = list(dry_run.items(self._rsync.run(dry, b"", self._result)))
-        peer_items = {item.path: item for item in changes}
         coming = [item for item in changes if _is_wanted(self._tree, base, item)]
         gone = (item.path for item in changes if item.is_deleted or item.is_directory)
         leaving = moves.read_sizes(self._tree.path, filter(base.is_unchanged, gone))
@@ -80,6 +79,7 @@ class FetchPass(SyncPass):
         with report_write_errors(self._tree):
             if (coming or leaving) and not renames.can_rename_without_replacing(os.fsencode(inbox)):
                 self._result.cannot_fetch = True
+                shutil.rmtree(inbox)
                 return
         arrived = self._download(replace(self._tree, path=inbox), coming)
         unmoved = leaving.keys() - moves.find_moves(self._tree.path, leaving, arrived, inbox).keys()
@@ -90,14 +90,17 @@ class FetchPass(SyncPass):
             leaving = dict.fromkeys(leaving.keys() - deleted, 0)
         with self._archive_replaced_and_deleted_files() as (directory, _):
             holding = os.fsencode(os.path.relpath(directory, self._tree.path))
+            placement = Placement(self._tree.path, holding, base, {item.path: item for item in changes})
             try:
                 for path in leaving:
                     with self._change(path):
-                        delete_file(self._tree.path, path, holding, base, peer_items)
+                        placement.delete(path)
                 for path in arrived:
                     with self._change(path):
-                        self._result.in_use |= not install_file(self._tree.path, path, holding, base, peer_items)
+                        self._result.in_use |= not placement.install(path)
             finally:
+                conflicts = (os.path.join(self._tree.path, os.fsdecode(path)) for path in placement.conflicts)
+                self._result.conflicts = tuple(replace_unprintable(path, "?") for path in conflicts)
                 # Flush now, because the peer stops protecting its originals once the fetch is reported.
                 flush_file_system(os.fsencode(self._tree.path))
                 base.store()
@@ -128,9 +131,6 @@ class FetchPass(SyncPass):
             yield
         except (FileExistsError, FileNotFoundError, NotADirectoryError):
             pass  # a change of this gateway is in the way, and wins
-        except Conflict as conflict:
-            kept = dry_run.printable_path(os.path.join(os.path.dirname(path), conflict.name))
-            self._result.conflicts += (str(Path(self._tree.path, kept)),)
         except OSError as error:
             name = Path(self._tree.path, dry_run.printable_path(path))
             self._result.partly = Sentence("%(path)s cannot be written: %(why)s.", path=name, why=cause_of(error))

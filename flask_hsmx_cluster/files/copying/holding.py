@@ -1,11 +1,13 @@
 """Empties a tree's *holding directories*, into which a pass moves the files that it replaces or deletes.
 
 Most of these files go on to the :mod:`.archive`. A *parked* file is on the way to its path in a swap
-(:func:`.renames.exchange`), so it moves there if that swap is interrupted.
+(:func:`.renames.exchange`), so it moves there if that swap is interrupted. A file that the app has just saved, and that
+cannot move back to its path, stays beside it as a *conflict file*.
 """
 
 from __future__ import annotations
 
+import logging
 import os
 import secrets
 from collections.abc import Iterator
@@ -16,8 +18,11 @@ from ..config import HOLDING
 from ..disk.modes import pin
 from ..disk.renames import rename_without_replacing
 
+log = logging.getLogger(__name__)
 #: Ends the name of a holding directory for parked files.
 PARKED_SUFFIX = b".parked"
+#: The name of a conflict file begins with at most this many bytes of the original's, which leaves room for its suffix.
+_MAX_CONFLICT_STEM = 200
 
 
 @contextmanager
@@ -45,6 +50,23 @@ def restore_parked_files(root: str) -> None:
         except (FileExistsError, FileNotFoundError, NotADirectoryError):
             with pin(root, os.path.join(HOLDING.encode(), secrets.token_hex(4).encode(), path), create=True) as held:
                 os.rename(parked, held)
+        except PermissionError:  # its owner has made it read-only, so it cannot be linked any more
+            log.warning(
+                "%r cannot move back to its path, and is kept as %r", path, keep_as_conflict(root, path, parked)
+            )
+
+
+def keep_as_conflict(root: str, path: bytes, displaced: bytes) -> bytes:
+    """Rename a file so that it lies beside its former path, and return the new one.
+
+    Archiving may take a copy instead, which would lack what the app has yet to write.
+    """
+    directory, name = os.path.split(path)
+    stem = name[:_MAX_CONFLICT_STEM].decode(errors="ignore")
+    conflict = os.path.join(directory, f"{stem}.conflict-{secrets.token_hex(8)}".encode())
+    with pin(root, conflict) as target:
+        os.rename(displaced, target)
+    return conflict
 
 
 def drain_holding_directories(root: str, *, parked: bool) -> Iterator[tuple[bytes, bytes]]:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import fcntl
 import os
-import secrets
 import signal
 import stat
 from collections.abc import Iterator, Mapping
@@ -16,69 +15,94 @@ from contextlib import contextmanager, suppress
 from ..config import FETCHED
 from ..disk import renames
 from ..disk.modes import create_directory, pin
-from ..transport import dry_run
-from .holding import reserve_parking
+from ..transport.dry_run import RsyncItem
+from .holding import keep_as_conflict, reserve_parking
 from .merge_base import MergeBase, read_version
 
-#: The name of a conflict file begins with at most this many bytes of the original's, which leaves room for its suffix.
-_MAX_CONFLICT_STEM = 200
 
+class Placement:
+    """Changes the paths of one tree, and updates its merge base.
 
-class Conflict(Exception):
-    """A file that the app has just used cannot move back to its path, and has this name now."""
+    :param holding: the holding directory, relative to ``root``.
+    :param peer_items: what a dry run has listed of the peer's tree, by path.
+    """
 
-    def __init__(self, name: bytes) -> None:
-        self.name = name
+    def __init__(self, root: str, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, RsyncItem]) -> None:
+        self._root = root
+        self._holding = holding
+        self._base = base
+        self._peer_items = peer_items
+        self.conflicts: list[bytes] = []  #: the paths of the conflict files that it has made
 
-
-def delete_file(
-    root: str, path: bytes, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, dry_run.RsyncItem]
-) -> None:
-    """Move a file that the peer has deleted into the holding directory, unless it is open or has changed here."""
-    with pin(root, path) as place, pin(root, os.path.join(holding, path), create=True) as held:
-        if not _is_idle(place, base.versions[path]):
-            return
-        os.rename(place, held)
-        if _was_touched(held, base.versions[path]):
-            with _keep_as_conflict_if_refused(held, place):
+    def delete(self, path: bytes) -> None:
+        """Move a file that the peer has deleted into the holding directory, unless it is open or has changed here."""
+        old = self._base.versions[path]
+        with pin(self._root, path) as place, self._hold(path, old) as held:
+            if not _is_idle(place, old):
+                return
+            os.rename(place, held)
+            if _was_touched(held, old):
                 renames.rename_without_replacing(held, place)
-            return
-    del base.versions[path]
-    for parent in _list_parents(path):
-        if parent in peer_items and not stat.S_ISDIR(peer_items[parent].mode):
-            with suppress(OSError), pin(root, parent) as place:  # it stays unless it is empty
-                os.rmdir(place)
+                return
+        del self._base.versions[path]
+        for parent in _list_parents(path):
+            if parent in self._peer_items and not stat.S_ISDIR(self._peer_items[parent].mode):
+                with suppress(OSError), pin(self._root, parent) as place:  # it stays unless it is empty
+                    os.rmdir(place)
 
-
-def install_file(
-    root: str, path: bytes, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, dry_run.RsyncItem]
-) -> bool:
-    """Move a fetched file to its path. Return False if the outdated file stays there, because it is open."""
-    for parent in reversed(list(_list_parents(path))):
-        if parent in peer_items and peer_items[parent].update == "c":
-            create_directory(root, parent, peer_items[parent].mode)
-    with pin(root, path, create=True) as place, pin(root, os.path.join(FETCHED.encode(), path)) as fetched:
-        version = read_version(fetched) or ""
-        saved_ns = os.lstat(fetched).st_mtime_ns
-        base.drop_superseded_change(path, saved_ns)
-        if path not in base.versions:
-            renames.rename_without_replacing(fetched, place)
-        elif _is_idle(place, base.versions[path]):
-            with (
-                suppress(FileExistsError),  # the app's file stays
-                pin(root, os.path.join(holding, path), create=True) as held,
-                reserve_parking(root, path, holding) as parked,
-            ):
-                os.rename(fetched, held)
-                renames.exchange(held, place, parked, lambda: _was_touched(place, base.versions[path]))
-                # If the app has just used the old file, it gets that back, unless it has saved a newer one already.
-                if _was_touched(held, base.versions[path]) and os.lstat(place).st_mtime_ns == saved_ns:
-                    with _keep_as_conflict_if_refused(held, place):
-                        renames.exchange(held, place, parked, lambda: _was_touched(place, version))
+    def install(self, path: bytes) -> bool:
+        """Move a fetched file to its path. Return False if the outdated file stays there, because it is open."""
+        base = self._base
+        for parent in reversed(list(_list_parents(path))):
+            if parent in self._peer_items and self._peer_items[parent].update == "c":
+                create_directory(self._root, parent, self._peer_items[parent].mode)
+        with (
+            pin(self._root, path, create=True) as place,
+            pin(self._root, os.path.join(FETCHED.encode(), path)) as fetched,
+        ):
+            new = read_version(fetched) or ""
+            base.drop_superseded_change(path, os.lstat(fetched).st_mtime_ns)
+            if path not in base.versions:
+                renames.rename_without_replacing(fetched, place)
+            elif _is_idle(place, base.versions[path]):
+                with suppress(FileExistsError):  # the app's file stays
+                    self._replace(path, place, fetched, new)
         if base.is_unchanged(path):
             return False
-        base.versions[path] = version
+        base.versions[path] = new
         return True
+
+    def _replace(self, path: bytes, place: bytes, fetched: bytes, new: str) -> None:
+        old = self._base.versions[path]
+        saved_ns = os.lstat(fetched).st_mtime_ns
+
+        def is_saved_again() -> bool:
+            return os.lstat(place).st_mtime_ns != saved_ns  # not the version: a link may get a new inode number on FUSE
+
+        with self._hold(path, old, new) as held, reserve_parking(self._root, path, self._holding) as parked:
+            os.rename(fetched, held)
+            renames.exchange(held, place, parked, lambda: _was_touched(place, old))
+            # If the app has just used the old file, it gets that back, unless it has saved a newer one already.
+            if _was_touched(held, old) and not is_saved_again():
+                renames.exchange(held, place, parked, is_saved_again)
+
+    @contextmanager
+    def _hold(self, path: bytes, *versions: str) -> Iterator[bytes]:
+        """Yield a path's name in the holding directory. A save that an error strands there becomes a conflict file.
+
+        :param versions: those that may stay there, and be archived.
+        """
+        with pin(self._root, os.path.join(self._holding, path), create=True) as held:
+            try:
+                yield held
+            except (FileExistsError, FileNotFoundError):
+                raise  # the app has changed the path again, which wins
+            except OSError as error:
+                if not os.path.lexists(held) or not all(_was_touched(held, version) for version in versions):
+                    raise
+                self.conflicts.append(keep_as_conflict(self._root, path, held))
+                if not isinstance(error, PermissionError):  # a refused link is no reason to repeat the fetch
+                    raise
 
 
 def _is_idle(path: bytes, version: str) -> bool:
@@ -105,21 +129,6 @@ def _was_touched(path: bytes, version: str) -> bool:
     """Return whether a program has opened, changed or replaced a file that was idle."""
     # The version comes first, because the agent may be unable to open a replacement.
     return read_version(path) != version or not _is_idle(path, version)
-
-
-@contextmanager
-def _keep_as_conflict_if_refused(held: bytes, place: bytes) -> Iterator[None]:
-    """Guard the way back of a file that the app has just used. If that is refused, rename it to lie beside its path.
-
-    It is not archived, because that may take a copy, which would lack what the app has yet to write.
-    """
-    try:
-        yield
-    except PermissionError:
-        directory, name = os.path.split(place)
-        name = b"%b.conflict-%b" % (name[:_MAX_CONFLICT_STEM], secrets.token_hex(8).encode())
-        os.rename(held, os.path.join(directory, name))
-        raise Conflict(name) from None
 
 
 def _list_parents(path: bytes) -> Iterator[bytes]:

@@ -16,13 +16,15 @@ from collections.abc import Callable
 _AT_FDCWD = -100
 _NO_REPLACE = 1
 _EXCHANGE = 2
+#: The errors with which file systems say that they have no hard links.
+_NO_LINKS = (errno.EPERM, errno.EACCES, errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL, errno.EMLINK)
 
 
 def rename_without_replacing(source: bytes, target: bytes) -> None:
     """Rename a file.
 
     :raises FileExistsError: the target exists.
-    :raises PermissionError: it needs a hard link, which Linux refuses for another user's file that is read-only here.
+    :raises PermissionError: it needs a hard link, which Linux refuses for another user's read-only file.
     """
     if not _try_rename(source, target, _NO_REPLACE):
         os.link(source, target, follow_symlinks=False)
@@ -34,7 +36,8 @@ def exchange(private: bytes, public: bytes, parked: bytes, is_in_use: Callable[[
 
     :param parked: an unused name. Without the flags, the private file waits there while the public one moves out of its
         way. A crash or an error may leave it parked.
-    :param is_in_use: tests the public file at the last moment. Without the flags, it might be unable to move back.
+    :param is_in_use: without the flags, this is asked just before the public file leaves its path, because that file
+        may be unable to return.
     :raises FileExistsError: the public file is in use, or the app has created it anew in between. All files stay.
     """
     if _try_rename(private, public, _EXCHANGE):
@@ -61,9 +64,9 @@ def can_rename_without_replacing(directory: bytes) -> bool:
         try:
             rename_without_replacing(source, os.path.join(trial, b"renamed"))
         except OSError as error:
-            if error.errno in (errno.ENOSPC, errno.EDQUOT):
-                raise
-            return False  # file systems refuse a link with all sorts of errors
+            if error.errno in _NO_LINKS:
+                return False
+            raise
     return True
 
 
