@@ -1,4 +1,4 @@
-"""Empties a tree's *holding directories*, into which a pass moves the files that it replaces or deletes.
+"""Finds a place for each file in a tree's *holding directories*, where a pass puts what it replaces or deletes.
 
 Most of these files go on to the :mod:`.archive`. A *parked* file is on the way to its path in a swap
 (:func:`.renames.exchange`), so it moves there if that swap is interrupted. A file that the app has just saved, and that
@@ -57,9 +57,9 @@ def restore_parked_files(root: str) -> None:
 
 
 def keep_as_conflict(root: str, path: bytes, displaced: bytes) -> bytes:
-    """Rename a file so that it lies beside its former path, and return the new one.
+    """Rename a file so that it lies beside its former path, and return its new path.
 
-    Archiving may take a copy instead, which would lack what the app has yet to write.
+    It is not archived, because an archive on another file system gets a copy, which would lack the app's later writes.
     """
     directory, name = os.path.split(path)
     stem = name[:_MAX_CONFLICT_STEM].decode(errors="ignore")

@@ -37,7 +37,7 @@ class Placement:
     def delete(self, path: bytes) -> None:
         """Move a file that the peer has deleted into the holding directory, unless it is open or has changed here."""
         old = self._base.versions[path]
-        with pin(self._root, path) as place, self._hold(path, old) as held:
+        with pin(self._root, path) as place, self._hold(path) as held:
             if not _is_idle(place, old):
                 return
             os.rename(place, held)
@@ -61,36 +61,34 @@ class Placement:
             pin(self._root, os.path.join(FETCHED.encode(), path)) as fetched,
         ):
             new = read_version(fetched) or ""
-            base.drop_superseded_change(path, os.lstat(fetched).st_mtime_ns)
+            saved_ns = os.lstat(fetched).st_mtime_ns
+            base.drop_superseded_change(path, saved_ns)
             if path not in base.versions:
                 renames.rename_without_replacing(fetched, place)
             elif _is_idle(place, base.versions[path]):
                 with suppress(FileExistsError):  # the app's file stays
-                    self._replace(path, place, fetched, new)
+                    self._replace(path, place, fetched, saved_ns)
         if base.is_unchanged(path):
             return False
         base.versions[path] = new
         return True
 
-    def _replace(self, path: bytes, place: bytes, fetched: bytes, new: str) -> None:
+    def _replace(self, path: bytes, place: bytes, fetched: bytes, saved_ns: int) -> None:
         old = self._base.versions[path]
-        saved_ns = os.lstat(fetched).st_mtime_ns
-
-        def is_saved_again() -> bool:
-            return os.lstat(place).st_mtime_ns != saved_ns  # not the version: a link may get a new inode number on FUSE
-
-        with self._hold(path, old, new) as held, reserve_parking(self._root, path, self._holding) as parked:
+        with self._hold(path, saved_ns) as held, reserve_parking(self._root, path, self._holding) as parked:
             os.rename(fetched, held)
             renames.exchange(held, place, parked, lambda: _was_touched(place, old))
             # If the app has just used the old file, it gets that back, unless it has saved a newer one already.
-            if _was_touched(held, old) and not is_saved_again():
-                renames.exchange(held, place, parked, is_saved_again)
+            if _was_touched(held, old) and _is_fetched(place, saved_ns):
+                renames.exchange(held, place, parked, lambda: not _is_fetched(place, saved_ns))
 
     @contextmanager
-    def _hold(self, path: bytes, *versions: str) -> Iterator[bytes]:
+    def _hold(self, path: bytes, saved_ns: int | None = None) -> Iterator[bytes]:
         """Yield a path's name in the holding directory. A save that an error strands there becomes a conflict file.
 
-        :param versions: those that may stay there, and be archived.
+        If that error was a refused link, it ends here, because repeating the fetch would not help.
+
+        :param saved_ns: the ``mtime`` of the fetched file, which may be there instead.
         """
         with pin(self._root, os.path.join(self._holding, path), create=True) as held:
             try:
@@ -98,11 +96,17 @@ class Placement:
             except (FileExistsError, FileNotFoundError):
                 raise  # the app has changed the path again, which wins
             except OSError as error:
-                if not os.path.lexists(held) or not all(_was_touched(held, version) for version in versions):
+                is_old_file = os.path.lexists(held) and not _is_fetched(held, saved_ns)
+                if not is_old_file or not _was_touched(held, self._base.versions[path]):
                     raise
                 self.conflicts.append(keep_as_conflict(self._root, path, held))
-                if not isinstance(error, PermissionError):  # a refused link is no reason to repeat the fetch
+                if not isinstance(error, PermissionError):
                     raise
+
+
+def _is_fetched(path: bytes, saved_ns: int | None) -> bool:
+    """Tell the fetched file by its ``mtime``. Its version may change, because FUSE can renumber a linked inode."""
+    return os.lstat(path).st_mtime_ns == saved_ns
 
 
 def _is_idle(path: bytes, version: str) -> bool:

@@ -38,7 +38,7 @@ def exchange(private: bytes, public: bytes, parked: bytes, is_in_use: Callable[[
         way. A crash or an error may leave it parked.
     :param is_in_use: without the flags, this is asked just before the public file leaves its path, because that file
         may be unable to return.
-    :raises FileExistsError: the public file is in use, or the app has created it anew in between. All files stay.
+    :raises FileExistsError: the public file is in use, or the app has created it anew in between. No file is erased.
     """
     if _try_rename(private, public, _EXCHANGE):
         return
