@@ -51,9 +51,8 @@ def restore_parked_files(root: str) -> None:
             with pin(root, os.path.join(HOLDING.encode(), secrets.token_hex(4).encode(), path), create=True) as held:
                 os.rename(parked, held)
         except PermissionError:  # its owner has made it read-only, so it cannot be linked any more
-            log.warning(
-                "%r cannot move back to its path, and is kept as %r", path, keep_as_conflict(root, path, parked)
-            )
+            conflict = keep_as_conflict(root, path, parked)
+            log.warning("%r cannot move back to its path, and is kept as %r", path, conflict)
 
 
 def keep_as_conflict(root: str, path: bytes, displaced: bytes) -> bytes:
