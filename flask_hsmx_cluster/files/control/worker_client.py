@@ -116,4 +116,4 @@ class WorkerClient(AgentPart):
                 "%(path)s. Rename that file to use it, or delete it.",
                 path=path,
             )
-            self._store.record("files_conflict", "warning", text, [path])
+            self._store.record("files_conflict", "warning", text)
