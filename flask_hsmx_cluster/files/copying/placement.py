@@ -86,7 +86,7 @@ class Placement:
     def _hold(self, path: bytes, saved_ns: int | None = None) -> Iterator[bytes]:
         """Yield a path's name in the holding directory. A save that an error strands there becomes a conflict file.
 
-        If that error was a refused link, it ends here, because repeating the fetch would not help.
+        The error is raised again, so that the fetch is repeated. A refused link is not, because repeating cannot help.
 
         :param saved_ns: the ``mtime`` of the fetched file, which may be there instead.
         """
