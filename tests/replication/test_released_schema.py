@@ -56,6 +56,7 @@ from flask_hsmx_cluster.replication.streams.slots import create_slots
 """,
 }
 IMPORTS["0.6.0"] = IMPORTS["0.5.0"] = IMPORTS["0.4.0"] = IMPORTS["0.3.0"]
+IMPORTS["0.8.0"] = IMPORTS["0.7.0"]
 #: The start-up steps of a released replicator.
 PREPARE = """
 import sys
@@ -77,6 +78,8 @@ CREATE SCHEMA hsmx_cluster_aside;
 CREATE TABLE hsmx_cluster_aside."public.voucher" AS TABLE voucher;
 COMMENT ON TABLE hsmx_cluster_aside."public.voucher" IS 'public.voucher';
 """
+#: From 0.8.0 on, it may also have listed a table whose rows are in no stream.
+UNREPLICATED = "INSERT INTO hsmx_cluster.unreplicated VALUES ('voucher')"
 #: Selects the cluster's functions that the last installation did not rewrite. Such a function might run as superuser.
 OLD_FUNCTIONS = """
 SELECT proname FROM pg_proc WHERE pronamespace = 'hsmx_cluster'::regnamespace
@@ -97,6 +100,8 @@ def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair
         connection.execute(TABLES)
         prepare()
         connection.execute(STORED)
+        if lists_unreplicated := version not in list(read_releases())[:7]:
+            connection.execute(UNREPLICATED)
         gateway = GatewayDatabase(pair.a, *NODE_IDS, SCOPE, tables="")
         assert schema.read_node_id(connection) == NODE_IDS[0]
         assert connection.execute(OLD_FUNCTIONS).fetchall() == []
@@ -111,4 +116,6 @@ def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair
         connection.execute("INSERT INTO voucher VALUES (2)")
         prepare()
         connection.execute("INSERT INTO voucher VALUES (3)")
+        listed = connection.execute("SELECT relation::text FROM hsmx_cluster.unreplicated").fetchall()
+        assert listed == ([("voucher",)] if lists_unreplicated else [])
         gateway.close()

@@ -53,8 +53,7 @@ ENTRY_FORMS = {
 FIELD_NAMES = {"advanced.stale_wait_s": "stale_wait", "interfaces[].addresses": "mine", "notify[].kind": None}
 
 LAST_RELEASE = surface.read_record(surface.RECORDS[-1])
-#: The records have the protocol from 0.8.0 on.
-RELEASED_PROTOCOL = max((int(name.split()[1]) for name in LAST_RELEASE if name.startswith("protocol ")), default=8)
+RELEASED_PROTOCOL = max(int(name.split()[1]) for name in LAST_RELEASE if name.startswith("protocol "))
 
 
 @dataclass(frozen=True)
