@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import socket
 from collections import deque
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from flask_hsmx_cluster.core.heartbeat.announcements import PortFrames
 from flask_hsmx_cluster.core.linux.frames import Frames
@@ -75,6 +77,9 @@ class SimulatedPort:
             machine.trap()
         if not machine.carrier["lan0"]:
             return len(arguments) > 1
+        if parse_frame(frame) is not None:
+            machine.world.lan.ask_host(machine, frame)
+            return True
         kind = frame[12:13]
         address = frame[13:].decode()
         lan = machine.world.lan
@@ -103,6 +108,7 @@ class Guest:
         self.world = world
         self.index = index
         self.mac = bytes((0xAA, 0, 0, 0, 0, index))
+        self.address = f"10.0.0.{10 + index}"
         self.cache: bytes | None = None
         self.known_at = float("-inf")
         self.served_at = world.now
@@ -113,7 +119,7 @@ class Guest:
         world.at(GUEST_INTERVAL_S, self.tick)
         if not world.strangers:
             return
-        world.lan.broadcast(AddressClaim(self.mac, f"10.0.0.{10 + self.index}"))
+        world.lan.broadcast(AddressClaim(self.mac, self.address))
         now = world.now
         if (
             self.cache is None
@@ -135,6 +141,31 @@ class Guest:
         self.known_at = self.world.now
 
 
+@dataclass
+class Device:
+    """A host that uses no gateway, such as a printer or an idle phone. It only answers ARP.
+
+    :param is_present: it has not left the network.
+    :param sleep_s: it saves power, and answers this much later.
+    :param beside: it shares a switch with this gateway. When that one's ``lan_up`` is off, it reaches only that one.
+    """
+
+    mac: bytes
+    address: str
+    is_present: bool = True
+    sleep_s: float = 0.0
+    beside: str = ""
+
+
+class Question(NamedTuple):
+    """A gateway's ARP request to one host."""
+
+    at: float
+    asker: str
+    source: str
+    target: str
+
+
 class Lan:
     """The guests' switch, and the hosts on it other than the gateways.
 
@@ -147,6 +178,9 @@ class Lan:
         self.deaf: set[str] = set()  #: gateways whose port sends, and hears nothing
         self.tagged_only: set[str] = set()  #: gateways whose port passes tagged frames, whatever ``lan_up`` says
         self.forged_until = float("-inf")  #: until this time a guest answers each ARP probe with the peer's MAC
+        self.devices: list[Device] = []
+        self.in_other_vlan: dict[str, str] = {}  #: gateways whose port is in another VLAN, with a host's address there
+        self.questions: list[Question] = []
         self.guests = [Guest(world, index) for index in range(guests)]
         for index, guest in enumerate(self.guests):
             world.at(GUEST_INTERVAL_S * (index + 1) / guests, guest.tick)
@@ -162,6 +196,7 @@ class Lan:
     def move_to_other_vlan(self, machine: Machine, host: str = "192.168.7.7") -> None:
         """Move a gateway's port into another VLAN with other hosts, until ``lan_up`` is set again."""
         self.world.lan_up[machine.name] = False
+        self.in_other_vlan[machine.name] = host
         self._send_other_vlan_traffic(machine, host)
 
     def _send_other_vlan_traffic(self, machine: Machine, host: str) -> None:
@@ -169,6 +204,32 @@ class Lan:
             if machine.carrier["lan0"]:
                 machine.receive_frame(AddressClaim(ELSEWHERE_MAC, host))
             self.world.at(GUEST_INTERVAL_S / 2, self._send_other_vlan_traffic, machine, host)
+        else:
+            self.in_other_vlan.pop(machine.name, None)
+
+    def add_devices(self, count: int, **habits: Any) -> list[Device]:
+        """Let devices join the network, one after the other. Each announces itself once."""
+        first = len(self.devices)
+        for number in range(first, first + count):
+            self.devices.append(Device(bytes((0xAC, 0, 0, 0, 0, number)), f"10.0.0.{130 + number}", **habits))
+            self.broadcast(AddressClaim(self.devices[-1].mac, self.devices[-1].address))
+        return self.devices[first:]
+
+    def ask_host(self, asker: Machine, frame: bytes) -> None:
+        """Deliver a gateway's unicast ARP request, and the answer. Guests answer while they are heard at all."""
+        world = self.world
+        mac, source, target = frame[:6], socket.inet_ntoa(frame[28:32]), socket.inet_ntoa(frame[38:42])
+        self.questions.append(Question(world.now, asker.name, source, target))
+        is_cut_off = not world.lan_up[asker.name]
+        reached = [each for each in self.devices if each.is_present and each.beside == asker.name and is_cut_off]
+        if self.can_receive(asker):
+            reached += [each for each in self.devices if each.is_present and world.lan_up.get(each.beside, True)]
+            reached += [Device(guest.mac, guest.address) for guest in self.guests if world.strangers]
+        elif is_cut_off and asker.name in self.in_other_vlan:
+            reached.append(Device(ELSEWHERE_MAC, self.in_other_vlan[asker.name]))
+        for host in reached:
+            if (host.mac, host.address) == (mac, target) and world.dice.random() < (1 - world.loss) ** 2:
+                world.at(2 * FRAME_S + host.sleep_s, asker.receive_frame, AddressClaim(mac, target, asker.mac))
 
     def reaches_guests(self, machine: Machine) -> bool:
         """Return whether frames pass between a gateway's port and the guests."""

@@ -15,7 +15,7 @@ from enum import Enum
 
 from .active import HANDOVER_REPEAT_INTERVAL_S
 from .arbiter import REPLY_TIMEOUT_S
-from .evidence import QUIET_S, UNSEEN_PROBES_ALIVE
+from .evidence import OBSERVATION_S, QUIET_S, UNSEEN_PROBES_ALIVE
 from .model import NEVER, ArbiterUse, Timing, grace_s, max_kernel_expiry_delay_s
 from .passive import (
     MAX_DELAY_LEASES,
@@ -25,7 +25,6 @@ from .passive import (
     PROBE_INTERVAL_S,
     WAIT_PROBES_PER_S,
 )
-from .suspicions import OBSERVATION_S
 from .takeover import PLANNED_STOP_WRITES_TIMEOUT_S, PROMOTE_TIMEOUT_S, SERVICES_TIMEOUT_S, STOP_WRITES_TIMEOUT_S
 
 

@@ -104,7 +104,8 @@ def _choose_on_suspicion(situation: Situation, suspicion: Suspicion) -> Move | S
         suspicion is Suspicion.OWN_FAULT and trial.is_worth_read_only
     )
     came_with_role = suspicion in (Suspicion.ADDRESS_SILENT, Suspicion.GUESTS_DROPPED, Suspicion.GUESTS_UNHEARD)
-    outlasts_trial = situation.began_by is Move.TRIAL and suspicion is not Suspicion.GUESTS_VANISHED
+    began_in_term = suspicion in (Suspicion.GUESTS_VANISHED, Suspicion.ONLY_PEER_ANSWERED)
+    outlasts_trial = situation.began_by is Move.TRIAL and not began_in_term
     return _find_first(
         (not trial.gains_guests or trial.risks_writes_for_idle_ports, Stay.NO_BETTER),
         (trial.peer_lacks_writes and not is_certain, Stay.LACKS_WRITES),

@@ -45,6 +45,7 @@ from .newest_data import NewestData
 from .passive import Passive
 from .peer_restart import PeerRestart
 from .port_monitor import PortMonitor
+from .questions import Questions
 from .stalls import StallTracker
 from .state import GatewayState
 from .suspicions import Suspicions
@@ -79,7 +80,8 @@ class Core(GatewayState):
         self.stalls = StallTracker(state)
         self.peer_restart = PeerRestart(state)
         self.guest_ports = GuestPorts(state)
-        self.suspicions = Suspicions(state)
+        self.questions = Questions(state)
+        self.suspicions = Suspicions(state, self.questions)
         self.arbiter = Arbiter(state, self.peer_restart)
         self.commit_mode = CommitMode(state, self.arbiter, self.peer_restart)
         self.newest = NewestData(state, self.commit_mode)
@@ -141,7 +143,9 @@ class Core(GatewayState):
             case events.AddressSeen():
                 self._on_address_seen(event)
             case events.OtherHostSeen():
-                self.port_monitor.on_other_host(event)
+                is_answer = self.questions.on_other_host(event)
+                if not is_answer:
+                    self.port_monitor.on_other_host(event)
             case events.CloneHeard():
                 self._on_clone_heard(event)
             case events.ProbeNotSent():
@@ -156,6 +160,7 @@ class Core(GatewayState):
                 self.active.fail_over_for_fault()
             case events.UplinksFound():
                 self.uplinks = event.ports
+                self.questions.on_uplinks_found(event)
                 self._update_carrier_faults()
             case events.TrafficObserved():
                 self.suspicions.on_traffic(event)
@@ -216,6 +221,10 @@ class Core(GatewayState):
                 self._on_arbiter_reply(timeout)
             if dismissal := self.arbiter.step():
                 self.active.on_dismissed(dismissal)
+        has_asked_in_vain = self.questions.step()
+        if has_asked_in_vain:  # at slow heartbeats, the next one would come after the guaranteed time
+            self._update_suspected_faults()
+            self.active.fail_over_for_fault()
         if self.heartbeat_due:
             self._next_beat = max(self._next_beat + self.plan.timing.interval_s, now)
             self.port_monitor.step()
@@ -265,6 +274,7 @@ class Core(GatewayState):
                 handover_at,
                 arbiter_at,
                 data_at,
+                self.questions.deadline(),
                 self.takeover.timeout_at,
                 self.restart.timeout_at,
             ),
@@ -338,6 +348,7 @@ class Core(GatewayState):
         hears_peer = port.hears_peer(self.now, self.plan.timing.path_down_s)
         silent = port.is_address_silent(hears_peer)
         has_answered = not port.was_silent and (port.answered_at or -NEVER) >= max(self.since, port.carrier_since)
+        asked_hosts, host_answered = self.questions.report(port.port)
         return PortReport(
             info.mac if info else bytes(6),
             port.carrier,
@@ -346,6 +357,8 @@ class Core(GatewayState):
             peer_seen=hears_peer,
             unseen=passive and silent and self.is_peer_fresh() and port.hears_guests_since_silence(self.now),
             answered=passive and not silent and has_answered,
+            asked_hosts=asked_hosts,
+            host_answered=host_answered,
         )
 
     # Events ---------------------------------------------------------------------------------------------
@@ -360,6 +373,7 @@ class Core(GatewayState):
         if not event.stale:
             self._excuse_silence()
         path.record_message(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
+        self.questions.on_heartbeat(path.path.port)
         self.port_monitor.on_heartbeat(path.path.port, beat)
         self.arbiter.on_heartbeat(beat.kind, event.echo_at)
         if beat.kind is MessageType.PROBE:

@@ -53,11 +53,17 @@ class OtherHostSeen:
     """A frame from a third host arrived on a virtual-IP port.
 
     :param is_guest: the host is in one of the port's shared networks. The hosts of a wrong VLAN are not.
+    :param address: the IPv4 address that the host uses in this frame, if any.
+    :param is_reply: the frame is an ARP reply to this gateway.
+    :param is_probe: the frame is an ARP probe, with which a host tests whether an address is free.
     """
 
     port: str
     mac: bytes
     is_guest: bool = True
+    address: str = ""
+    is_reply: bool = False
+    is_probe: bool = False
 
 
 @dataclass(slots=True)
@@ -95,9 +101,13 @@ class PortsServed:
 
 @dataclass(slots=True)
 class UplinksFound:
-    """The ports by which guests' packets leave, or would leave. :class:`Carrier` reports their carriers."""
+    """The ports by which guests' packets leave, or would leave. :class:`Carrier` reports their carriers.
+
+    :param routers: the IPv4 addresses of their routers, as far as the settings or the routes name them.
+    """
 
     ports: frozenset[str]
+    routers: frozenset[str] = frozenset()
 
 
 @dataclass(slots=True)
@@ -347,6 +357,19 @@ class ProbeAddresses:
 
 
 @dataclass(slots=True)
+class AskHost:
+    """Send an ARP request to one host: from an own address in its subnet, or else from 0.0.0.0.
+
+    :param needs_own_address: send nothing from 0.0.0.0. The host is testing its address, and would see a conflict.
+    """
+
+    port: str
+    mac: bytes
+    address: str
+    needs_own_address: bool = False
+
+
+@dataclass(slots=True)
 class Claim:
     """Take the addresses with a full lease, all in one batch, and announce them.
 
@@ -514,6 +537,7 @@ class HandoverEnded:
 Effect = (
     Send
     | ProbeAddresses
+    | AskHost
     | Claim
     | Release
     | Renew

@@ -18,6 +18,8 @@ from .model import NEVER, Path
 MAX_NEIGHBOURS = 6
 #: A network is quiet after this many seconds in which no guest was served or heard.
 QUIET_S = 5.0
+#: The guests' traffic is observed at this interval, in seconds.
+OBSERVATION_S = 1.0
 #: A port has traffic if a third host was heard within this many seconds. ARP caches refresh every 30-60 s.
 MAX_HOST_AGE_S = 60.0
 #: Heartbeats kept per path to estimate packet loss.

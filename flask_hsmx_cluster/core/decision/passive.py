@@ -178,8 +178,9 @@ class Passive:
 
     def _accept_grant(self, grant: Heartbeat) -> None:
         core = self.core
+        why = tables.describe_handover_reason(grant, core.plan, core.health.causes, reasons.is_trial(core.why))
         core.claim(
-            tables.describe_handover_reason(grant, core.plan, core.health.causes, core.why is reasons.TRIED),
+            core.questions.explain_trial(grant.causes, gets_role=True) if why is reasons.TRIED else why,
             (
                 Sentence(
                     "%(peer)s released the virtual IPs and ended term %(term)s",
@@ -191,6 +192,7 @@ class Passive:
                     if grant.causes
                     else ()
                 ),
+                *core.questions.list_evidence(),
             ),
             released=True,
             grant=grant,

@@ -6,6 +6,8 @@ event, so they are in the past tense.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from ..i18n.sentence import Sentence
 from .model import HandoverReason
 
@@ -46,6 +48,31 @@ GRANTED = {
     HandoverReason.RESTART: _plan("restart", Sentence("its agent was restarted")),
     HandoverReason.DATA: _plan("data", Sentence("the other gateway had newer data")),
 }
+
+
+class MeasuredTrial(Sentence):
+    """The reason of a trial failover that rests on the hosts' answers."""
+
+
+def is_trial(why: str) -> bool:
+    return why is TRIED or isinstance(why, MeasuredTrial)
+
+
+def describe_trial(ports: Sequence[str], peer: str, has_answer: bool) -> Sentence:
+    """Return the reason of a trial failover.
+
+    :param ports: the suspected ports on which only one gateway got a host's answer. With none, the trial is a guess.
+    :param has_answer: this gateway is that one.
+    """
+    if not ports:
+        return TRIED
+    names = ", ".join(ports)
+    text = (
+        Sentence("a device on %(port)s answered it, and none answered %(peer)s", port=names, peer=peer)
+        if has_answer
+        else Sentence("a device on %(port)s answered %(peer)s, and none answered it", port=names, peer=peer)
+    )
+    return MeasuredTrial(text.key, **text.values)
 
 
 def received(peer: str) -> dict[HandoverReason, Sentence]:

@@ -1,7 +1,8 @@
 """Finds *suspected faults*: signs that guests get no answers although the active gateway sees nothing broken.
 
-There are three sources: the guests' traffic, connectivity tests (test packets and the host app's guest checks), and the
-passive peer's probes of the virtual IP. A guest is *served* when the internet answers its new connection.
+There are four sources: the guests' traffic, connectivity tests (test packets and the host app's guest checks), the
+passive peer's probes of the virtual IP, and the :mod:`.questions` to other hosts. A guest is *served* when the internet
+answers its new connection.
 
 A served guest proves that its network works. Silence proves nothing, because the provider may be down or the guests
 asleep. So a suspicion leads at most to a trial failover or a rollback, as :mod:`.choice` decides.
@@ -13,14 +14,13 @@ from collections.abc import Iterator
 from enum import Enum, auto
 
 from .events import GuestsChecked, TrafficObserved
-from .evidence import MAX_HOST_AGE_S, QUIET_S, PortEvidence
+from .evidence import MAX_HOST_AGE_S, OBSERVATION_S, QUIET_S, PortEvidence
 from .model import MAX_PORT_INDEX, NEVER, REFUSED, Cause, CauseKind, CheckResult, PortReport, Role, Traffic
+from .questions import Questions
 from .state import GatewayState
 from .term_origin import Move
 
-#: The traffic is observed at this interval, in seconds.
-OBSERVATION_S = 1.0
-#: An observation counts for this many seconds.
+#: An observation of the traffic counts for this many seconds.
 MAX_TRAFFIC_AGE_S = 5.0
 #: A port that loses its guests and the peer within this many seconds has been cut off from both.
 SAME_MOMENT_S = 0.4
@@ -40,14 +40,16 @@ class Suspicion(Enum):
     GUESTS_DROPPED = auto()  #: a guest whom the peer served gets no answer since the failover
     ADDRESS_SILENT = auto()  #: the peer has not reached the virtual IP in this term, and no guest is heard
     GUESTS_VANISHED = auto()  #: the peer no longer reaches the virtual IP, and the guests are gone too
+    ONLY_PEER_ANSWERED = auto()  #: the gateways have lost each other on a port, and only the peer reaches a host there
     GUESTS_UNHEARD = auto()  #: the peer does not reach the virtual IP, and hears guests whom this gateway misses
 
 
 class Suspicions:
     """What guests have got from this gateway in its current term, and the suspicions that follow from it."""
 
-    def __init__(self, state: GatewayState) -> None:
+    def __init__(self, state: GatewayState, questions: Questions) -> None:
         self.state = state
+        self.questions = questions
         self.reset()
 
     def reset(self) -> None:
@@ -60,7 +62,7 @@ class Suspicions:
         self._served_at: dict[str, float] = {}
         self.recovered: dict[int, str] = {}  #: the port of each network that has been online in this term, by its index
         self.guests: dict[str, int] = {}  #: how many guests each port had when it was last served
-        self._last_suspected: set[str] = set()  #: the suspected ports when this gateway was last active
+        self._last_suspected: set[str] = set()  #: the suspected guest ports when this gateway was last active
         self._checks: dict[str, CheckResult] = {}
         self.reached: set[str] = set()  #: the ports on which the peer has reached the virtual IP
         self._unplugged: set[str] = set()  #: the ports on which either gateway has lost its carrier
@@ -118,19 +120,30 @@ class Suspicions:
             cause: Suspicion.OWN_FAULT for cause in self.current if is_faulty and cause.kind is CauseKind.UNREACHABLE
         }
         if state.role is Role.ACTIVE and state.renewed_at is not None:
+            found = dict.fromkeys(self._find_dead_ports(), Suspicion.ONLY_PEER_ANSWERED)
             uplink_is_silent = False
             for index, suspicion in self._find_silent_addresses():
+                cause = Cause(CauseKind.UNSEEN, index)
                 if state.plan.ports[index] in state.uplinks:  # weak evidence: a provider may isolate its ports
                     uplink_is_silent = True
-                else:
-                    found[Cause(CauseKind.UNSEEN, index)] = suspicion
+                elif cause not in found or suspicion is Suspicion.GUESTS_UNHEARD:
+                    found[cause] = suspicion
             found.update(self._find_unanswered_guests(uplink_is_silent))
             self._last_suspected = {state.plan.port_name(cause.port) for cause in found}
+            if self._last_suspected & state.uplinks:  # its guests are those of the other ports
+                self._last_suspected = (self._last_suspected | self._served_at.keys()) - state.uplinks
             if REFUSED in state.health.causes and REFUSED in state.health.lasting(state.now):
                 found[REFUSED] = Suspicion.OUTAGE
         reports = {cause: cause in found for cause in (found.keys() | self.current.keys()) - {REFUSED}}
         self.current = found
         return reports
+
+    def _find_dead_ports(self) -> Iterator[Cause]:
+        """Yield a fault for each port on which only the peer got a host's answer, until a guest is served there."""
+        state = self.state
+        for name, asked_at in self.questions.find_ports_that_work_only_for_peer().items():
+            if state.is_peer_shown_as_reachable() and self._served_at.get(name, -NEVER) - OBSERVATION_S < asked_at:
+                yield Cause(CauseKind.UNSEEN, state.plan.ports.index(name))
 
     def _find_silent_addresses(self) -> Iterator[tuple[int, Suspicion]]:
         """Yield the ports on which the peer does not reach the virtual IP while no guest is served."""
@@ -160,6 +173,8 @@ class Suspicions:
             is_cut_off = quiet_s >= QUIET_S or last_sign_at < (port.peer_heard_at or -NEVER) + SAME_MOMENT_S
         if report.unseen and is_cut_off:
             return Suspicion.GUESTS_UNHEARD
+        if not self.questions.leaves_room_for_guess(port.port):
+            return None
         if port.port in self.reached:
             # The virtual IP was reachable earlier in this term. A present guest would be heard, because the kernel asks
             # for its MAC about twice a minute. A new guest broadcasts first, which the peer would have reported.

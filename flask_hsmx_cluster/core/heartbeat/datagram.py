@@ -58,6 +58,8 @@ _FORWARDS = 128
 _PORT_FLAGS = (1, 2, 4, 8, 16, 32)
 #: The flags are full, so this one is sent among the faults. Earlier versions skip a kind that they do not know.
 _FAILED_TAKEOVER = _CAUSE.pack(11, 0)
+#: The remaining fields of :class:`PortReport` are sent there too, as these kinds, with one bit for each port.
+_FURTHER_PORT_FLAGS = (12, 13)
 MAX_CAUSES = 16
 MAX_PORTS = 8
 MAX_SIZE = _HEADER.size + _BODY.size + MAX_CAUSES * _CAUSE.size + MAX_PORTS * _PORT.size + _MAC_SIZE
@@ -318,6 +320,7 @@ def _pack_body(beat: Heartbeat) -> bytes:
         | _FORWARDS * beat.forwards
         | _REQUIRED * (beat.arbiter is ArbiterUse.REQUIRED)
     )
+    health = _pack_health(beat.failed_takeover, beat.causes, beat.ports)
     fixed = _BODY.pack(  # struct pads an empty node id with zeros
         beat.kind,
         beat.role,
@@ -328,28 +331,35 @@ def _pack_body(beat: Heartbeat) -> bytes:
         beat.lease_left_ms,
         beat.position,
         beat.revision,
-        min(len(beat.causes) + beat.failed_takeover, MAX_CAUSES),
+        (len(health) - len(beat.ports) * _PORT.size) // _CAUSE.size,
         len(beat.ports),
     )
-    return fixed + _pack_health(beat.failed_takeover, beat.causes, beat.ports)
+    return fixed + health
 
 
 @lru_cache(maxsize=8)  # cached, because the health rarely changes
 def _pack_health(failed_takeover: bool, causes: frozenset[Cause], ports: tuple[PortReport, ...]) -> bytes:
-    packed = [*[_FAILED_TAKEOVER] * failed_takeover, *(_CAUSE.pack(*cause) for cause in sorted(causes))][:MAX_CAUSES]
+    packed = [*[_FAILED_TAKEOVER] * failed_takeover, *(_CAUSE.pack(*cause) for cause in sorted(causes))]
+    for position, kind in enumerate(_FURTHER_PORT_FLAGS, start=1 + len(_PORT_FLAGS)):
+        if bits := sum(1 << index for index, port in enumerate(ports) if port[position]):
+            packed.append(_CAUSE.pack(kind, bits))
+    del packed[MAX_CAUSES:]
     for mac, *flags in ports:
-        packed.append(_PORT.pack(mac, sum(bit for bit, flag in zip(_PORT_FLAGS, flags, strict=True) if flag)))
+        packed.append(_PORT.pack(mac, sum(bit for bit, flag in zip(_PORT_FLAGS, flags, strict=False) if flag)))
     return b"".join(packed)
 
 
 @lru_cache(maxsize=8)
 def _parse_health(data: bytes, causes: int) -> tuple[frozenset[Cause], tuple[PortReport, ...]]:
-    first = data[: causes * _CAUSE.size]
-    rest = data[causes * _CAUSE.size :]
+    faults = list(_CAUSE.iter_unpack(data[: causes * _CAUSE.size]))
+    further = [dict(faults).get(kind, 0) for kind in _FURTHER_PORT_FLAGS]
     return (
         # A later version may know more kinds.
-        frozenset(Cause(CauseKind(kind), port) for kind, port in _CAUSE.iter_unpack(first) if kind in _CAUSE_KINDS),
-        tuple(PortReport(mac, *(bool(bits & bit) for bit in _PORT_FLAGS)) for mac, bits in _PORT.iter_unpack(rest)),
+        frozenset(Cause(CauseKind(kind), port) for kind, port in faults if kind in _CAUSE_KINDS),
+        tuple(
+            PortReport(mac, *(bool(bits & bit) for bit in _PORT_FLAGS), *(bool(each >> index & 1) for each in further))
+            for index, (mac, bits) in enumerate(_PORT.iter_unpack(data[causes * _CAUSE.size :]))
+        ),
     )
 
 

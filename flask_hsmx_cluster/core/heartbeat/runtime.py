@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from ipaddress import IPv4Network, ip_address
+from ipaddress import IPv4Network, ip_address, ip_interface
 
 from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEWLINK
 
@@ -32,6 +32,7 @@ from ..linux.address_lease import AddressLease
 from ..linux.clock import boot_time_s
 from ..linux.netlink import KernelLink, RequestSocket, parse_address, parse_link
 from ..linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
+from ..linux.packets import build_frame, build_neighbour_request
 from ..rpc import direct_channel
 from ..settings.model import DIRECT_LINKS
 from ..store.background_writer import StoreWriter
@@ -92,6 +93,13 @@ class WatchedPort:
         if not self.networks:
             return True
         return isinstance(frame, AddressClaim) and any(ip_address(frame.address) in net for net in self.networks)
+
+    def describe_sender(self, frame: AddressClaim | OtherFrame) -> events.OtherHostSeen:
+        is_guest = self.is_from_guest(frame)
+        if isinstance(frame, OtherFrame):
+            return events.OtherHostSeen(self.name, frame.mac, is_guest, is_probe=frame.is_arp_probe)
+        address = frame.address if "." in frame.address else ""
+        return events.OtherHostSeen(self.name, frame.mac, is_guest, address, is_reply=frame.replies_to == self.mac)
 
 
 def create_udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dict[str, UdpPath], dict[str, UdpPath]]:
@@ -245,7 +253,7 @@ class NodeRuntime:
                         self.dispatch(events.AddressSeen(port.name, mac, frame.address))
                     continue
             if frame.mac not in peers and frame.mac[0] & 1 == 0:  # a multicast MAC is not a host
-                self.dispatch(events.OtherHostSeen(port.name, frame.mac, port.is_from_guest(frame)))
+                self.dispatch(port.describe_sender(frame))
 
     def _accept_datagram(self, name: str, tag: int, data: bytes) -> bool:
         now = boot_time_s()
@@ -404,6 +412,8 @@ class NodeRuntime:
                     self._send(effect.kind, effect.motive, effect.paths)
                 case events.ProbeAddresses():
                     self._probe_addresses()
+                case events.AskHost():
+                    self._ask_host(effect)
                 case events.Claim():
                     self._claim(effect)
                 case events.Release():
@@ -639,6 +649,19 @@ class NodeRuntime:
             sent = [port.wire.send(probe) for probe in port.frames.probes]
             if len(sent) < len(port.addresses) or not all(sent):
                 self.dispatch(events.ProbeNotSent(port.name))
+
+    def _ask_host(self, question: events.AskHost) -> None:
+        """Ask from an own address if possible. A shared one would draw the host's traffic to this gateway."""
+        port, target = self.watched.get(question.port), ip_address(question.address)
+        own = (
+            ip_interface((copy.address, copy.prefixlen))
+            for copy in self.reconciler.own
+            if copy.device == self.link_index.get(question.port)
+        )
+        source = next((each.ip.packed for each in own if target in each.network and target != each.ip), bytes(4))
+        if port and (any(source) or not question.needs_own_address):
+            request = build_neighbour_request(source, port.mac, target.packed)
+            port.wire.send(build_frame(question.mac, port.mac, request))
 
     def _announce(self, again: bool = False) -> None:
         built = sum(len(frames.addresses) + len(frames.aliases) for frames in self.frames.values())

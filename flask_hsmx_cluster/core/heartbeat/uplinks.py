@@ -39,6 +39,7 @@ class Uplinks:
         self._spare: set[str] = set()
         self._links: dict[str, KernelLink] = {}
         self._shared: Routers = {}
+        self._own: frozenset[IPv4Address | None] = frozenset()  #: the routers of the own default routes
         self._ports: frozenset[str] = frozenset()
 
     def tick(self, runtime: NodeRuntime, now: float) -> None:
@@ -61,7 +62,7 @@ class Uplinks:
             self._ports = frozenset(self._routed_at.keys() - self._spare)
         for port in self._ports:
             self._report_carrier(runtime, port)
-        runtime.dispatch(events.UplinksFound(self._ports))
+        self._report_uplinks(runtime)
 
     def on_link_changed(self, runtime: NodeRuntime, link: KernelLink) -> None:
         """Report an uplink's carrier at once. Routes come and go with any link, so the next tick reads them."""
@@ -72,7 +73,7 @@ class Uplinks:
         if is_switched_off and link.name not in self._shared and _may_be_retiring(runtime):
             self._routed_at.pop(link.name, None)  # it is an uplink of the active role only
             self._ports -= {link.name}
-            runtime.dispatch(events.UplinksFound(self._ports))
+            self._report_uplinks(runtime)
         elif link.name in self._ports:
             self._report_carrier(runtime, link.name)
 
@@ -96,6 +97,10 @@ class Uplinks:
     def _has_carrier(self, port: str) -> bool:
         return port in self._links and self._links[port].carrier
 
+    def _report_uplinks(self, runtime: NodeRuntime) -> None:
+        routers = self._shared.values() or self._own
+        runtime.dispatch(events.UplinksFound(self._ports, frozenset(str(router) for router in routers if router)))
+
     def _report_carrier(self, runtime: NodeRuntime, port: str) -> None:
         if port not in runtime.link_index:  # the runtime reports the others
             runtime.dispatch(events.Carrier(port, self._has_carrier(port)))
@@ -115,6 +120,7 @@ class Uplinks:
         }
         self._routed_at = unplugged | dict.fromkeys(routed, now)
         self._spare = (self._spare | routed) - in_use
+        self._own = frozenset(route.via for _port, route in routes)
 
 
 def _may_be_retiring(runtime: NodeRuntime) -> bool:

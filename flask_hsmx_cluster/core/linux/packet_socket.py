@@ -5,12 +5,12 @@ from __future__ import annotations
 import errno
 import socket
 import struct
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ...errors import NetworkError, cause_of
 from ..i18n.sentence import Sentence
 from .inbox import Inbox
-from .packets import ADVERTISEMENT, ETH_ALL, ETH_ARP, ETH_HEARTBEAT, ETH_IPV6, SOLICITATION, attach_filter
+from .packets import ADVERTISEMENT, ARP_REPLY, ETH_ALL, ETH_ARP, ETH_HEARTBEAT, ETH_IPV6, SOLICITATION, attach_filter
 
 #: The multicast MAC for Ethernet heartbeats, used until the peer's MAC is known and to detect clones.
 GROUP_MAC = bytes.fromhex("0348534d5801")
@@ -53,6 +53,7 @@ class AddressClaim:
 
     mac: bytes
     address: str
+    replies_to: bytes = field(default=b"", compare=False)  #: the MAC that an ARP reply is meant for
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +61,7 @@ class OtherFrame:
     """An ARP or neighbour-discovery frame that claims no address. It shows that ``mac`` is alive."""
 
     mac: bytes
+    is_arp_probe: bool = field(default=False, compare=False)  #: an ARP request from 0.0.0.0 (RFC 5227)
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,9 +171,10 @@ def parse_frame(data: bytes) -> Frame | None:
     if ethertype == ETH_ARP and len(data) >= 42 and data[14:20] == b"\x00\x01\x08\x00\x06\x04":
         sender_mac = data[22:28]
         sender_ip = data[28:32]
-        if sender_ip == b"\0\0\0\0" or sender_mac != source:
-            return OtherFrame(source)
-        return AddressClaim(source, socket.inet_ntoa(sender_ip))
+        is_reply = int.from_bytes(data[20:22]) == ARP_REPLY
+        if not any(sender_ip) or sender_mac != source:
+            return OtherFrame(source, is_arp_probe=not (any(sender_ip) or is_reply))
+        return AddressClaim(source, socket.inet_ntoa(sender_ip), data[32:38] if is_reply else b"")
     if ethertype == ETH_IPV6 and len(data) >= 78 and data[20] == 58:
         if data[54] == ADVERTISEMENT and data[21] == 255:  # a routed packet lacks its sender's MAC (RFC 4861)
             return AddressClaim(source, socket.inet_ntop(socket.AF_INET6, data[62:78]))
