@@ -178,13 +178,16 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         ),
         Fault.DEAD_LAN: (
             _("That cable is connected, but the active gateway cannot send (wrong VLAN, broken switch)"),
-            _("The passive gateway does not reach the virtual IP. It gets a trial once no guest is served."),
+            _(
+                "Both gateways ask devices in that network. If only the passive one gets an answer, it gets a trial at "
+                "once. The time given is for a network in which no device answers."
+            ),
         ),
         Fault.DEAF_LAN: (
             _("The active gateway can send on that cable, but receives nothing"),
             _(
-                "The passive gateway still hears heartbeats over that cable, so more probes must fail before the "
-                "failover."
+                "The gateways ask devices in the same way. If none answers, more probes must fail before the "
+                "failover, because the passive gateway still hears heartbeats over that cable."
             ),
         ),
         Fault.AGENT_DEAD: (
@@ -222,8 +225,8 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         Fault.PASSIVE: (
             _("Any of these faults occurs on the passive gateway"),
             _(
-                "There is no failover, except that a dead switch port may cause one failover and one back. A "
-                "write waits at most 0.6 s for the passive gateway."
+                "There is no failover, except that a dead switch port may cause one failover and one back if no "
+                "device in that network answers. A write waits at most 0.6 s for the passive gateway."
             ),
         ),
         Fault.BOOT_TOGETHER: (

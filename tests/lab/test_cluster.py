@@ -271,6 +271,25 @@ def test_a_dead_lan_with_carrier_causes_a_failover(lab: Lab, others: bool) -> No
     assert holders(lab) == ["b"]
 
 
+def test_a_host_shows_whose_port_is_silent(lab: Lab) -> None:
+    """A real kernel answers the question. The guest only announces itself, and opens no connection."""
+
+    def silence(gateway: Gateway) -> None:
+        lab.client.ip("neigh flush dev lan0")
+        lab.client.run("ping", "-c1", lab.virtual_ip)
+        time.sleep(1)  # a heartbeat must follow the guest's broadcast
+        lab.faults.spanning_tree(gateway)
+
+    term = lab.a.call("status")["node"]["term"]
+    silence(lab.b)
+    time.sleep(7)  # the guess would have moved the role by now
+    assert (holders(lab), lab.a.call("status")["node"]["term"]) == (["a"], term)
+    heal(lab)
+    silence(lab.a)
+    wait_until(lambda: lab.b.role() == "active")
+    assert "a device on lan0 answered it, and none answered" in lab.b.call("status")["node"]["why"]
+
+
 def test_gateway_whose_port_receives_nothing_does_not_take_over(lab: Lab) -> None:
     """Rule 2: the passive's port bounces behind a blocking spanning tree while all other wires are cut."""
     lab.faults.pull(lab.b, "lan")

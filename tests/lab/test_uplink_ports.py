@@ -57,6 +57,7 @@ def site(lab, tmp_path, monkeypatch):
 
     def listen(runtime, event):
         if isinstance(event, events.UplinksFound):
+            heard["routers"] = event.routers
             heard["uplinks"] = event.ports
         elif isinstance(event, events.Carrier):
             heard[event.port] = event.up
@@ -114,6 +115,9 @@ def test_the_uplinks_follow_from_the_settings_or_else_from_the_default_routes(si
     with site(membership, routes) as (_loop, heard):
         assert heard["uplinks"] == set(ports.split())
         assert all(heard[port] for port in ports.split())
+        if ports.startswith("up0"):
+            is_named_by_provider = membership.leased_port or membership.settings.pppoe
+            assert ("192.0.2.1" in heard["routers"]) == (not is_named_by_provider)
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 _FAULTS = "simulation/test_faults.py"
 _MORE = "simulation/test_hard_cases_more.py"
 _DEAD_LAN = "simulation/test_dead_lan.py"
+_SILENT = "simulation/test_silent_ports.py"
 _CLONES = "simulation/test_clones.py"
 _ASKING = "simulation/test_asking.py"
 _STALLS = "simulation/test_stalls.py"
@@ -48,9 +49,13 @@ HARD_CASES: tuple[HardCase, ...] = (
     HardCase(
         "dead_lan",
         "The guests' network is dead although the carrier is up (wrong VLAN, faulty switch)",
-        "The passive gateway continuously probes each virtual IP. If one does not answer while no guest is served "
-        "there, the passive gateway gets a trial. It returns the role if it does no better.",
+        "Both gateways ask other hosts there. The passive gateway gets a trial if only it gets an answer, or if only "
+        "it hears the guests. If neither gets an answer, it gets a trial once the guests have fallen silent. It "
+        "returns the role if it does no better.",
         (
+            f"{_SILENT}::test_dead_port_of_the_active_gateway_moves_the_role_once_and_soon",
+            f"{_SILENT}::test_dead_port_of_the_passive_gateway_moves_nothing",
+            f"{_LAB}::test_a_host_shows_whose_port_is_silent",
             f"{_DEAD_LAN}::test_dead_lan_with_carrier_causes_a_failover",
             f"{_LAB}::test_a_dead_lan_with_carrier_causes_a_failover",
             f"{_MORE}::test_port_that_sends_but_does_not_receive_is_detected",
@@ -216,7 +221,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "Announcements make a switch disable a port or have no effect, or a modem accepts only one MAC",
         "Announcements are rate-limited, virtual IPs first, and also sent to known neighbours by unicast. A virtual "
         "MAC per interface makes them unnecessary. Probes stay below the limit of ARP inspection, except at the end of "
-        "a hold.",
+        "a hold, and when other hosts are asked. They then stay below 50 a second.",
         (
             "unit/heartbeat/test_announcements.py::test_virtual_ips_are_announced_first_and_each_alias_once_before_any_is_repeated",
             "unit/preflight/test_address_conflicts.py::test_arp_probe_rate_stays_below_the_limit_of_switches_with_arp_inspection",

@@ -180,6 +180,7 @@ class Lan:
         self.forged_until = float("-inf")  #: until this time a guest answers each ARP probe with the peer's MAC
         self.devices: list[Device] = []
         self.in_other_vlan: dict[str, str] = {}  #: gateways whose port is in another VLAN, with a host's address there
+        self.ignores_questions = False  #: no host answers a gateway's ARP request, as in a network with only IPv6
         self.questions: list[Question] = []
         self.guests = [Guest(world, index) for index in range(guests)]
         for index, guest in enumerate(self.guests):
@@ -227,7 +228,7 @@ class Lan:
             reached += [Device(guest.mac, guest.address) for guest in self.guests if world.strangers]
         elif is_cut_off and asker.name in self.in_other_vlan:
             reached.append(Device(ELSEWHERE_MAC, self.in_other_vlan[asker.name]))
-        for host in reached:
+        for host in () if self.ignores_questions else reached:
             if (host.mac, host.address) == (mac, target) and world.dice.random() < (1 - world.loss) ** 2:
                 world.at(2 * FRAME_S + host.sleep_s, asker.receive_frame, AddressClaim(mac, target, asker.mac))
 

@@ -118,6 +118,16 @@ def force_takeover_and_heal(world: World) -> None:
     world.cut = set()
 
 
+def cut_lan_without_answers(world: World) -> None:
+    world.lan.ignores_questions = True
+    world.lan_up["a"] = False
+
+
+def deafen_lan_without_answers(world: World) -> None:
+    world.lan.ignores_questions = True
+    drop_inbound_lan_frames(world)
+
+
 def restart(world: RestartableWorld) -> None:
     world.restart("a", takes_s=world.dice.random() * 4)
 
@@ -147,7 +157,9 @@ FAULTS: list[tuple[Fault, Callable[[RestartableWorld], None], float]] = [
     (Fault.PAUSE, pause, 1.0),
     (Fault.LAN_CABLE, lambda world: world.set_carrier("a", "lan0", False), 1.0),
     (Fault.DEAD_LAN, lambda world: world.lan_up.update(a=False), 4.0),
+    (Fault.DEAD_LAN, cut_lan_without_answers, 4.0),
     (Fault.DEAF_LAN, drop_inbound_lan_frames, 7.5),
+    (Fault.DEAF_LAN, deafen_lan_without_answers, 7.5),
     (Fault.REQUEST, request_failover, 1.0),
     (Fault.RESTART, restart, 1.0),
     (Fault.RETURN, trigger_failback, 2.0),

@@ -41,7 +41,11 @@ def lose_one_answer(world: World, name: str) -> None:
 
 
 def test_port_that_sends_but_does_not_receive_is_detected(world: World) -> None:
-    """The active gateway's heartbeats still arrive on that port, so more probes must go unanswered."""
+    """The active gateway's heartbeats still arrive on that port, so more probes must go unanswered.
+
+    That holds if no host answers a question. Otherwise the passive gateway gets its trial sooner.
+    """
+    world.lan.ignores_questions = True
     drop_inbound_lan_frames(world)
     world.run(5)
     assert active(world) == ["a"], "a few lost answers are no dead network"

@@ -230,10 +230,11 @@ class Questions:
             return False, False
         return bool(round_.asked_at), round_.is_answered
 
-    def leaves_room_for_guess(self, name: str) -> bool:
-        """Return whether no host has answered on a port, and none is still being asked."""
-        round_ = self._rounds.get(name)
-        return round_ is None or not (round_.is_open or round_.is_answered)
+    def is_asking(self, name: str) -> bool:
+        return name in self._rounds and self._rounds[name].is_open
+
+    def has_answer(self, name: str) -> bool:
+        return name in self._rounds and self._rounds[name].is_answered
 
     def find_ports_that_work_only_for_peer(self) -> dict[str, float]:
         """Return the ports on which the peer got an answer and this gateway none, each with the start of its round.

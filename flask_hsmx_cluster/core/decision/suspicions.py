@@ -164,17 +164,26 @@ class Suspicions:
         """Return what to suspect on a port where the peer's probes of the virtual IP get no answer, if anything."""
         state = self.state
         served_at = max(self.serving_since, state.contact_since, self._served_at.get(port.port, -NEVER))
-        quiet_s = state.now - max(served_at, port.guest_at)
+        if report.unseen and self._is_cut_off(port, served_at):
+            return Suspicion.GUESTS_UNHEARD
+        if self.questions.is_asking(port.port) or self.questions.has_answer(port.port):
+            return None
+        return self._guess(port, report, served_at)
+
+    def _is_cut_off(self, port: PortEvidence, served_at: float) -> bool:
+        """Return whether this gateway has lost the guests of a port."""
+        state = self.state
         # The port receives, so only a served guest shows that it can also send.
         if port.hears_peer(state.now, state.plan.timing.path_down_s):
-            is_cut_off = state.now - served_at >= QUIET_S
-        else:
-            last_sign_at = max(served_at - OBSERVATION_S, port.guest_at)
-            is_cut_off = quiet_s >= QUIET_S or last_sign_at < (port.peer_heard_at or -NEVER) + SAME_MOMENT_S
-        if report.unseen and is_cut_off:
-            return Suspicion.GUESTS_UNHEARD
-        if not self.questions.leaves_room_for_guess(port.port):
-            return None
+            return state.now - served_at >= QUIET_S
+        last_sign_at = max(served_at - OBSERVATION_S, port.guest_at)
+        is_quiet = state.now - max(served_at, port.guest_at) >= QUIET_S
+        return is_quiet or last_sign_at < (port.peer_heard_at or -NEVER) + SAME_MOMENT_S
+
+    def _guess(self, port: PortEvidence, report: PortReport, served_at: float) -> Suspicion | None:
+        """Judge a port by its guests' silence, because no host has answered there."""
+        state = self.state
+        quiet_s = state.now - max(served_at, port.guest_at)
         if port.port in self.reached:
             # The virtual IP was reachable earlier in this term. A present guest would be heard, because the kernel asks
             # for its MAC about twice a minute. A new guest broadcasts first, which the peer would have reported.

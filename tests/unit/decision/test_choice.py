@@ -173,6 +173,13 @@ SITUATIONS = {
     "OUTAGE1 after_unanswered0 had_guests0": Move.ROLLBACK,
     # Repeated trials
     "COMMON_OUTAGE0": Stay.TRIED,
+    "ONLY_PEER_ANSWERED0": Move.TRIAL,
+    "ONLY_PEER_ANSWERED0 after_unanswered1": Move.TRIAL,
+    "ONLY_PEER_ANSWERED0 two_OUTAGE_trials": Stay.TOO_SOON,
+    "ONLY_PEER_ANSWERED0 trial_pause": Stay.TOO_SOON,
+    "ONLY_PEER_ANSWERED0 peer_behind had_guests0": Stay.LACKS_WRITES,
+    "ONLY_PEER_ANSWERED0 peer_maintenance": Stay.MAINTENANCE,
+    "ONLY_PEER_ANSWERED0 serves1 peer_silent1": Stay.NO_BETTER,
     "COMMON_OUTAGE0 an_hour": Move.TRIAL,
     "COMMON_OUTAGE0 an_hour had_guests1": Stay.TRIED,
     "COMMON_OUTAGE0 OWN_FAULT1": Move.TRIAL,

@@ -111,6 +111,21 @@ def test_heartbeat_round_trips(sent: Heartbeat) -> None:
     assert heard.beat == sent
 
 
+@given(st.lists(st.tuples(st.booleans(), st.booleans()), max_size=8), st.integers(0, 16))
+def test_results_of_questions_round_trip_and_displace_no_fault(results: list[tuple[bool, bool]], faults: int) -> None:
+    a = create_codec(A, B)
+    b = create_codec(B, A)
+    exchange_challenges(a, b)
+    sent = replace(
+        make_heartbeat(),
+        causes=frozenset(Cause(CauseKind.SERVICE, index) for index in range(faults)),
+        ports=tuple(PortReport(b"\2" * 6, asked_hosts=asked, host_answered=answered) for asked, answered in results),
+    )
+    heard = b.decode(a.encode(sent, SYNC, 2.0), SYNC, 2.0).beat
+    assert heard.causes == sent.causes
+    assert heard.ports == sent.ports or faults > 14
+
+
 def test_unknown_health_cause_is_ignored() -> None:
     a = create_codec(A, B)
     b = create_codec(B, A)
