@@ -6,9 +6,11 @@ import pytest
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.bounds import Fault, Site, bound
-from flask_hsmx_cluster.core.decision.model import Timing
+from flask_hsmx_cluster.core.decision.model import Timing, Traffic
+from flask_hsmx_cluster.core.decision.suspicions import FIRST_GUEST_S
 from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, OtherFrame
 
+from .lan import Device
 from .routes import OWN_ADDRESSES
 from .scenarios import DEAD_LAN_S, max_per_second
 from .world import TIMING, World, active
@@ -109,6 +111,17 @@ def test_sleeping_host_gets_time_to_answer() -> None:
     assert len(world.terms) == 1, world.log
 
 
+def test_peers_quick_answer_does_not_beat_an_own_host_that_sleeps() -> None:
+    world = form_at_night(sleep_s=0.9)
+    quick = Device(b"\2\0\0\0\1\1", "10.0.0.50")
+    world.lan.devices.append(quick)
+    world.lan.broadcast(AddressClaim(quick.mac, quick.address), world.machines["b"])
+    settle(world)
+    world.isolated = True
+    world.run(10)
+    assert len(world.terms) == 1, world.log
+
+
 def test_crowd_is_asked_within_the_arp_rate_and_the_time() -> None:
     world = form_at_night()
     world.lan.add_devices(100)
@@ -163,10 +176,47 @@ def test_lasting_isolation_gets_one_round_and_no_failover_or_rollback() -> None:
     world.isolated = True
     world.run(30)
     assert len(world.terms) == 1, world.log
+    assert sorted(question.asker for question in world.lan.questions) == ["a", "b"]
     world.fail_over("a")
     world.run(30)
     assert active(world) == ["b"], world.log
-    assert sorted(question.asker for question in world.lan.questions) == ["a", "b"]
+    assert len(world.lan.questions) == 3, "the new active gateway has renewed its answer"
+
+
+def test_old_answer_does_not_keep_the_role_on_a_port_that_has_died_since() -> None:
+    world = form_at_night()
+    world.isolated = True
+    world.run(8)
+    silence(world, "b")
+    world.fail_over("a")
+    world.run(12)
+    assert world.serving() == ["a"], world.log
+
+
+def test_answer_under_filtered_heartbeats_does_not_hide_a_later_fault() -> None:
+    world = form_at_night()
+    world.cut = {"service", "lan0 (Ethernet)"}
+    world.run(15)
+    silence(world, "a")
+    world.run(DEAD_LAN_S)
+    assert world.serving() == ["b"], world.log
+
+
+def test_port_that_dies_with_the_role_is_rolled_back_and_gets_no_further_failback() -> None:
+    """Port security does that to a gateway that brings a virtual MAC."""
+    world = form_at_night()
+
+    def block(machine, effect) -> None:
+        if isinstance(effect, events.Claim):
+            world.lan_up["b"] = machine.name != "b"
+
+    world.observers.append(block)
+    world.preferred = "b"
+    for name in "ab":
+        world.replan(name)
+    world.run(40)
+    assert (world.serving(), len(world.terms)) == (["a"], 3), world.log
+    assert world.none_longest < FIRST_GUEST_S, "the guess would take that long"
 
 
 def test_answer_ends_with_its_silence() -> None:
@@ -285,6 +335,52 @@ def test_question_comes_from_an_own_address_or_spares_a_host_that_tests_its_addr
     } == sources
 
 
+def test_host_that_was_spared_does_not_count_as_asked() -> None:
+    world = form_at_night()
+    world.machines["a"].set_own_address(False)
+    world.run(2)
+    for mac in (world.lan.devices[0].mac, *(guest.mac for guest in world.lan.guests)):
+        world.lan.broadcast(OtherFrame(mac, is_arp_probe=True))
+    world.isolated = True
+    world.run(3)
+    assert not list_asked(world, "a")
+    assert not world.machines["a"].core.questions.find_dead_ports()
+
+
+def make_uplink(world: World) -> Device:
+    """Turn the pair's port into an uplink, whose router is the first device."""
+    router = world.lan.devices[0]
+    for machine in world.machines.values():
+        machine.send_event(events.UplinksFound(frozenset({"lan0"}), frozenset({router.address})))
+    return router
+
+
+def test_failback_waits_for_the_repair_of_a_silent_uplink() -> None:
+    world = form_at_night()
+    make_uplink(world)
+    world.preferred = "a"
+    for name in "ab":
+        world.replan(name)
+    silence(world, "a")
+    world.run(20)
+    assert (active(world), len(world.terms)) == (["b"], 2), world.log
+    world.lan_up["a"] = True
+    world.run(10)
+    assert active(world) == ["a"], world.log
+
+
+def test_guest_who_is_served_refutes_the_suspicion_of_the_uplink() -> None:
+    world = form_at_night()
+    make_uplink(world)
+    world.machines["b"].send_event(events.MaintenanceSet(True))
+    silence(world, "a")
+    world.run(4)
+    assert world.machines["a"].core.health.causes
+    world.machines["a"].send_event(events.TrafficObserved((Traffic("lan1", served=True),)))
+    world.run(10)
+    assert not world.machines["a"].core.health.causes
+
+
 @pytest.mark.parametrize(
     ("fault", "router_answers", "terms"), [("a", True, 2), ("b", True, 1), ("isolated", True, 1), ("a", False, 1)]
 )
@@ -292,10 +388,8 @@ def test_uplink_moves_the_role_only_if_its_router_answers_only_the_passive_gatew
     fault: str, router_answers: bool, terms: int
 ) -> None:
     world = form_at_night(is_present=router_answers)
-    [router] = world.lan.devices
     world.lan.add_devices(1)
-    for machine in world.machines.values():
-        machine.send_event(events.UplinksFound(frozenset({"lan0"}), frozenset({router.address})))
+    router = make_uplink(world)
     settle(world)
     world.isolated = fault == "isolated"
     world.lan_up.update({name: name != fault for name in "ab"})

@@ -87,7 +87,7 @@ class Core(GatewayState):
         self.newest = NewestData(state, self.commit_mode)
         self.history = FailoverHistory(state, self.guest_ports, self.suspicions)
         comparison = Comparison(state, self.guest_ports, self.suspicions)
-        self.failback = Failback(state, self.guest_ports, self.commit_mode)
+        self.failback = Failback(state, self.guest_ports, self.commit_mode, self.questions)
         self.handback = Handback(state, comparison, self.history, self.newest)
         self.faults = FaultRules(state, comparison, self.history, self.newest, self.suspicions)
 
@@ -568,6 +568,7 @@ class Core(GatewayState):
             self.failback.on_term_started(grant.motive if grant else None)
         self.health.forget((CauseKind.UNSEEN, CauseKind.UNREACHABLE))
         self.suspicions.reset()
+        self.questions.on_claim()
         self.origin = self.history.on_term_started(grant, resumed=term == self.start.adopt)
         self.newest.on_claim(grant)
         self.commit_mode.on_claim(grant, has_newest_data=not (self.newest.behind or self.newest.writes_wait()))

@@ -13,6 +13,7 @@ from . import tables
 from .commit_mode import CommitMode
 from .guest_ports import GuestPorts
 from .model import NEVER, WEB_APP_DOWN, Cause, CauseKind, HandoverReason, Role
+from .questions import Questions
 from .state import GatewayState
 
 #: A failback has succeeded if the preferred gateway keeps the role this many seconds.
@@ -27,10 +28,13 @@ IN_MAINTENANCE = Sentence("a gateway is in maintenance")
 class Failback:
     """The timer that hands the role back to a preferred peer."""
 
-    def __init__(self, state: GatewayState, guest_ports: GuestPorts, commit_mode: CommitMode) -> None:
+    def __init__(
+        self, state: GatewayState, guest_ports: GuestPorts, commit_mode: CommitMode, questions: Questions
+    ) -> None:
         self.state = state
         self.guest_ports = guest_ports
         self.commit_mode = commit_mode
+        self.questions = questions
         #: why the agent blocks a failback, such as a renewal of certificates; "" if it does not
         self.blocked = ""
         self.reset(state.start.asked)
@@ -77,9 +81,10 @@ class Failback:
         if peer.failed_takeover:
             return Sentence("the last failover to %(peer)s did not work", peer=state.plan.peer_name)
         common = self.guest_ports.list_common_faults()
+        lost = state.ports_without_peer().union(self.questions.find_ports_with_one_answer(is_own=True))
         unreached = {
             Cause(CauseKind.UNSEEN, state.plan.ports.index(port))
-            for port in state.ports_without_peer() - {state.plan.port_name(cause.port) for cause in common}
+            for port in lost - {state.plan.port_name(cause.port) for cause in common}
         }
         if causes := peer.causes - common or ({WEB_APP_DOWN} if state.is_peer_app_down else unreached):
             return Sentence(

@@ -4,7 +4,8 @@ Both gateways see the same silence, so only a third host can tell them apart. Ea
 heard there, by unicast ARP. One answer shows that its port works in both directions. Heartbeats tell the peer of it,
 and :mod:`.suspicions` draws the conclusions.
 
-A silence gets one *round* of questions. Its result stands until heartbeats cross the port again.
+A silence gets one *round* of questions. Its result stands until heartbeats cross the port again. Only a gateway that
+gets the role renews an old answer.
 """
 
 from __future__ import annotations
@@ -27,8 +28,9 @@ MAX_ATTEMPTS = 4
 RETRY_INTERVAL_S = 0.25
 #: A host has this many seconds to answer, because a Wi-Fi device may be saving power.
 ANSWER_TIMEOUT_S = 1.0
-#: The trial of a peer that got an answer waits at most this many seconds for this gateway to ask all its hosts.
-MAX_FIRST_PASS_S = 1.0
+#: If the virtual IP still answers this many seconds into a silence, only the heartbeats are filtered.
+#: A port that has stopped receiving takes almost as long to miss it.
+FILTERED_AFTER_S = 12.0
 #: A host tests its address for at most 2 s after its last probe (RFC 5227, 2.1.1). One probe may have been missed.
 ADDRESS_TEST_S = 5.0
 
@@ -94,13 +96,21 @@ class Round:
     port: PortEvidence
     crossed_at: float  #: when heartbeats last crossed the port
     began_at: float
-    ends_at: float
     hosts: dict[bytes, Host]
-    queue: deque[Host]
+    ends_at: float = -NEVER
+    queue: deque[Host] = field(default_factory=deque)
     asked_at: dict[bytes, float] = field(default_factory=dict)  #: the last question to each host
-    is_open: bool = True
+    is_open: bool = False
+    has_asked: bool = False  #: a question has certainly been sent
     is_answered: bool = False
     peer_answered_at: float = NEVER  #: since when the peer reports an answer
+
+    def open(self, until: float) -> None:
+        self.ends_at = until
+        self.queue = deque((list(self.hosts.values()) * MAX_ATTEMPTS)[:MAX_HOSTS])
+        self.asked_at = {}
+        self.is_open = bool(self.queue)
+        self.is_answered = False
 
     def is_current(self) -> bool:
         """Return whether it is still the same silence, on the same cable."""
@@ -111,9 +121,6 @@ class Round:
         if not (self.is_open and self.queue):
             return NEVER
         return self.asked_at.get(self.queue[0].mac, -NEVER) + RETRY_INTERVAL_S
-
-    def has_asked_all(self) -> bool:
-        return len(self.asked_at) == len(self.hosts)
 
 
 class Questions:
@@ -153,9 +160,16 @@ class Questions:
             return False
         if event.address != round_.hosts[event.mac].address or now > round_.ends_at + ANSWER_TIMEOUT_S:
             return False
-        round_.is_answered = True
+        round_.is_answered = round_.has_asked = True
         round_.is_open = False
         return True
+
+    def on_claim(self) -> None:
+        """Ask again where the answer is old. The port may have died since, and the role must then go back."""
+        state = self.state
+        for round_ in self._rounds.values():
+            if round_.is_answered and state.now - round_.began_at > QUIET_S:
+                round_.open(state.now + max_round_s(state.plan.timing))
 
     def _may_ask(self, name: str, address: str, is_guest: bool = True) -> bool:
         """On an uplink, only the router's answer shows the way out."""
@@ -173,6 +187,8 @@ class Questions:
         for port, report in zip(state.ports.values(), state.peer_ports(), strict=False):
             if round_ := self._rounds.get(port.port):
                 round_.peer_answered_at = min(round_.peer_answered_at, state.now) if report.host_answered else NEVER
+                if report.answered and state.now - round_.began_at > FILTERED_AFTER_S:
+                    round_.is_answered = False  # it says nothing about the day on which the virtual IP falls silent
             elif self._has_lost_peer(port, report):
                 self._begin_round(port)
         if not self._rounds:
@@ -205,17 +221,17 @@ class Questions:
     def _begin_round(self, port: PortEvidence) -> None:
         now, known = self.state.now, self._hosts.get(port.port, KnownHosts()).known
         hosts = {host.mac: host for host in reversed(known.values()) if self._may_ask(port.port, host.address)}
-        queue = deque((list(hosts.values()) * MAX_ATTEMPTS)[:MAX_HOSTS])
-        ends_at = now + max_round_s(self.state.plan.timing)
-        self._rounds[port.port] = Round(port, port.both_ways_at or now, now, ends_at, hosts, queue, is_open=bool(hosts))
+        round_ = self._rounds[port.port] = Round(port, port.both_ways_at or now, now, hosts)
+        round_.open(now + max_round_s(self.state.plan.timing))
 
     def _ask(self, round_: Round) -> None:
         state, host = self.state, round_.queue.popleft()
         round_.asked_at[host.mac] = state.now
-        if round_.has_asked_all():
+        if len(round_.asked_at) == len(round_.hosts):
             round_.ends_at = min(round_.ends_at, state.now + ANSWER_TIMEOUT_S)
         self._next_question_at = state.now + question_interval_s(len(state.ports))
         is_probing = state.now - host.probed_at < ADDRESS_TEST_S
+        round_.has_asked |= not is_probing
         state.emit(AskHost(round_.port.port, host.mac, host.address, needs_own_address=is_probing))
 
     # Results --------------------------------------------------------------------------------------------
@@ -228,15 +244,19 @@ class Questions:
         round_ = self._rounds.get(name)
         if round_ is None or (round_.port.answered_at or -NEVER) > round_.began_at:
             return False, False
-        return bool(round_.asked_at), round_.is_answered
+        return round_.has_asked, round_.is_answered
 
     def is_asking(self, name: str) -> bool:
         return name in self._rounds and self._rounds[name].is_open
 
+    def has_asked_within(self, seconds: float) -> bool:
+        """Return whether a question went out lately, on any port."""
+        return self.state.now - self._next_question_at < seconds
+
     def has_answer(self, name: str) -> bool:
         return name in self._rounds and self._rounds[name].is_answered
 
-    def find_ports_that_work_only_for_peer(self) -> dict[str, float]:
+    def find_dead_ports(self) -> dict[str, float]:
         """Return the ports on which the peer got an answer and this gateway none, each with the start of its round.
 
         A round from before this term does not count, because its hosts may merely have left.
@@ -245,25 +265,26 @@ class Questions:
         return {
             name: each.began_at
             for name, each in self._rounds.items()
-            if each.asked_at
+            if each.has_asked
             and not each.is_answered
-            and each.began_at >= state.since
-            and (each.has_asked_all() or state.now - each.began_at >= MAX_FIRST_PASS_S)
+            and state.since <= each.began_at <= state.now - ANSWER_TIMEOUT_S
             # A switch that has paused opens its ports a moment apart.
             and (state.peer_at or -NEVER) - each.peer_answered_at >= REPROBE_DELAY_S
         }
+
+    def find_ports_with_one_answer(self, is_own: bool) -> list[str]:
+        """Return the ports on which both gateways asked, and only this one (``is_own``) or the peer got an answer."""
+        return [
+            name
+            for name, report in zip(self.state.ports, self.state.peer_ports(), strict=False)
+            if (report.asked_hosts, report.host_answered) == (True, not is_own) and self.report(name) == (True, is_own)
+        ]
 
     def explain_trial(self, causes: Collection[Cause], gets_role: bool) -> Sentence:
         """Return the reason of a trial failover for these faults, on the gateway that gives or gets the role."""
         state = self.state
         suspected = state.plan.faulty_ports(causes, [CauseKind.UNSEEN])
-        measured = [
-            name
-            for name, report in zip(state.ports, state.peer_ports(), strict=False)
-            if name in suspected
-            and self.report(name) == (True, gets_role)
-            and (report.asked_hosts, report.host_answered) == (True, not gets_role)
-        ]
+        measured = [name for name in self.find_ports_with_one_answer(is_own=gets_role) if name in suspected]
         return reasons.describe_trial(measured, state.plan.peer_name, has_answer=gets_role)
 
     def list_evidence(self) -> list[str]:
@@ -275,5 +296,5 @@ class Questions:
                 "no device on %(port)s answered this gateway (asked: %(count)s)", port=name, count=len(each.asked_at)
             )
             for name, each in self._rounds.items()
-            if each.asked_at
+            if each.has_asked
         ]

@@ -38,7 +38,7 @@ class Suspicion(Enum):
     OWN_FAULT = auto()  #: a guest gets no answer, and a test fails that the peer passes
     COMMON_OUTAGE = auto()  #: the guests got no answer from the peer either, and none since
     GUESTS_DROPPED = auto()  #: a guest whom the peer served gets no answer since the failover
-    ADDRESS_SILENT = auto()  #: the peer has not reached the virtual IP in this term, and no guest is heard
+    ADDRESS_SILENT = auto()  #: the peer has not reached the virtual IP in this term, and no guest or host answers
     GUESTS_VANISHED = auto()  #: the peer no longer reaches the virtual IP, and the guests are gone too
     ONLY_PEER_ANSWERED = auto()  #: the gateways have lost each other on a port, and only the peer reaches a host there
     GUESTS_UNHEARD = auto()  #: the peer does not reach the virtual IP, and hears guests whom this gateway misses
@@ -120,7 +120,7 @@ class Suspicions:
             cause: Suspicion.OWN_FAULT for cause in self.current if is_faulty and cause.kind is CauseKind.UNREACHABLE
         }
         if state.role is Role.ACTIVE and state.renewed_at is not None:
-            found = dict.fromkeys(self._find_dead_ports(), Suspicion.ONLY_PEER_ANSWERED)
+            found = dict(self._find_dead_ports())
             uplink_is_silent = False
             for index, suspicion in self._find_silent_addresses():
                 cause = Cause(CauseKind.UNSEEN, index)
@@ -138,12 +138,15 @@ class Suspicions:
         self.current = found
         return reports
 
-    def _find_dead_ports(self) -> Iterator[Cause]:
-        """Yield a fault for each port on which only the peer got a host's answer, until a guest is served there."""
+    def _find_dead_ports(self) -> Iterator[tuple[Cause, Suspicion]]:
+        """Yield a fault for each port on which only the peer got a host's answer, until it serves a guest."""
         state = self.state
-        for name, asked_at in self.questions.find_ports_that_work_only_for_peer().items():
-            if state.is_peer_shown_as_reachable() and self._served_at.get(name, -NEVER) - OBSERVATION_S < asked_at:
-                yield Cause(CauseKind.UNSEEN, state.plan.ports.index(name))
+        for name, asked_at in self.questions.find_dead_ports().items():
+            served = self.served_ports(within_s=state.now - asked_at - OBSERVATION_S)
+            is_refuted = bool(served) if name in state.uplinks else name in served
+            if state.is_peer_shown_as_reachable() and not is_refuted:
+                suspicion = Suspicion.ONLY_PEER_ANSWERED if name in self.reached else Suspicion.ADDRESS_SILENT
+                yield Cause(CauseKind.UNSEEN, state.plan.ports.index(name)), suspicion
 
     def _find_silent_addresses(self) -> Iterator[tuple[int, Suspicion]]:
         """Yield the ports on which the peer does not reach the virtual IP while no guest is served."""

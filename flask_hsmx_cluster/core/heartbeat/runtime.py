@@ -666,7 +666,8 @@ class NodeRuntime:
     def _announce(self, again: bool = False) -> None:
         built = sum(len(frames.addresses) + len(frames.aliases) for frames in self.frames.values())
         self.announce_waits = built < len(self.lease.addresses)
-        neighbours = {name: tuple(port.neighbours) for name, port in self.core.ports.items() if again}
+        by_unicast = again and not self.core.questions.has_asked_within(1.0)  # both would exceed ARP inspection's rate
+        neighbours = {name: tuple(port.neighbours) for name, port in self.core.ports.items() if by_unicast}
         self.announcer.announce(self.frames, neighbours, again, boot_time_s())
 
     def _reserve_terms(self, upto: int) -> None:
