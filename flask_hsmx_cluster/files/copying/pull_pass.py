@@ -67,6 +67,11 @@ class PullPass(SyncPass):
             self._state.record_new_files(self._tree, plan.coming)
         elif self._state.approved is not None:
             self._state.archive.start_new_archive()
+        # This precedes the moves, because an upload looks moved if the peer has another one with the same content.
+        # An incomplete pass may not have listed every upload.
+        if is_unfetched and not self._state.is_complete:
+            files = (item for item in changes if not item.is_directory)
+            self._state.archive.set_unfetched(bool(self._list_undelivered(files, common_ns)))
         moved = self._pull_moves(changes, repair) if plan.deleted_files else {}
         # A moved file is not new, so deleting it later must still count towards a mass deletion.
         for old in moved.keys() - routine:
@@ -86,9 +91,6 @@ class PullPass(SyncPass):
             self._result.asks = plan.deleted_files
             self._result.of = local_files
             self._result.examples = plan.examples
-        elif is_unfetched and self._state.needs_first_pass:
-            files = (item for item in changes if not item.is_directory)
-            self._state.archive.set_unfetched(bool(self._list_undelivered(files, common_ns)))
         received = self._pull_changes(changes, 0 if asks else plan.deletions, repair)
         # Set the permissions again, because a default ACL may have restricted those of the new entries.
         mode_problem = (

@@ -289,3 +289,15 @@ def test_first_pass_warns_of_what_may_be_the_only_copy_of_an_upload(
     assert gateway.archives() == [{"menu": "ours"}]
     alarms = build_archive_alarm(NAME, SyncState(), gateway.state_files.find_unfetched_archive(NAME))
     assert [archive in alarm.remedy for alarm in alarms] == [True] * warns
+
+
+def test_only_copy_of_an_upload_is_warned_of_although_the_peer_has_its_content_under_another_name(
+    gateway: Gateway,
+) -> None:
+    upload = gateway.passive_root / "before the cut"
+    upload.write_text("scan")
+    (gateway.active_root / "after the cut").write_text("scan")
+    gateway.puller.common_ns = {NAME: upload.stat().st_ctime_ns - 1}
+    gateway.puller.unfetched = (NAME,)
+    assert gateway.pull().aside == str(gateway.state_files.find_unfetched_archive(NAME))
+    assert gateway.archives() == [{"before the cut": "scan"}]
