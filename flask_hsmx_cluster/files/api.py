@@ -38,6 +38,9 @@ class TreeStatus(TypedDict):
     left_out: int  #: The number of entries that are not copied: links, special files and files that are too large.
     unreadable: list[str]
     unreadable_count: int
+    #: The first paths that the built-in list of names leaves out, and their number. Versions up to 0.8.0 omit both.
+    local_by_name: NotRequired[list[str]]
+    local_by_name_count: NotRequired[int]
     alike_at: str  #: When both gateways last had the same files; empty if they never had.
     asks: int  #: The number of deletions that await the operator's approval.
     of: int  #: the number of local files when approval was requested
@@ -117,12 +120,13 @@ declare_alarms(
     #: Many deletions await approval. Fix: If they are intended, run ``flask cluster files allow-deletions NAME`` on the
     #: gateway that has this alarm.
     AlarmKind("files_asks_*", Sentence("deletions in directory %(name)s", name=""), is_threat=True),
-    #: A declared directory doesn't exist. Fix: Create it.
+    #: A declared directory doesn't exist, or a directory above it is closed to the agent. Fix: Create it, or run the
+    #: alarm's command.
     AlarmKind("files_absent_*", _DIRECTORY),
-    #: The agent can't read some files. Fix: Correct their permissions.
+    #: The agent can't read some files. Fix: Run the alarm's command.
     AlarmKind("files_unreadable_*", _DIRECTORY),
-    #: The passive gateway can't write into a subdirectory, so the next change there would be lost. Fix: Correct its
-    #: permissions.
+    #: The passive gateway can't write into a subdirectory, so the next change there would be lost. Fix: Run the
+    #: alarm's command.
     AlarmKind("files_unwritable_*", _DIRECTORY),
     #: A link or an oversized file would be missing after a failover. Fix: For a file, raise ``file_mb``. For a link,
     #: declare its target and create the link on both gateways. Or exclude the name.

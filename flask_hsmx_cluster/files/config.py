@@ -133,12 +133,24 @@ def render_path_filter_rules(paths: Iterable[bytes], kind: bytes = b"-") -> byte
 
 def compile_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
     """Return a regular expression that fully matches each excluded name."""
+    return re.compile(_join_patterns((*ALWAYS_EXCLUDED, *patterns)), re.IGNORECASE | re.DOTALL)
+
+
+def compile_default_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
+    """Return a regular expression that fully matches the names which only the built-in list leaves out.
+
+    Those are neither excluded by the host's ``patterns``, nor the cluster's own directories.
+    """
+    intended = _join_patterns((*patterns, TEMPORARY, STAGING, HOLDING, FETCHED))
+    return re.compile(b"(?!(?:%b)\\Z)(?:%b)" % (intended, _join_patterns(ALWAYS_EXCLUDED)), re.IGNORECASE | re.DOTALL)
+
+
+def _join_patterns(patterns: Iterable[str]) -> bytes:
     wild = {"*": b".*", "?": b"."}
-    parts = (
+    return b"|".join(
         b"".join(wild.get(character) or re.escape(os.fsencode(character)) for character in pattern)
-        for pattern in (*ALWAYS_EXCLUDED, *patterns)
+        for pattern in patterns
     )
-    return re.compile(b"|".join(parts), re.IGNORECASE | re.DOTALL)
 
 
 def _escape_path_for_rsync(path: bytes) -> bytes:

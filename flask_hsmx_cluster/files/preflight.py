@@ -15,9 +15,10 @@ from pathlib import Path
 from ..core.agent_config import AgentConfig
 from ..core.i18n.sentence import Sentence
 from ..errors import Finding, RequestRefused
-from .config import Files, compile_exclusions, read_files_config
-from .control.sync_state import ACCESS_REMEDY
+from .access import build_access_remedy
+from .config import Files, compile_default_exclusions, compile_exclusions, read_files_config
 from .disk.walk import walk
+from .transport.dry_run import printable_path
 from .transport.ssh import parse_public_key
 
 #: Counting stops at this number of files, so that it takes a second or so.
@@ -66,7 +67,7 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
                 path=tree.path,
                 node_name=config.node_name,
             )
-            yield Finding("files_directory", text, ACCESS_REMEDY, blocking=False)
+            yield Finding("files_directory", text, build_access_remedy(tree.path), blocking=False)
 
 
 def count_files(config: AgentConfig) -> int | None:
@@ -76,6 +77,16 @@ def count_files(config: AgentConfig) -> int | None:
     entries = (entry for tree in trees for _path, entry in walk(tree.path, compile_exclusions(tree.exclude).fullmatch))
     files = (entry for entry in entries if entry.is_file(follow_symlinks=False))
     return sum(1 for _file in islice(files, MAX_COUNTED_FILES))
+
+
+def list_files_local_by_name(files: Files) -> list[str]:
+    """Return the paths in the shared directories that only the built-in list of names leaves out."""
+    found = []
+    for tree in files.trees:
+        is_local = compile_default_exclusions(tree.exclude).fullmatch
+        entries = islice(walk(tree.path, is_leaf=compile_exclusions(tree.exclude).fullmatch), MAX_COUNTED_FILES)
+        found += sorted(f"{tree.path}/{printable_path(path)}" for path, entry in entries if is_local(entry.name))
+    return found
 
 
 def host_key(files: Files) -> str:

@@ -1,69 +1,72 @@
-"""Lets the agent read the files that the web app has saved for itself alone, as Python's ``tempfile`` does.
+"""Opens to the agent what the web app has closed: files that it cannot read, and directories that it cannot write.
 
-Mode 0600 disables a default ACL, and only a file's owner may change the mode. So this code runs in the web app, and the
-agent needs no right to read other users' files. Whenever the web app relays a request of the peer to the agent, the
-agent's reply lists the files that it cannot read.
+A mode such as 0600 or 0755 lowers the mask of an ACL, and with it the agent's entry. Only the owner may raise the mask
+again. So this code runs in the web app, and the agent needs no right to change other users' files. Whenever the web app
+relays a request of the peer to the agent, the agent's reply lists the paths that are closed to it.
 """
 
 from __future__ import annotations
 
 import os
 import stat
-import struct
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from urllib.parse import unquote_to_bytes
 
 from .config import Files, Tree, compile_exclusions
-
-_ACL = "system.posix_acl_access"
+from .disk import acl
 
 
 def share_private_files(files: Files, paths: Mapping[str, Iterable[str]], state_dir: Path) -> None:
-    """Give the agent's group access to files and directories. Where that fails, the alarm about them stays.
+    """Give the agent access to files and directories. Where that fails, the alarm about them stays.
 
-    :param paths: percent-encoded paths, by the name of their tree.
-    :param state_dir: the agent's state directory, from which its group is read.
+    :param paths: percent-encoded paths, by the name of their tree. ``.`` is the tree's own directory.
+    :param state_dir: the agent's state directory, from which its user and group are read.
     """
     for tree in files.trees:
+        is_excluded = compile_exclusions(tree.exclude).fullmatch
         for path in paths.get(tree.name, ()):
-            with suppress(OSError, ValueError):
-                _share(tree, unquote_to_bytes(path).split(b"/"), state_dir.stat().st_gid)
+            names = [] if path == "." else unquote_to_bytes(path).split(b"/")
+            # The agent chooses the path. It must not get access to anything that is not to be copied.
+            if b".." not in names and not any(map(is_excluded, names)):
+                with suppress(OSError, ValueError):
+                    _share(tree, names, state_dir.stat())
 
 
-def _share(tree: Tree, names: list[bytes], group: int) -> None:
-    """Give a group access to one entry, whose path has the components ``names``.
+def _share(tree: Tree, names: list[bytes], agent: os.stat_result) -> None:
+    """Give the agent access to one entry, whose path has the components ``names``.
 
-    The agent chooses the path and can create links in the tree. So links, ``..`` and excluded names are refused: they
-    could give it access to a file that is not to be copied.
+    The agent can create links in the tree, so none is followed. The entry is changed through its descriptor, because
+    its name may lead elsewhere by then.
     """
-    if b".." in names or any(map(compile_exclusions(tree.exclude).fullmatch, names)):
-        return
     with ExitStack() as opened:
-        entry = os.open(tree.path, os.O_RDONLY | os.O_DIRECTORY)
+        entry = os.open(tree.path, os.O_PATH | os.O_DIRECTORY)
         opened.callback(os.close, entry)
         for name in names:
-            entry = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY, dir_fd=entry)
+            entry = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=entry)
             opened.callback(os.close, entry)
         status = os.fstat(entry)
-        is_directory = stat.S_ISDIR(status.st_mode)
-        if status.st_uid != os.geteuid() or not (
-            is_directory or (stat.S_ISREG(status.st_mode) and status.st_nlink == 1)
-        ):
-            return
-        # An entry that was moved here from /tmp has inherited neither the directory's group nor its ACL.
-        rights = stat.S_IRWXG if is_directory else stat.S_IRGRP
-        if not status.st_mode & stat.S_IRWXG:
-            os.fchown(entry, -1, group)
-            os.fchmod(entry, stat.S_IMODE(status.st_mode) | rights)
-        # The web server may rely on the entry's present group, so an ACL adds the agent's group instead.
-        elif status.st_gid != group and _ACL not in os.listxattr(entry):
-            os.setxattr(entry, _ACL, _build_acl(status.st_mode, group, rights >> 3))
+        is_single_file = stat.S_ISREG(status.st_mode) and status.st_nlink == 1
+        if status.st_uid == os.geteuid() and (stat.S_ISDIR(status.st_mode) or is_single_file):
+            _grant(f"/proc/self/fd/{entry}", agent, is_root=not names)
 
 
-def _build_acl(mode: int, group: int, rights: int) -> bytes:
-    """Return an ACL that adds a group to a mode, as ``linux/posix_acl_xattr.h`` lays it out."""
-    owner, own_group, others = ((mode >> shift) & 7 for shift in (6, 3, 0))
-    entries = ((1, owner, 0), (4, own_group, 0), (8, rights, group), (16, own_group | rights, 0), (32, others, 0))
-    return struct.pack("<I", 2) + b"".join(struct.pack("<HHI", *entry) for entry in entries)
+def _grant(path: str, agent: os.stat_result, is_root: bool) -> None:
+    """Let the agent read a file, or read and write a directory. Nobody else gains a right."""
+    status = os.stat(path)
+    rights = 0o7 if stat.S_ISDIR(status.st_mode) else 0o4
+    entries = acl.read(path)
+    # A private entry's group is about to get an ACL entry without rights. That would lock a web server in this group
+    # out, even after the app has made the file public. The tree's own directory keeps its group, or systemd would
+    # remove all ACLs below a StateDirectory=.
+    if not status.st_mode & 0o077 and not (is_root and entries):
+        with suppress(PermissionError):  # the app is not in the agent's group
+            os.chown(path, -1, agent.st_gid)
+    if entries:
+        if (granted := acl.grant(entries, acl.USER, agent.st_uid, rights)) != entries:
+            acl.write(path, granted)
+    elif (status := os.stat(path)).st_gid == agent.st_gid:
+        os.chmod(path, stat.S_IMODE(status.st_mode) | rights << 3)
+    else:  # It was moved here, as from /tmp. The web server may rely on its group.
+        acl.write(path, acl.grant(acl.from_mode(status.st_mode), acl.GROUP, agent.st_gid, rights))

@@ -154,6 +154,12 @@ def _describe_tree(tree: TreeStatus, peer: str) -> Row:
         kind = "warn"
     if tree["left_out"]:
         text += " · " + _("skipped links, special files and oversized files: %(n)s", n=number(tree["left_out"]))
+    if local := tree.get("local_by_name"):
+        text += " · " + _(
+            "not copied because of their names: %(n)s, for example %(first)s",
+            n=number(tree["local_by_name_count"]),
+            first=local[0],
+        )
     if tree["aside"]:
         text += " · " + _("this gateway's differing files are archived in %(path)s", path=tree["aside"])
     return Row(kind, tree["name"], text)

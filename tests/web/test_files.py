@@ -32,6 +32,11 @@ STATES: dict[str, tuple[Json, str, str]] = {
     ),
     "problem": (files(tree("waiting"), problem="rsync is not installed."), "warn", "rsync is not installed."),
     "unreadable": (files(tree("synchronised", unreadable_count=3)), "ok", "unreadable: 3"),
+    "local by name": (
+        files(tree("synchronised", local_by_name=["licence.jpg"], local_by_name_count=2)),
+        "ok",
+        "not copied because of their names: 2, for example licence.jpg",
+    ),
 }
 
 

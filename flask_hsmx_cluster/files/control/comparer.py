@@ -85,7 +85,7 @@ class Comparer(AgentPart):
         began_at = boot_time_s()
         evidence = self._state.evidence
         report = self._client.fetch_report()
-        if self._state.offered_at:
+        if self._cluster.role() == "active":
             self._have_private_files_shared()
         if self._cluster.role() != "passive" or not self._keys.peer:
             return "the other gateway compares"
@@ -203,8 +203,8 @@ class Comparer(AgentPart):
         return reply.trees
 
     def _have_private_files_shared(self) -> None:
-        if any(details.unreadable for details in self._state.details.values()):
-            # Any request that passes through the peer's web app prompts that app to make its private files readable
+        if any(details.unreadable or details.closed for details in self._state.details.values()):
+            # Any request that passes through the peer's web app prompts that app to open its files and directories
             # (see private_files.py). That works even if this gateway stops waiting for the reply.
             with suppress(ClusterError):
                 self._rpc.send(Ping(), SHARING_TIMEOUT_S)
@@ -220,6 +220,8 @@ class Comparer(AgentPart):
             self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
             if self._client.configuration and self._client.configuration.role == "active":
                 self._offers.fetch(request.offers)
+            if any(details.closed for details in request.details.values()):
+                self._wake(COMPARE_JOB)
         in_use = tuple(name for name, result in self._state.report.results.items() if result.in_use)
         # A peer with version 0.5.0 or older would overwrite its changes before they are fetched. An empty digest
         # prevents that, because it makes the directory seem to be missing here.

@@ -5,21 +5,22 @@ The parts of :mod:`.manager` share one :class:`SyncState`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from pathlib import Path
 
 from ...core.i18n.sentence import Sentence
+from ..access import ACCESS_REMEDY, build_access_remedy
 from ..api import LastSyncPass, TreeStatus
 from ..peer_api import TreeDetails
 from ..worker_api import PullResult, Summary, WorkerReport
 from .proof import SyncEvidence
 
-#: The web app gets this many seconds to share its private files with the agent.
+#: The web app gets this many seconds to open its files and directories to the agent.
 SHARING_TIMEOUT_S = 3.0
-ACCESS_REMEDY = Sentence(
-    "Give the agent's user read and write access, and add the directory to ReadWritePaths of the agent's systemd unit."
-)
+#: It gets longer for a directory that is only unwritable, because systemd makes it so just before the app starts.
+UNWRITABLE_TIMEOUT_S = 15.0
 #: The worker usually notices a change within this many seconds.
 NOTICE_S = 0.1
 #: A tree counts as busy if a change is reported this many seconds after the writes that are waited for.
@@ -62,7 +63,7 @@ class SyncState:
     names: tuple[str, ...] = ()
     evidence: dict[str, SyncEvidence] = field(default_factory=dict)
     _changed_at: dict[str, float] = field(default_factory=dict)
-    _unreadable_since: dict[str, float] = field(default_factory=dict)
+    _closed_since: dict[tuple[str, str], float] = field(default_factory=dict)
 
     def reset_evidence(self) -> None:
         self.evidence = {name: SyncEvidence(name) for name in self.names}
@@ -78,12 +79,17 @@ class SyncState:
         """
         self.synchronised = {name for name, same in equal.items() if same}
         self.synchronised_at.update(dict.fromkeys(self.synchronised, wall))
-        unreadable = [name for name, summary in self.report.trees.items() if summary.unreadable]
-        self._unreadable_since = {name: self._unreadable_since.get(name, now) for name in unreadable}
+        # Each path has its own time, so one that stays closed does not use up the time of the next.
+        closed = [
+            (name, path)
+            for name, summary in self.report.trees.items()
+            for path in (*summary.unreadable, *summary.unwritable)
+        ]
+        self._closed_since = {entry: self._closed_since.get(entry, now) for entry in closed}
 
-    def stays_unreadable(self, name: str, now: float) -> bool:
-        """Return whether a tree still has unreadable files, although the web app has had its time to share them."""
-        return now - self._unreadable_since.get(name, now) > SHARING_TIMEOUT_S
+    def find_still_closed(self, name: str, paths: Iterable[str], since: float) -> str:
+        """Return the first of a tree's paths that has been closed since this time on the boot clock, or ""."""
+        return next((path for path in paths if self._closed_since.get((name, path), since) < since), "")
 
     def matches(self, name: str) -> bool:
         """Return whether the last reports of both gateways show the same names, contents and modes."""
@@ -143,7 +149,7 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
     recovers = bool(progress and progress.of_files)
     if not error and result.partly and name not in sync_state.synchronised:
         error = result.partly
-        remedy = ACCESS_REMEDY
+        remedy = _choose_remedy_for_partial_pass(path, summary, sync_state.details.get(name, TreeDetails()))
         recovers = False
     if name not in trees:
         state = "waiting"
@@ -174,6 +180,8 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
         "left_out": summary.left_out,
         "unreadable": list(summary.unreadable),
         "unreadable_count": summary.unreadable_count,
+        "local_by_name": list(summary.local_by_name),
+        "local_by_name_count": summary.local_by_name_count,
         "alike_at": sync_state.synchronised_at.get(name, ""),
         "asks": result.asks if pulls else sync_state.questions.get(name, 0) if role == "active" else 0,
         "of": result.of,
@@ -183,6 +191,14 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
         "aside": result.aside if pulls else "",
         "last": _summarise_last_pass(result, now) if pulls and result.at else None,
     }
+
+
+def _choose_remedy_for_partial_pass(path: str, summary: Summary, peer: TreeDetails) -> str:
+    if summary.unwritable:
+        return build_access_remedy(Path(path, summary.unwritable[0]))
+    if peer.unreadable:
+        return Sentence("The other gateway cannot read some of its files. Its alarm says how to open them.")
+    return ACCESS_REMEDY
 
 
 def _summarise_last_pass(result: PullResult, now: float) -> LastSyncPass:

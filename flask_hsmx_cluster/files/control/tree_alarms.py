@@ -12,11 +12,12 @@ from pathlib import Path
 from ...core.health.alarms import Alarm
 from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.linux.clock import boot_time_s
+from ..access import ACCESS_REMEDY, build_access_remedy
 from ..config import Tree
 from ..peer_api import TreeDetails
 from ..transport.dry_run import MAX_DELETED_FRACTION, MAX_DELETIONS
 from ..worker_api import PullResult, Summary
-from .sync_state import ACCESS_REMEDY, Delivery, SyncState, build_tree_status
+from .sync_state import SHARING_TIMEOUT_S, UNWRITABLE_TIMEOUT_S, Delivery, SyncState, build_tree_status
 
 
 def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[Alarm]:
@@ -57,7 +58,11 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             ),
             subject=tree.name,
         )
-    if state["state"] == "failed":
+    summary = sync_state.report.trees.get(tree.name, Summary())
+    unreadable = sync_state.find_still_closed(tree.name, summary.unreadable, boot_time_s() - SHARING_TIMEOUT_S)
+    unwritable = sync_state.find_still_closed(tree.name, summary.unwritable, boot_time_s() - UNWRITABLE_TIMEOUT_S)
+    awaits_opening = summary.unwritable and not unwritable
+    if state["state"] == "failed" and not awaits_opening:
         yield Alarm(
             "files_failed_*",
             "warning",
@@ -65,7 +70,6 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             state["remedy"] or Sentence("It is retried automatically."),
             subject=tree.name,
         )
-    summary = sync_state.report.trees.get(tree.name, Summary())
     if summary.problem:
         yield Alarm("files_absent_*", "warning", summary.problem, summary.remedy, subject=tree.name)
     elif state["state"] == "absent":
@@ -76,30 +80,28 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             join_sentences([Sentence("Create the directory."), ACCESS_REMEDY]),
             subject=tree.name,
         )
-    if state["unreadable"] and sync_state.stays_unreadable(tree.name, boot_time_s()):
-        count = state["unreadable_count"]
-        first = state["unreadable"][0]
+    if unreadable:
         yield Alarm(
             "files_unreadable_*",
             "warning",
             Sentence(
                 "Unreadable files in directory %(name)s: %(count)s, for example %(first)s",
-                count=f"{count:,}",
+                count=f"{summary.unreadable_count:,}",
                 name=tree.name,
-                first=first,
+                first=tree.path if unreadable == "." else unreadable,
             ),
-            Sentence("Give the agent's user read access to them."),
+            build_access_remedy(Path(tree.path, unreadable)),
             subject=tree.name,
         )
-    if role == "passive" and summary.unwritable and state["state"] != "failed":
+    if role == "passive" and unwritable and state["state"] != "failed":
         yield Alarm(
             "files_unwritable_*",
             "warning",
             Sentence(
                 "Changes cannot be copied into %(path)s, because the agent's user may not write there.",
-                path=Path(tree.path, summary.unwritable[0]),
+                path=Path(tree.path, unwritable),
             ),
-            ACCESS_REMEDY,
+            build_access_remedy(Path(tree.path, unwritable)),
             subject=tree.name,
         )
     # Files that are never copied exist only where they were written: on the active gateway, or the former active one.

@@ -13,8 +13,8 @@ from pathlib import Path
 
 from ...core.i18n.sentence import Sentence, join_sentences
 from ...errors import ClusterError, cause_of
+from ..access import ACCESS_REMEDY, build_access_remedy, find_closed_parent
 from ..config import FETCHED, STAGING, TEMPORARY, Tree
-from ..control.sync_state import ACCESS_REMEDY
 from ..disk.modes import apply_file_permissions
 from ..disk.walk import walk
 from ..state_files import StateFiles
@@ -163,8 +163,8 @@ class SyncPass:
 def prepare_tree(tree: Tree) -> None:
     """Check that a tree's directory exists and is writable, and give rsync an empty temporary directory there."""
     root = Path(tree.path)
-    if not root.is_dir():
-        raise ClusterError(
+    if not os.path.isdir(root):
+        raise find_closed_parent(tree.path) or ClusterError(
             Sentence("%(path)s is not a directory on this gateway.", path=tree.path),
             join_sentences([Sentence("Create the directory."), ACCESS_REMEDY]),
         )
@@ -187,7 +187,8 @@ def report_write_errors(tree: Tree) -> Iterator[None]:
         yield
     except OSError as error:
         raise ClusterError(
-            Sentence("%(path)s cannot be written: %(why)s.", path=tree.path, why=cause_of(error)), ACCESS_REMEDY
+            Sentence("%(path)s cannot be written: %(why)s.", path=tree.path, why=cause_of(error)),
+            build_access_remedy(tree.path),
         ) from None
 
 

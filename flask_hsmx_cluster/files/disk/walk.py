@@ -8,15 +8,20 @@ from contextlib import suppress
 
 
 def walk(
-    root: str, is_excluded: Callable[[bytes], object] = lambda _name: False
+    root: str,
+    is_excluded: Callable[[bytes], object] = lambda _name: False,
+    is_leaf: Callable[[bytes], object] = lambda _name: False,
 ) -> Iterator[tuple[bytes, os.DirEntry[bytes]]]:
-    """Yield each entry with its relative path. No link is followed, and an unreadable directory counts as empty."""
+    """Yield each entry with its relative path. No link is followed, and an unreadable directory counts as empty.
+
+    :param is_leaf: returns whether a directory of this name is yielded, but not entered.
+    """
     waiting = [b""]
     while waiting:
         above = waiting.pop()
         with suppress(OSError), os.scandir(os.path.join(os.fsencode(root), above)) as entries:
             for entry in (entry for entry in entries if not is_excluded(entry.name)):
                 path = os.path.join(above, entry.name)
-                if entry.is_dir(follow_symlinks=False):
+                if entry.is_dir(follow_symlinks=False) and not is_leaf(entry.name):
                     waiting.append(path)
                 yield path, entry

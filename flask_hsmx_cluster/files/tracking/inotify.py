@@ -49,6 +49,7 @@ class Changes:
     :param open: the written files that have not been closed since.
     :param created: files that were newly created. A write usually follows.
     :param attributes: files whose mode, owner or timestamps have changed.
+    :param ignored: the paths with ignored names that had an event. They do not count as a change.
     :param whole: whether the whole tree needs a rescan, for example because a directory was added or removed.
     """
 
@@ -57,6 +58,7 @@ class Changes:
     open: set[bytes] = field(default_factory=set)
     created: set[bytes] = field(default_factory=set)
     attributes: set[bytes] = field(default_factory=set)
+    ignored: set[bytes] = field(default_factory=set, compare=False)
     whole: bool = False
 
 
@@ -103,7 +105,7 @@ class _InotifyEventQueue:
 
 
 class Inotify:
-    """Watches the directories of one tree. Paths are relative to ``root``; changes to ``ignored`` names are dropped."""
+    """Watches the directories of one tree. Paths are relative to ``root``, and ``ignored`` names are no changes."""
 
     def __init__(self, root: bytes, ignored: Callable[[bytes], bool]) -> None:
         self._root = root
@@ -152,8 +154,8 @@ class Inotify:
             changes.whole = True
         for mask, name, path in self._changes.take():
             if name and self._ignored(name):
-                continue
-            if mask & (_OVERFLOW | _UNMOUNT | _IS_DIR | _DELETE_SELF | _MOVE_SELF):
+                changes.ignored.add(path)
+            elif mask & (_OVERFLOW | _UNMOUNT | _IS_DIR | _DELETE_SELF | _MOVE_SELF):
                 changes.whole = True
             elif mask & _CREATE:
                 changes.created.add(path)

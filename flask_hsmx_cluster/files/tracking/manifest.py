@@ -16,14 +16,23 @@ import hashlib
 import os
 import stat
 import time
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import chain, zip_longest
 from typing import NamedTuple
 from urllib.parse import quote
 
 from ...core.linux import file_io
-from ..config import MAX_LINKS, Tree, compile_exclusions, is_inside_directory, is_system_path
+from ..access import is_closed_directory
+from ..config import (
+    MAX_LINKS,
+    Tree,
+    compile_default_exclusions,
+    compile_exclusions,
+    is_inside_directory,
+    is_system_path,
+)
 from ..disk.modes import compute_permissions_of_copy
 from ..transport.dry_run import printable_path
 from ..worker_api import Summary
@@ -34,7 +43,8 @@ _CHUNK = 1024 * 1024
 _DIRECTORY = b"d"
 _UNREADABLE = b"?"
 _EXAMPLES = 5
-_MAX_UNREADABLE_PATHS = 50
+#: The web app is asked to open at most this many characters of paths at a time.
+_MAX_CLOSED_CHARACTERS = 16_000
 _MAX_TOMBSTONES = 1000
 #: For more changes than this, one flush of the whole file system is faster than one for each.
 _MAX_SINGLE_FLUSHES = 100
@@ -66,7 +76,10 @@ class Manifest:
         self._root = os.fsencode(tree.path)
         self._max_size = tree.file_mb * 1024 * 1024
         self._excluded = compile_exclusions(tree.exclude)
+        self._excluded_by_default = compile_default_exclusions(tree.exclude)
         self._entries: dict[bytes, _ManifestEntry] = {}
+        #: The files and directories that only the built-in list of names leaves out.
+        self._local_by_name: set[bytes] = set()
         #: Links, special files and files that are too large, each with its real path.
         self.left_out: dict[bytes, str] = {}
         self.unreadable: set[bytes] = set()
@@ -82,6 +95,7 @@ class Manifest:
     def clear(self) -> None:
         """Remove all entries from the index."""
         self._entries = {}
+        self._local_by_name = set()
         self.left_out = {}
         self.unreadable = set()
         self._unwritable = set()
@@ -114,6 +128,13 @@ class Manifest:
         self._record_deletions(former)
         self._flush_changes(former)
         return {path for path in paths if _get_content(former[path]) != _get_content(self._entries.get(path))}
+
+    def update_excluded(self, paths: Iterable[bytes]) -> bool:
+        """Note that excluded names have come or gone. Return whether that changes the summary."""
+        paths = {path for path in paths if self._excluded_by_default.fullmatch(os.path.basename(path))}
+        changed = {path for path in paths if os.path.lexists(self._full_path(path)) != (path in self._local_by_name)}
+        self._local_by_name ^= changed
+        return bool(changed)
 
     def _record_deletions(self, former: Mapping[bytes, _ManifestEntry | None]) -> None:
         for path, entry in former.items():
@@ -195,13 +216,28 @@ class Manifest:
             left_out=len(self.left_out),
             unreadable=_pick_example_paths(self.unreadable),
             unreadable_count=len(self.unreadable),
-            unreadable_paths=tuple(map(quote, sorted(self.unreadable, key=len)[:_MAX_UNREADABLE_PATHS])),
+            unreadable_paths=tuple(self._pick_closed_paths()),
             changed_ns=max((entry.stamp.ctime_ns for entry in self._entries.values() if entry.stamp), default=0),
             modes=hashlib.sha256(modes).hexdigest(),
             unwritable=_pick_example_paths(self._unwritable),
             unprotected=_pick_example_paths(unprotected),
             links=tuple(links),
+            local_by_name=_pick_example_paths(self._local_by_name),
+            local_by_name_count=len(self._local_by_name),
         )
+
+    def _pick_closed_paths(self) -> Iterator[str]:
+        """Yield paths for the web app to open. It can open only its own, so the owners take turns."""
+        closed = self.unreadable | {path for path in self._unwritable if is_closed_directory(self._full_path(path))}
+        by_owner = defaultdict(list)
+        for path in sorted(closed, key=lambda path: (len(path), path)):
+            with contextlib.suppress(OSError):  # it is gone, or its directory must be opened first
+                by_owner[os.lstat(self._full_path(path)).st_uid].append(quote(path))
+        left = _MAX_CLOSED_CHARACTERS
+        for quoted in filter(None, chain.from_iterable(zip_longest(*by_owner.values()))):
+            if (left := left - len(quoted)) < 0:
+                return
+            yield quoted
 
     def _classify_uncopied_paths(self, replicated: Mapping[str, str]) -> tuple[list[bytes], list[tuple[str, str]]]:
         """Split the paths that are not copied into two groups.
@@ -233,6 +269,8 @@ class Manifest:
                             yield entry.name, entry.stat(follow_symlinks=False)
                         except FileNotFoundError:
                             continue
+                    elif self._excluded_by_default.fullmatch(entry.name):
+                        self._local_by_name.add(os.path.join(directory, entry.name))
         except FileNotFoundError:
             self.directories.discard(directory)
         except OSError:

@@ -17,6 +17,7 @@ from dataclasses import replace
 
 from ...core.linux.clock import boot_time_s
 from ...errors import ClusterError
+from ..access import find_closed_parent
 from ..config import Tree
 from ..state_files import StateFiles
 from ..worker_api import Summary
@@ -214,9 +215,11 @@ class Tracker:
                 location = path, status.st_dev, status.st_ino
         except ClusterError as error:
             refusal = error
+        except PermissionError:
+            refusal = find_closed_parent(self._tree.path)
         except OSError:
             pass  # the root directory is missing
-        if (location, bool(refusal)) == (self._location, bool(self._refusal)):
+        if (location, str(refusal)) == (self._location, str(self._refusal)):
             return False
         self._location = location
         self._refusal = refusal
@@ -256,7 +259,8 @@ class Tracker:
         new_modes = any(modes[path] != mode for path, mode in manifest.modes(modes).items())
         if candidates or changed:  # update rsync's filter rules before the peer is notified
             self._state.write_rules_for_uncopied_paths(self._tree, manifest.left_out)
-        if changed or new_modes or left_out != manifest.left_out:
+        has_other_names = manifest.update_excluded(changes.ignored)
+        if changed or new_modes or has_other_names or left_out != manifest.left_out:
             self.summary = self._update_tree_summary()
         return changed, new_modes
 

@@ -1,9 +1,11 @@
-"""The web app gives the agent its private files in a shared directory, and nothing else."""
+"""The web app opens its files and directories in a shared directory to the agent, and nothing else."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import struct
+import subprocess
 import tempfile
 from pathlib import Path
 from types import SimpleNamespace
@@ -66,3 +68,78 @@ def test_nothing_is_shared_that_is_not_copied(portal: Path, path: str) -> None:
     (portal / "hard").hardlink_to(outside / "linked")
     share(portal, path.format(outside=outside))
     assert {file.stat().st_mode & 0o777 for file in private} == {0o600}
+
+
+AGENT = 60001
+needs_acl = pytest.mark.skipif(not shutil.which("setfacl"), reason="not installed: acl")
+
+
+def share_with_agent(portal: Path, path: str, exclude: tuple[str, ...] = ()) -> None:
+    state_dir = SimpleNamespace(stat=lambda: SimpleNamespace(st_uid=AGENT, st_gid=portal.stat().st_gid))
+    share_private_files(Files((Tree("portal", str(portal), exclude),)), {"portal": [path]}, state_dir)
+
+
+def set_up_access(portal: Path) -> None:
+    entries = ",".join(
+        f"{kind}{entry}:rwx" for kind in ("", "d:") for entry in (f"u:{AGENT}", "u:60002", "g:", "g:60003")
+    )
+    subprocess.run(["setfacl", "-m", entries, portal], check=True)
+
+
+def read_acl(path: Path) -> set[str]:
+    command = ["getfacl", "--access", "--numeric", "--omit-header", "--no-effective", path]
+    return set(subprocess.run(command, check=True, capture_output=True, text=True).stdout.split())
+
+
+@needs_acl
+@pytest.mark.parametrize("path", [".", "2027-01"])
+@pytest.mark.parametrize(
+    ("mode", "unchanged"),
+    [
+        (0o755, "user::rwx user:60002:r-x group::r-x group:60003:r-x other::r-x"),
+        (0o750, "user::rwx user:60002:r-x group::r-x group:60003:r-x other::---"),
+        (0o555, "user::r-x user:60002:r-x group::r-x group:60003:r-x other::r-x"),
+        (0o311, "user::-wx user:60002:--x group::--x group:60003:--x other::--x"),
+        (0o700, "user::rwx group::--- other::---"),
+        (0o705, "user::rwx group::--- other::r-x"),
+    ],
+)
+def test_closed_directory_is_opened_to_the_agent_alone(portal: Path, path: str, mode: int, unchanged: str) -> None:
+    set_up_access(portal)
+    (portal / path).mkdir(exist_ok=True)
+    (portal / path).chmod(mode)
+    share_with_agent(portal, path, exclude=(".*",))
+    assert read_acl(portal / path) == {f"user:{AGENT}:rwx", "mask::rwx", *unchanged.split()}
+
+
+@needs_acl
+def test_private_file_is_not_opened_to_the_other_entries_of_its_acl(portal: Path) -> None:
+    set_up_access(portal)
+    (portal / "scan").touch(0o600)
+    share_with_agent(portal, "scan")
+    assert read_acl(portal / "scan") == {"user::rw-", f"user:{AGENT}:r--", "group::---", "mask::r--", "other::---"}
+
+
+def test_directory_of_the_agents_group_is_opened_by_its_mode(portal: Path) -> None:
+    (portal / "month").mkdir(0o755)
+    share(portal, "month")
+    assert (portal / "month").stat().st_mode & 0o777 == 0o775
+
+
+def test_directory_that_becomes_a_link_meanwhile_opens_nothing_else(
+    portal: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    secret = portal.parent / "secret"
+    for directory in (secret, portal / "month"):
+        directory.mkdir(0o700)
+    fstat = os.fstat
+
+    def swap(descriptor: int) -> os.stat_result:
+        (portal / "month").rename(portal / "moved")
+        (portal / "month").symlink_to(secret)
+        return fstat(descriptor)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(os, "fstat", swap)
+        share(portal, "month")
+    assert [path.stat().st_mode & 0o777 for path in (secret, portal / "moved")] == [0o700, 0o770]

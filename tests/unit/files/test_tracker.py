@@ -194,3 +194,15 @@ def test_summary_lists_uncopied_symlinks_and_oversized_files_that_hold_data(
         video.truncate(2**31)
     tree.reported()
     assert tree.summary.unprotected == ("uploads", "video")
+
+
+def test_names_that_only_the_built_in_list_leaves_out_are_counted_but_no_change(tree: TrackedTree) -> None:
+    for name in ("certificates", ".hsmx-displaced.bak", ".hsmx-temp"):
+        (tree.root / name).mkdir()
+        (tree.root / name / "gift.pem").touch()
+    (tree.root / "Licence.jpg").touch()
+    for after_s in (0.5, tracker.MAX_SCAN_INTERVAL_S):
+        assert tree.reported(after_s) == []
+        assert (tree.summary.local_by_name, tree.summary.local_by_name_count) == (("Licence.jpg", "certificates"), 2)
+    (tree.root / "Licence.jpg").unlink()
+    assert (tree.reported(), tree.summary.local_by_name) == ([], ("certificates",))
