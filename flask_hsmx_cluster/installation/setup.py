@@ -32,6 +32,7 @@ from ..core.values import Address
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from ..membership import api
 from ..membership.cli import build_first_settings
+from ..membership.local_by_name import find_local_by_name
 from ..replication import api as replication_api
 from ..replication import commands as database
 from ..replication.config import CREDENTIALS
@@ -408,6 +409,8 @@ class Setup:
         else:
             plan = ["Create a cluster, and print a pairing code."]
             plan += [f"Serve the virtual IP {each['address']} on {each['port']}." for each in options.virtual_ips]
+        for group in find_local_by_name(lambda: self._agent_config.scope, self._config.files):
+            plan += [group.text, *(f"  {line}" for line in group.lines)]
         return Step("Cluster", plan, self._form)
 
     def _form(self) -> Iterator[str]:

@@ -16,7 +16,10 @@ from ..core.web import page as web_page
 from ..core.web.access import requires_permission
 from ..core.web.form_fields import Ports
 from ..core.web.page import PageResponse, attach_error, page, require_valid_form, send, show_message
+from ..core.web.state import state
 from ..errors import ClusterError, PairingFailed, RequestRefused
+from ..files.config import Files
+from ..replication.scope.host_app import host_database
 from ..settings import fields, rules
 from ..settings.api import GetSettings
 from ..settings.client import get_settings_if_clustered, list_peer_addresses
@@ -36,6 +39,7 @@ from .api import (
     ReplaceResult,
 )
 from .forms import JoinForm
+from .local_by_name import LocalByName, find_local_by_name
 from .port_suggestion import suggest_port
 from .text import describe_completed_leave
 
@@ -98,7 +102,11 @@ def create() -> PageResponse:
 def _render_create_page(form: SettingsForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
     if not form.own_id:
         form.offer(ports, own_id=send(GetSettings())["node_id"])
-    return page("create", form=form, ports=ports, proposal=suggest_port(ports), **extra), code
+    return page("create", form=form, ports=ports, proposal=suggest_port(ports), local=_find_local(), **extra), code
+
+
+def _find_local() -> list[LocalByName]:
+    return list(find_local_by_name(host_database().scope_json, state().part(Files)))
 
 
 @requires_permission("administer")
@@ -192,7 +200,7 @@ def _render_confirmation_page(form: JoinForm, preview: JoinPreview) -> PageRespo
 
 def _render_join_page(form: JoinForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
     form.offer(ports)
-    return page("join", form=form, ports=ports, **extra), code
+    return page("join", form=form, ports=ports, local=_find_local(), **extra), code
 
 
 @requires_permission("administer")

@@ -23,6 +23,7 @@ from ..core.values import write
 from ..core.web.state import state
 from ..errors import Finding
 from . import api, text
+from .rules import is_rule_why
 from .scope.host_app import host_database
 
 if TYPE_CHECKING:
@@ -142,18 +143,30 @@ def coverage() -> Output:
 
 
 def _print_coverage(coverage: api.Coverage) -> None:
-    def describe(name: str, kind: str) -> str:
-        return f"{text.SHARING_MODES[kind][0]} {name}: {text.describe_sharing(kind)}"
-
+    """Print the local tables last, where they stay on the screen. Those that only a rule makes local are the last."""
+    local = [table for table in coverage["tables"] if table["kind"] == "local"]
     for table in coverage["tables"]:
-        rows = f" – rows: {table['rows']}" if table["rows"] else ""
-        echo(f"{describe(table['name'], table['kind'])}{rows} ({table['why']})")
-        for field in table["fields"]:
-            why = f" ({field['why']})" if field["why"] else ""
-            key = ", key" if field["key"] else ""
-            echo(f"    {describe(field['name'], field['kind'])}{key}{why}")
+        if table["kind"] != "local":
+            _print_table(table)
     for warning in coverage["warnings"]:
         print_finding(warning)
+    for table in sorted(local, key=lambda table: is_rule_why(table["why"])):
+        _print_table(table)
     echo(text.describe_table_counts(coverage["counts"]))
     if not coverage["replicable"]:
         echo(text.NOT_POSTGRESQL)
+
+
+def _print_table(table: api.TableCoverage) -> None:
+    """Print a table, and those of its columns about which there is more to say."""
+
+    def describe(name: str, kind: str) -> str:
+        return f"{text.SHARING_MODES[kind][0]} {name}: {text.describe_sharing(kind)}"
+
+    rows = f" – rows: {table['rows']}" if table["rows"] else ""
+    echo(f"{describe(table['name'], table['kind'])}{rows} ({table['why']})")
+    for field in table["fields"]:
+        if table["kind"] != "local" and (field["key"] or field["why"]):
+            why = f" ({field['why']})" if field["why"] else ""
+            key = ", key" if field["key"] else ""
+            echo(f"    {describe(field['name'], field['kind'])}{key}{why}")

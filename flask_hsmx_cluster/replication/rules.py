@@ -7,6 +7,7 @@ firewall, backups and their settings, and each WAN interface's own addresses. Th
 
 from __future__ import annotations
 
+import json
 import re
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -148,6 +149,20 @@ UNPUBLISHABLE = Sentence("unlogged or foreign: PostgreSQL cannot replicate it")
 def rule_for(table: str, rules: tuple[Rule, ...] = RULES) -> Shared | Local | None:
     """Return the declaration of the first matching rule, or None."""
     return next((rule.declaration for rule in rules if rule.fits(table)), None)
+
+
+def format_declaration(table: str, word: str) -> str:
+    """Return the line of Python that declares a table, given as ``schema.table``."""
+    return f'cluster.scope({json.dumps(table.removeprefix("public."), ensure_ascii=False)}, "{word}")'
+
+
+def rule_why(why: str) -> Sentence:
+    """Return the reason shown for a table that a default rule decides on."""
+    return Sentence("rule: %(why)s", why=why)
+
+
+def is_rule_why(why: str) -> bool:
+    return why.startswith(rule_why(""))
 
 
 def declared_why(found: Shared | Local) -> str:

@@ -210,3 +210,36 @@ def test_rows_of_a_table_that_was_local_for_a_while_are_archived(pair: Pair) -> 
         assert renew_and_check(gateways)
         gateways.rejoin(b, a, ForkPoint(2, "0/0", "0/0"))
         assert (b.execute("TABLE stay"), read_archives(b)) == ([(2,)], [[(1,)]])
+
+
+NESTED_VIEWS = """
+CREATE TABLE guest_row (id int) PARTITION BY RANGE (id);
+CREATE TABLE guest_rest PARTITION OF guest_row DEFAULT;
+CREATE TABLE license_row (id int);
+CREATE TABLE unused (id int);
+CREATE VIEW present AS TABLE guest_rest;
+CREATE MATERIALIZED VIEW plates AS TABLE license_row;
+CREATE VIEW guest AS SELECT id FROM present WHERE id IN (TABLE plates) AND EXISTS (TABLE pg_class);
+CREATE VIEW without_model AS TABLE unused;
+"""
+
+
+@pytest.mark.parametrize(
+    ("declarations", "named"),
+    [
+        ({}, ["public.guest_row, public.license_row."]),
+        ({"guest_row": "shared"}, ["public.license_row."]),
+        ({"guest_row": "local", "lic*": "local"}, []),
+    ],
+)
+def test_undeclared_tables_under_a_models_view_are_named(
+    pair: Pair, declarations: dict[str, str], named: list[str]
+) -> None:
+    metadata = sa.MetaData()
+    sa.Table("guest", metadata, sa.Column("id", sa.Integer, primary_key=True))
+    declared = read_sharing_declarations(metadata, declarations).scope
+    with connect(pair.a.dsn) as connection:
+        connection.execute(NESTED_VIEWS)
+        findings = list(table_checks.check_tables(connection, declared.shared_table_names(), declared))
+    assert [finding.text.rpartition(": ")[2] for finding in findings] == named
+    assert not any(finding.blocking for finding in findings)

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
+from html import unescape
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -139,6 +142,32 @@ def test_coverage_command_prints_the_replication_coverage_report(make_app: Any, 
         ("code", "shared", False),
         ("length", "computed", False),
         ("seen", "local", False),
+    ]
+
+
+def test_coverage_command_omits_plain_columns_and_ends_with_the_local_tables(make_app: Any, metadata: MetaData) -> None:
+    Table("sensor", metadata, Column("id", Integer, primary_key=True), info={"cluster": "local"})
+    lines = run(make_app(**options(metadata))).stdout.splitlines()
+    assert not [line for line in lines if " code: " in line]
+    assert [line.split()[1] for line in lines[-3:-1]] == ["public.sensor:", "public.licence:"]
+
+
+@pytest.mark.parametrize("page", ["create", "join"])
+def test_pages_that_form_a_cluster_list_what_is_local_by_its_name(
+    make_app: Any, standalone: RealAgent, metadata: MetaData, tmp_path: Path, page: str
+) -> None:
+    Table("license_plates", metadata, Column("id", Integer, primary_key=True))
+    Table("backup_runs", metadata, Column("id", Integer, primary_key=True), info={"cluster": "local"})
+    (tmp_path / "portal/certificates").mkdir(parents=True)
+    for name in ("<b>.key", "certificates/gift.pem", "own.pem", "menu.pdf"):
+        (tmp_path / "portal" / name).touch()
+    files = [{"name": "portal", "path": str(tmp_path / "portal"), "exclude": ["own.*"]}]
+    html = make_app(**options(metadata), HSMX_CLUSTER_FILES=files).test_client().get(f"{PREFIX}/{page}").text
+    assert list(map(unescape, re.findall('<code class="hsmx-breaking">([^<]*)</code>', html))) == [
+        'cluster.scope("licence", "shared")',
+        'cluster.scope("license_plates", "shared")',
+        f"{tmp_path}/portal/<b>.key",
+        f"{tmp_path}/portal/certificates",
     ]
 
 

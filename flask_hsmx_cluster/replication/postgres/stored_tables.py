@@ -34,6 +34,20 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE NOT c.relispartition AND {search_path.HOST_ONLY}
     AND (c.relkind IN ('v', 'm') OR c.relpersistence = 'u' OR c.oid IN (TABLE foreign_root))
 """
+#: Selects the host's tables that the given views use, also through other views. A partition counts as its table.
+_UNDER_VIEWS: Final = f"""
+WITH RECURSIVE used (view_name, relation) AS (
+    SELECT nspname || '.' || relname, c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE (nspname, relname) IN (SELECT * FROM unnest(%s::name[], %s::name[]))
+    UNION SELECT view_name, refobjid FROM used JOIN pg_class v ON v.oid = relation AND v.relkind IN ('v', 'm')
+    JOIN pg_rewrite r ON ev_class = relation
+    JOIN pg_depend ON (classid, objid, refclassid) = ('pg_rewrite'::regclass, r.oid, 'pg_class'::regclass))
+SELECT n.nspname::text, c.relname::text, min(view_name) FROM used
+JOIN pg_class c ON c.oid = coalesce(pg_partition_root(relation), relation) JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind IN ('r', 'p') AND {search_path.HOST_ONLY}
+    AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
+GROUP BY 1, 2 ORDER BY 1, 2
+"""
 #: Selects the tables that are published or have the write fence. Somebody may have removed one of the two.
 _SHARED: Final = b"""
 SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -55,6 +69,14 @@ def find_unpublishable(connection: Connection) -> dict[Name, str]:
     """Return the host's relations that PostgreSQL cannot publish, each with the reason."""
     rows = connection.execute(_UNPUBLISHABLE.encode())
     return {(schema, name): VIEW if is_view else UNPUBLISHABLE for schema, name, is_view in rows}
+
+
+def find_tables_under_views(connection: Connection, scope: Scope) -> dict[Name, str]:
+    """Return the tables on which the views of a scope rest, each with the name of such a view."""
+    if not (views := [entry for entry in scope.tables if entry.why == VIEW]):
+        return {}
+    rows = connection.execute(_UNDER_VIEWS.encode(), ([view.schema for view in views], [view.table for view in views]))
+    return {(schema, name): view for schema, name, view in rows}
 
 
 def report_patterns_without_tables(connection: Connection, scope: Scope) -> Iterator[Finding]:

@@ -17,7 +17,8 @@ from ..postgres import replica_identity, search_path, stored_tables
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables, read_published_tables
 from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
-from ..rules import UNPUBLISHABLE, Local, rule_for
+from ..rules import UNPUBLISHABLE, Local, format_declaration, rule_for
+from ..scope.patterns import is_local
 from ..scope.scope import Scope, TableScope
 from ..scope.table_schema import ColumnLayout, Layout, shorten_to_single_line
 from ..storage.migration_state import list_undeclared_tables
@@ -214,6 +215,7 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
         found = {*relations, *((entry.schema, entry.table) for entry in present.tables)}
         yield from (_build_missing_table_finding(connection, *name) for name in tables if places[name] not in found)
         yield from _check_kinds(present, shared, {place: name for name, place in places.items()})
+        yield from _check_tables_under_views(connection, scope, present)
         for table in shared:
             yield from _check_table(connection, table)
         for owner, name in connection.execute(_NOT_VALID, {"oids": list(relations.values())}).fetchall():
@@ -318,7 +320,7 @@ def _check_kinds(present: Scope, shared: Sequence[SharedTable], declared_as: Map
         found += ((f"{part.schema}.{part.name}", (table.schema, table.name)) for part in unlogged)
     for start in range(0, len(found), MAX_NAMES_SHOWN):
         some = dict(found[start : start + MAX_NAMES_SHOWN])
-        tables = {".".join(declared_as.get(place, place)).removeprefix("public.") for place in some.values()}
+        tables = {".".join(declared_as.get(place, place)) for place in some.values()}
         yield Finding(
             "table_kind",
             Sentence(
@@ -328,8 +330,34 @@ def _check_kinds(present: Scope, shared: Sequence[SharedTable], declared_as: Map
                 "To share an unlogged table, run ALTER TABLE ... SET LOGGED on both gateways. Otherwise declare this "
                 "on both, in place of any other declaration: %(line)s. That makes the whole table local, with all its "
                 "partitions and child tables.",
-                line="; ".join(f'cluster.scope("{name}", "local")' for name in sorted(tables)),
+                line="; ".join(format_declaration(name, "local") for name in sorted(tables)),
             ),
+        )
+
+
+def _check_tables_under_views(connection: Connection, declared: Scope, present: Scope) -> Iterator[Finding]:
+    """Report undeclared tables under a model's view, several at a time. The app may write to them through the view."""
+    known = {(entry.schema, entry.table) for entry in present.tables}
+    found = [
+        (shorten_to_single_line(".".join(name)), shorten_to_single_line(view))
+        for name, view in stored_tables.find_tables_under_views(connection, present).items()
+        if name not in known and not is_local(declared, *name)
+    ]
+    for start in range(0, len(found), MAX_NAMES_SHOWN):
+        some = dict(found[start : start + MAX_NAMES_SHOWN])
+        yield Finding(
+            "table_under_view",
+            Sentence(
+                "These tables under the view %(views)s have no model or declaration, and are not replicated: "
+                "%(names)s.",
+                views=", ".join(dict.fromkeys(some.values())),
+                names=", ".join(some),
+            ),
+            Sentence(
+                "Declare each of them shared or local on both gateways, for example: %(line)s",
+                line=format_declaration(next(iter(some)), "shared"),
+            ),
+            blocking=False,
         )
 
 

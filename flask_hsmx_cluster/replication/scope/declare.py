@@ -18,7 +18,7 @@ from sqlalchemy.exc import CompileError, NoReferenceError
 
 from ...core.i18n.sentence import Sentence
 from ...errors import ConfigError, Finding
-from ..rules import KEPT, NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for
+from ..rules import KEPT, NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for, rule_why
 from .patterns import find_longest_matching_pattern, is_pattern
 from .scope import Scope, TableScope, parse_condition_columns
 from .secret_columns import is_secret
@@ -234,11 +234,11 @@ def _choose_declaration(table: Table, declared: Shared | Local | None, rules: tu
         and rule.declaration.rows
         and not _can_apply_row_filter(table, rule.declaration)
     ):
-        why = Sentence("rule: %(why)s", why=Sentence("an interface's own address belongs to one gateway"))
+        why = rule_why(Sentence("an interface's own address belongs to one gateway"))
         return _ChosenDeclaration(
             Local(), why, _warn_row_filter_not_applicable(table, rule.declaration), tentative=True
         )
-    why = Sentence("rule: %(why)s", why=rule.declaration.why)
+    why = rule_why(rule.declaration.why)
     return _ChosenDeclaration(rule.declaration, why, tentative=rule.fits_variant(table.name))
 
 

@@ -28,12 +28,14 @@ from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.installation import checks, links, machine, setup, unit, web_app
 from flask_hsmx_cluster.installation.processes import Process
 from flask_hsmx_cluster.replication.prepare.prepare import PreparationResult
+from flask_hsmx_cluster.replication.scope.scope import Scope
 from tests.web import real_agent
 from tests.web.control_socket import listen
 from tests.web.real_agent import Scene, borrow
 from tests.web.replies import CODE, INVITED, PREVIEWED, make_joined
 
 WEB_UID = 990
+SCOPE = Scope().to_json()
 AGENT_GID = 991
 
 
@@ -77,7 +79,7 @@ class FakeMachine:
         HSMXCluster(self._app, permission=lambda _action: True)
         state = self._app.extensions[EXTENSION_KEY]
         self._app.extensions[EXTENSION_KEY] = replace(
-            state, agent_config=lambda: replace(state.agent_config(), scope="some tables")
+            state, agent_config=lambda: replace(state.agent_config(), scope=SCOPE)
         )
 
     def setup(self, options: str, typed: str = "") -> Result:

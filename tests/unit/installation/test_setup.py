@@ -10,11 +10,13 @@ from unittest import mock
 
 import pytest
 from click.testing import Result
+from sqlalchemy import Column, Integer, MetaData, Table
 
 from flask_hsmx_cluster.core.store.store import FILE_NAME, NodeStore
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.installation import checks, file_access, links, processes, setup
 from flask_hsmx_cluster.interfaces.other_managers import OtherNetworkManager
+from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from tests.web.examples import set_join_preview
 from tests.web.real_agent import create_cluster, form_pair
 from tests.web.replies import CODE, make_unready_status, proof
@@ -369,3 +371,17 @@ def test_setup_needs_acls_only_for_a_directory_that_is_closed_to_the_agent(
         (tmp_path / "site/uploads").mkdir(parents=True)
         (tmp_path / "site/uploads").chmod(0o777)
         assert "in another way" in require_success(with_uploads.setup(f"{CREATE} --yes")).output
+
+
+def test_the_plan_lists_what_is_local_only_by_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "portal").mkdir()
+    (tmp_path / "portal/licence.jpg").touch()
+    metadata = MetaData()
+    for name in ("license_plates", "voucher"):
+        Table(name, metadata, Column("id", Integer, primary_key=True))
+    monkeypatch.setattr(fake_machine, "SCOPE", read_sharing_declarations(metadata).scope.to_json())
+    with make_machine(tmp_path, HSMX_CLUSTER_FILES=[{"name": "portal", "path": f"{tmp_path}/portal"}]) as gateway:
+        plan = require_success(gateway.setup(f"{CREATE} --dry-run")).output
+    assert 'cluster.scope("license_plates", "shared")' in plan
+    assert f"{tmp_path}/portal/licence.jpg" in plan
+    assert "voucher" not in plan
