@@ -36,6 +36,9 @@ STALL_ALARM_DELAY_S = 3.0
 DIAGNOSIS_INTERVAL_S = 3.0
 #: When the replicator stops reporting, its last findings stay for this many seconds, to bridge a restart of PostgreSQL.
 MAX_REPORT_AGE_S = 5.0
+#: The checks run at each news from the peer for this many seconds after its shared tables have changed. Once is not
+#: enough, because its publications follow a moment later.
+SCOPE_SETTLING_S = 25.0
 #: From this version on, a peer reads the alarms in the readiness report.
 _READS_REPORT = "0.4"
 _AFTER_UPGRADE = Sentence(
@@ -62,6 +65,9 @@ class ReplicationAlarms(AgentPart):
         self._reported_at = float("-inf")
         self._follow_failure: ClusterError | None = None
         self._scope_alarm: Alarm | None = None
+        self.peer_scope: dict[str, str] | None = None  #: the digest of each table that the peer shares
+        self._peer_scope_changed_at = float("-inf")
+        self._is_check_due = False
         self.peer_alarms: list[Alarm] = []
         self._registry = registry
         self._diagnoses = Backoff(DIAGNOSIS_INTERVAL_S)
@@ -89,7 +95,8 @@ class ReplicationAlarms(AgentPart):
         The cause of a stalled apply worker is checked repeatedly, since it may change.
         """
         now = boot_time_s()
-        outdated = _needs_immediate_check(self._report, current)
+        outdated = self._is_check_due or _needs_immediate_check(self._report, current)
+        self._is_check_due = False
         self._report = current
         self._reported_at = now
         self._streams.update(current, role, peer_role)
@@ -112,6 +119,12 @@ class ReplicationAlarms(AgentPart):
     def observe_peer_info(self, info: PeerDatabaseInfo) -> None:
         """Process the peer's list of shared tables and the peer's alarms."""
         own, peer = self._gateway_names()
+        if info["scope"] != self.peer_scope:
+            self.peer_scope = info["scope"]
+            self._peer_scope_changed_at = boot_time_s()
+        # The passive gateway's checks begin the copy of a newly shared table.
+        is_settling = boot_time_s() - self._peer_scope_changed_at < SCOPE_SETTLING_S
+        self._is_check_due = is_settling and self._cluster.role() == "passive"
         digests = self._scope.current.digests()
         mismatch = next(preflight.check_same_tables_are_shared(own, digests, peer, info["scope"]), None)
         self._scope_alarm = (
@@ -147,7 +160,7 @@ class ReplicationAlarms(AgentPart):
         """
         self.peer_alarms = []
         if gone:
-            self._scope_alarm = None
+            self._scope_alarm = self.peer_scope = None
 
     # -- alarms -------------------------------------------------------------------------------------------------
 

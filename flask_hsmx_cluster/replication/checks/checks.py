@@ -32,7 +32,7 @@ from ..resync.verify import ComparedDatabases
 from ..scope.scope import Scope
 from ..storage import migration_state
 from ..streams import subscriptions
-from ..streams.synced_tables import forget_local_tables
+from ..streams.synced_tables import forget_unpublished_tables
 from ..task import BackgroundTask
 from .repair import repair_redefined_tables
 from .retained_wal import check_retained_wal
@@ -76,7 +76,7 @@ def check_database(
         result.findings += disk_space.check_free_space(fetch_first_value(connection, "SHOW data_directory"))
     # During a pending migration the comparison is skipped, because another alarm already gives the remedy.
     if peer is not None and not migration_state.is_pending(connection, peer):
-        forget_local_tables(connection, peer, setup.scope)
+        forget_unpublished_tables(connection, peer)
         schema_findings = compare_schemas(connection, peer, setup.scope, setup.name, setup.peer_name)
         result.findings += schema_findings
         if not any(finding.blocking for finding in schema_findings):

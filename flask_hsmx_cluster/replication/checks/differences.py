@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 import logging
 import threading
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
 
@@ -35,7 +35,7 @@ COMPARE_INTERVAL_S = 24 * 3600.0
 RETRY_INTERVAL_S = 3600.0
 #: Seconds that replication must run before a scheduled comparison starts. This avoids load after a failover.
 START_DELAY_S = 300.0
-#: Delay of the comparison that checks whether a resync has repaired a known difference, in seconds.
+#: Delay of the comparison that follows a resync of a known difference, or a changed declaration, in seconds.
 RECHECK_DELAY_S = 10.0
 #: Number of consecutive failed scheduled comparisons that raises an alarm.
 MAX_FAILURES = 3
@@ -79,10 +79,17 @@ class ComparisonFindings:
 
 @dataclass(frozen=True)
 class _SavedState:
-    """The content of the state file. ``due`` is the time of this gateway's next comparison."""
+    """The content of the state file.
+
+    :param due: the time of this gateway's next comparison.
+    :param scope: the digest of each shared table's declaration.
+    :param is_redeclared: a table's declaration has changed, and no comparison has begun since.
+    """
 
     findings: ComparisonFindings
     due: Moment
+    scope: dict[str, str] = field(default_factory=dict)
+    is_redeclared: bool = False
 
 
 class DifferenceMonitor:
@@ -97,6 +104,9 @@ class DifferenceMonitor:
         self._ended_s = 0.0  # the end time of the last comparison that the findings include
         self._started_s = 0.0
         self._following_since: float | None = None
+        self._scope: dict[str, str] = {}
+        self._is_redeclared = False
+        self._agreed_since: float | None = None  # since when both gateways declare their common tables alike
         self._unsaved = False
         self._load()
 
@@ -116,6 +126,23 @@ class DifferenceMonitor:
                     RETRY_INTERVAL_S if _has_comparison_failed(state) else COMPARE_INTERVAL_S
                 )
                 self._save(self.findings.updated(state))
+
+    def observe_scopes(self, own: Mapping[str, str], peer: Mapping[str, str], now: float) -> None:
+        """Note both gateways' digests of their declarations.
+
+        Nothing copies the existing values of a column, or the rows of a filter, that begin to be shared. So a changed
+        declaration makes a comparison due, as soon as both gateways have it.
+        """
+        with self._lock:
+            disagree = _is_any_table_redeclared(own, peer)
+            if disagree or self._agreed_since is None:
+                self._agreed_since = None if disagree else now
+            is_redeclared = self._is_redeclared or disagree or _is_any_table_redeclared(own, self._scope)
+            if not disagree and self._cluster.role() == "active":  # the passive gateway compares
+                is_redeclared = False
+            if (own, is_redeclared) != (self._scope, self._is_redeclared):
+                self._scope, self._is_redeclared = dict(own), is_redeclared
+                self._save(self._findings)
 
     def merge(self, theirs: ComparisonFindings) -> None:
         """Adopt the peer's findings if they are newer. If both are equally new, the worse findings win."""
@@ -144,12 +171,21 @@ class DifferenceMonitor:
             self._following_since = now
         unchecked = bool(self._findings.tables) and max(self._started_s, self._ended_s) < self._following_since
         overdue = now >= self._due_s and now - self._following_since >= START_DELAY_S
+        unchecked |= self._awaits_comparison_of_new_scope(now)
         return overdue or (unchecked and now - self._following_since >= RECHECK_DELAY_S)
 
     def record_comparison_start(self, now: float) -> None:
         """Record that a scheduled comparison starts. If the replicator dies during it, it is retried later."""
-        self._started_s = now
-        self._due_s = now + RETRY_INTERVAL_S
+        with self._lock:
+            self._started_s = now
+            self._due_s = now + RETRY_INTERVAL_S
+            if self._awaits_comparison_of_new_scope(now):
+                self._is_redeclared = False
+                self._save(self._findings)
+
+    def _awaits_comparison_of_new_scope(self, now: float) -> bool:
+        since = self._agreed_since
+        return self._is_redeclared and since is not None and now - since >= RECHECK_DELAY_S
 
     def alarms(self) -> Iterator[Alarm]:
         findings = self.findings
@@ -193,6 +229,7 @@ class DifferenceMonitor:
         try:
             saved = values.read(_SavedState, json.loads(self._path.read_bytes()))
             self._findings = saved.findings
+            self._scope, self._is_redeclared = saved.scope, saved.is_redeclared
             left_s = saved.due.left_s()
         except FileNotFoundError:
             return
@@ -204,7 +241,7 @@ class DifferenceMonitor:
 
     def _save(self, findings: ComparisonFindings) -> None:
         self._findings = findings
-        saved = _SavedState(findings, Moment.after(self._due_s - boot_time_s()))
+        saved = _SavedState(findings, Moment.after(self._due_s - boot_time_s()), self._scope, self._is_redeclared)
         try:
             file_io.write(self._path, json.dumps(values.write(saved)))
         except OSError as error:
@@ -213,6 +250,10 @@ class DifferenceMonitor:
             self._unsaved = True
         else:
             self._unsaved = False
+
+
+def _is_any_table_redeclared(one: Mapping[str, str], other: Mapping[str, str]) -> bool:
+    return any(one[name] != other[name] for name in one.keys() & other.keys())
 
 
 def _has_comparison_failed(state: Comparison) -> bool:

@@ -6,6 +6,7 @@ from ...core.node.agent import Agent
 from ..manager import ReplicationManager
 from ..process import ReplicatorProcess
 from .manager import MigrationManager
+from .newly_shared import NewlySharedTables
 from .readiness import TableReadiness
 
 
@@ -13,3 +14,4 @@ def register(agent: Agent) -> None:
     if worker := agent.find(ReplicatorProcess):
         migrations = agent.add(MigrationManager(agent, worker))
         agent.add(TableReadiness(agent, agent.get(ReplicationManager), migrations, worker))
+        agent.add(NewlySharedTables(agent, worker))

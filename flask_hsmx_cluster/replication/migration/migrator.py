@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
 
@@ -34,6 +34,7 @@ from ..postgres.connections import Connection, fetch_first_value, table
 from ..postgres.names import PUBLICATIONS, SUBSCRIPTION
 from ..prepare import row_counts
 from ..resync.verify import ComparedDatabases
+from ..scope.scope import Scope, TableScope
 from ..storage import archived_copies, migration_state
 from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_TIMEOUT_S, SESSION_NAME
 from ..storage.migration_state import MigrationState
@@ -44,6 +45,7 @@ from ..streams.slots import drop_all_slots, is_slot_lost
 from ..worker_api import ConfirmWrites, WriteConfirmation
 from . import set_aside, worker_api
 from .api import Outcome
+from .peer_api import NewlyShared, TableRows
 from .views import VIEWS_SESSION, ViewRefresher
 
 log = logging.getLogger(__name__)
@@ -339,6 +341,25 @@ class Migrator:
             _raise_first_finding(self._find_failover_obstacles())
             self.views.require_filled(self._databases.connection())
 
+    @handles(worker_api.ListNewlyShared)
+    def list_newly_shared(self) -> NewlyShared:
+        if self.running:  # a migration ends with a failover of its own
+            return {"tables": []}
+        own = self._databases.connection()
+        names = synced_tables.list_newly_shared_tables(own)
+        rows = _count_rows(own, names)
+        return {"tables": [TableRows(schema=schema, table=name, rows=rows[schema, name]) for schema, name in names]}
+
+    @handles(worker_api.SelectUnsent)
+    def select_unsent(self, request: worker_api.SelectUnsent) -> worker_api.TableNames:
+        scope = self._databases.setup.scope
+        shared = set(scope.shared_table_names())
+        theirs = {(each["schema"], each["table"]): each["rows"] for each in request.tables}
+        ours = _count_rows(self._databases.connection(), [name for name in theirs if name not in shared])
+        # A table that this firmware does not know may be new, with the rows that its migration wrote on each gateway.
+        unsent = (name for name, rows in ours.items() if rows > (0 if scope.find(*name) else theirs[name]))
+        return {"tables": [".".join(name) for name in unsent]}
+
     @handles(worker_api.FindMisfits)
     def find_misfits(self, request: worker_api.FindMisfits) -> worker_api.Misfits:
         own = self._databases.connection()
@@ -379,6 +400,13 @@ class Migrator:
             raise RequestRefused(
                 Sentence("The cluster has given up this migration."), Sentence("Run `hsmx-cluster migrate` again.")
             )
+
+
+def _count_rows(connection: Connection, names: Sequence[Name]) -> dict[Name, int]:
+    """Return the number of rows in each table. One that does not exist has none."""
+    scope = Scope(tuple(TableScope(*name, "shared") for name in names))
+    counts = row_counts.count_rows(connection, scope) if names else {}
+    return {name: counts.get(".".join(name), 0) for name in names}
 
 
 def _has_rows(connection: Connection, name: Name) -> bool:

@@ -82,6 +82,8 @@ class ComparisonManager(AgentPart, Manager):
     def _compare_if_due(self, report: DatabaseReport) -> None:
         now = boot_time_s()
         following = self._cluster.role() == "passive" and report.get("follows") and not report["following"]["under_way"]
+        if (peer_scope := self._replication.get_peer_scope()) is not None:
+            self._differences.observe_scopes(self._replication.pair_scope.current.digests(), peer_scope, now)
         if self._differences.is_due(bool(following), now) and not report["verify"]["under_way"]:
             self._differences.record_comparison_start(now)
             self._start("scheduled")

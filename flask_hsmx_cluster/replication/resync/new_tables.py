@@ -57,6 +57,7 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
         with translate_errors(Sentence("Replication of newly shared tables cannot be started")):
             for table in describe_local_copies_of_peer_tables(connection, new).values():
                 archive_and_clear_table(connection, table)
+            synced_tables.take_unreplicated_tables(connection, new)
             access.grant_apply_privileges(connection)
             connection.execute(
                 sql.SQL("ALTER SUBSCRIPTION {} REFRESH PUBLICATION WITH (copy_data = true)").format(

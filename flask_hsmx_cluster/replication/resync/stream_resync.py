@@ -81,6 +81,7 @@ class StreamResync:
         self._never_synced = never_synced
         self._is_stalled = is_stalled
         self._knows_peer_changes = not plan.recreates_peer_slot
+        self._was_active = not subscriptions.was_only_passive(self._own)
         self.quarantined = self.replaced = 0
 
     def run(self, has_dirty_rows: bool, most_applied: int, timeout_s: float) -> Strategy:
@@ -197,7 +198,9 @@ class StreamResync:
         # PostgreSQL's table sync workers copy newly subscribed tables.
         copied = subscriptions.read_subscribed_tables(self._own, self._stream.subscription)
         sent = read_shared_tables(self._peer, self._stream.publications, self._scope)
-        tables = [table for name, table in sent.items() if copied.get(name, True)]
+        # A table that is not subscribed yet is left to .new_tables, which archives its rows. Only a former active
+        # gateway quarantines them here.
+        tables = [table for name, table in sent.items() if copied.get(name, self._was_active)]
         self._progress(Sentence("Replacing changed rows"))
         changes = PeerChanges(self._peer, self._stream, position, tables)
         strays = 0

@@ -17,7 +17,6 @@ from ..postgres.connections import Connection, table, translate_errors
 from ..postgres.names import PUBLICATION, PUBLICATION_BULK, PUBLICATION_ROWS, PUBLICATIONS, PUBLISHED, SCHEMA
 from ..postgres.row_sql import join_identifiers
 from ..prepare import table_checks
-from ..rules import UNPUBLISHABLE
 from ..scope.scope import Scope, TableScope
 from ..storage import event_triggers, long_values, publication_checks
 from ..storage.schema import grant_read_to_owners
@@ -25,16 +24,11 @@ from ..storage.schema import read_peer_id as recorded_peer_id
 from .sequences import SharedSequences
 from .slots import drop_slot
 from .subscriptions import PUBLICATIONS_OF, get_slot_name
-from .synced_tables import record_unreplicated_tables
+from .synced_tables import record_change_of_scope
 
 log = logging.getLogger(__name__)
 _ALL = "insert, update, delete, truncate"
 _WITHOUT_TRUNCATE = "insert, update, delete"
-#: Tells the peer that a table, which was published so far, will miss rows and must be copied again.
-_ANNOUNCE_GAP = """
-SELECT hsmx_cluster.announce_distrust(member) FROM hsmx_cluster.publication_row
-WHERE member = to_regclass(%s) AND hsmx_cluster.leased()
-"""
 
 
 def publish(connection: Connection, scope: Scope) -> None:
@@ -53,10 +47,7 @@ def publish(connection: Connection, scope: Scope) -> None:
         for statement in list_missing_setup_statements(connection, scope):
             connection.execute(statement)
         publication_checks.record_publications_with_missed_rows(connection)
-        for entry in scope.tables:
-            if entry.why == UNPUBLISHABLE:
-                connection.execute(_ANNOUNCE_GAP, (table(entry.schema, entry.table).as_string(connection),))
-        record_unreplicated_tables(connection, scope)
+        record_change_of_scope(connection, scope)
         # Drop and create in one transaction: a row written while a publication is missing would block the slot for
         # good.
         unpublish(connection)

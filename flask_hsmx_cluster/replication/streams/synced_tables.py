@@ -5,6 +5,9 @@ A migration may drop a table and create another of the same name, which only the
 
 The table ``unreplicated`` lists those that were local or partly unlogged for a while. An entry starts nothing. It stays
 until a resync is about to replace that table's rows, and has them archived first.
+
+The table ``newly_shared`` lists those that this gateway has begun to share, and has neither copied nor served since. A
+failover on request would put its rows in the place of the hotel's.
 """
 
 from __future__ import annotations
@@ -13,10 +16,9 @@ from collections.abc import Iterable
 
 from psycopg import sql
 
-from ..postgres.catalog import Name, SharedTable, read_shared_tables
+from ..postgres.catalog import Name, SharedTable, read_published_tables, read_shared_tables
 from ..postgres.connections import Connection
 from ..postgres.names import APPLY_ROLE, PUBLICATIONS, SCHEMA
-from ..scope.patterns import is_local
 from ..scope.scope import Scope
 
 _CURRENT_OIDS = """
@@ -34,6 +36,7 @@ _RECORD_FOLLOWED = f"""
 INSERT INTO hsmx_cluster.followed {_CURRENT_OIDS}
 ON CONFLICT (schema_name, table_name) DO UPDATE SET here = excluded.here, there = excluded.there
 """
+_FORGET_NEWLY_SHARED = f"DELETE FROM hsmx_cluster.newly_shared USING ({_CURRENT_OIDS}) AS now WHERE relation = here"
 _RECORD_REPLICATED = b"""
 INSERT INTO hsmx_cluster.followed SELECT nspname, relname, c.oid, 0 FROM hsmx_cluster.publication_row
 JOIN pg_class c ON c.oid = member JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname <> %s
@@ -60,10 +63,35 @@ INSERT INTO hsmx_cluster.unreplicated SELECT c.oid FROM pg_class c JOIN pg_names
 WHERE (nspname, relname) IN (SELECT * FROM unnest(%s::text[], %s::text[])) AND c.oid IN ({_COMPLETE})
 ON CONFLICT DO NOTHING
 """
+#: The entry of a table that is still local here stays, because the app may go on writing to it.
 _TAKE_UNREPLICATED = f"""
-DELETE FROM hsmx_cluster.unreplicated USING ({_CURRENT_OIDS}) AS now
-WHERE relation = here AND here IN (SELECT member FROM hsmx_cluster.publication_row)
-RETURNING schema_name, table_name
+WITH now AS ({_CURRENT_OIDS}), taken AS (
+    DELETE FROM hsmx_cluster.unreplicated USING now
+    WHERE relation = here AND here IN (SELECT member FROM hsmx_cluster.publication_row))
+SELECT schema_name, table_name FROM now JOIN hsmx_cluster.unreplicated ON relation = here
+"""
+#: Selects the tables that enter or leave the publications, given the names of those that are to be shared.
+_CHANGED = b"""
+SELECT c.oid, published.member IS NULL FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+LEFT JOIN hsmx_cluster.publication_row AS published ON member = c.oid
+WHERE nspname <> 'hsmx_cluster' AND EXISTS (SELECT FROM hsmx_cluster.publication_row)
+    AND (member IS NULL) = ((nspname, relname) IN (SELECT * FROM unnest(%s::name[], %s::name[])))
+"""
+_ON_ENTERING = (
+    b"INSERT INTO hsmx_cluster.newly_shared VALUES (%s::oid) ON CONFLICT DO NOTHING",
+    b"SELECT hsmx_cluster.distrust(relation) FROM hsmx_cluster.unreplicated WHERE relation = %s::oid",
+    b"DELETE FROM hsmx_cluster.unreplicated WHERE relation = %s::oid AND hsmx_cluster.leased()",
+)
+_ON_LEAVING = (
+    b"DELETE FROM hsmx_cluster.newly_shared WHERE relation = %s::oid",
+    # A table that a migration renames leaves only until the new firmware declares it.
+    b"""INSERT INTO hsmx_cluster.unreplicated SELECT %s::oid WHERE NOT EXISTS (SELECT FROM hsmx_cluster.migration)
+    ON CONFLICT DO NOTHING""",
+    b"SELECT hsmx_cluster.announce_distrust(%s::oid) WHERE hsmx_cluster.leased()",
+)
+_NEWLY_SHARED = b"""
+SELECT nspname::text, relname::text FROM hsmx_cluster.newly_shared
+JOIN pg_class c ON c.oid = relation JOIN pg_namespace n ON n.oid = relnamespace ORDER BY 1, 2
 """
 
 
@@ -76,7 +104,9 @@ def record_synced_tables(own: Connection, published: Iterable[SharedTable]) -> N
     :param published: the peer's published tables. Read them before copying or comparing, so that a table recreated
         meanwhile is found next time.
     """
-    own.execute(_RECORD_FOLLOWED.encode(), _split_into_schema_and_table_arrays(published))
+    tables = _split_into_schema_and_table_arrays(published)
+    own.execute(_RECORD_FOLLOWED.encode(), tables)
+    own.execute(_FORGET_NEWLY_SHARED.encode(), tables)
     grant_select_to_apply_role(own, [oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")])
 
 
@@ -91,21 +121,41 @@ def forget_unsynced_tables(own: Connection) -> None:
     own.execute(_FORGET_INCOMPLETE.encode())
 
 
-def forget_local_tables(own: Connection, peer: Connection, scope: Scope) -> None:
-    """Drop the records of tables that have become local, so that they are copied anew if they are shared again."""
-    for name in own.execute("SELECT schema_name, table_name FROM hsmx_cluster.followed").fetchall():
-        if is_local(scope, *name) and name not in read_shared_tables(peer, PUBLICATIONS):
+def forget_unpublished_tables(own: Connection, peer: Connection) -> None:
+    """Drop the records of tables that the peer no longer sends, so that they are copied anew if it does again."""
+    followed = own.execute("SELECT schema_name, table_name FROM hsmx_cluster.followed").fetchall()
+    published = {(table.schema, table.table) for table in read_published_tables(peer, PUBLICATIONS)}
+    for name in followed:
+        if name not in published:
             own.execute("DELETE FROM hsmx_cluster.followed WHERE (schema_name, table_name) = (%s, %s)", name)
 
 
-def record_unreplicated_tables(own: Connection, scope: Scope) -> None:
-    """Record the subscribed tables that have become local. If they are shared again, they will not count as new."""
-    local = [entry for entry in scope.tables if entry.kind == "local"]
+def record_change_of_scope(own: Connection, scope: Scope) -> None:
+    """Record which tables enter and leave the publications. Call it before they are recreated for this scope.
+
+    A table that was not published for a while has missed rows, whichever gateway it was. So it is copied anew when it
+    returns, even if the passive gateway has stayed subscribed to it.
+    """
+    shared = scope.shared()
+    changed = own.execute(_CHANGED, ([each.schema for each in shared], [each.table for each in shared])).fetchall()
+    for oid, enters in changed:
+        for statement in _ON_ENTERING if enters else _ON_LEAVING:
+            own.execute(statement, (oid,))
+    local = [entry for entry in scope.tables if entry.kind == "local"]  # also those that never were published here
     own.execute(_RECORD_UNREPLICATED.encode(), ([entry.schema for entry in local], [entry.table for entry in local]))
 
 
+def list_newly_shared_tables(own: Connection) -> list[Name]:
+    """Return the tables that this gateway has begun to share, and has neither copied nor served since."""
+    return own.execute(_NEWLY_SHARED).fetchall()
+
+
+def forget_newly_shared_tables(active: Connection) -> None:
+    active.execute("DELETE FROM hsmx_cluster.newly_shared")
+
+
 def take_unreplicated_tables(own: Connection, published: Iterable[SharedTable]) -> list[Name]:
-    """Return and forget the tables that both gateways share again, and of which only this one may have some rows."""
+    """Return and forget the tables that the peer shares again, and of which only this gateway may have some rows."""
     return list(own.execute(_TAKE_UNREPLICATED.encode(), _split_into_schema_and_table_arrays(published)))
 
 

@@ -165,3 +165,26 @@ def test_known_data_difference_triggers_one_new_comparison_after_a_resync(monito
 def test_corrupt_state_file_makes_the_comparison_due(cluster):
     (cluster.state_dir / differences.FILE_NAME).write_text('{"findings": 5')
     assert due_after(build_monitor(cluster), START_DELAY_S + 1)
+
+
+OLD = {"public.room": "local column"}
+NEW = {"public.room": "shared column"}
+
+
+@pytest.mark.parametrize(
+    ("steps", "is_due"),
+    [
+        pytest.param([(OLD, OLD), (NEW, OLD), (NEW, NEW)], True, id="passive first"),
+        pytest.param([(OLD, OLD), (NEW, NEW)], True, id="both at once"),
+        pytest.param([(NEW, NEW), (NEW, OLD), (NEW, NEW)], True, id="only the active one, and back"),
+        pytest.param([(OLD, OLD), (NEW, OLD)], False, id="half done"),
+        pytest.param([(OLD, OLD), (OLD | {"public.spa": ""}, OLD | {"public.spa": ""})], False, id="new table"),
+    ],
+)
+def test_changed_declaration_is_compared_once_when_both_gateways_have_it(cluster, steps, is_due):
+    for own, peer in steps:
+        monitor = build_monitor(cluster)  # each firmware restarts the agent
+        monitor.observe_scopes(own, peer, boot_time_s())
+    assert due_after(monitor, RECHECK_DELAY_S + 1) == is_due
+    monitor.record_comparison_start(boot_time_s() + RECHECK_DELAY_S + 1)
+    assert not due_after(monitor, RECHECK_DELAY_S + 1)

@@ -1,0 +1,61 @@
+"""Refuses an operator's failover to a gateway whose firmware newly shares a table that has rows on this one.
+
+A table is copied only once both gateways share it, and always from the active one. After a failover, that would be the
+spare with its empty table. Such a firmware must reach the active gateway without a failover.
+"""
+
+from __future__ import annotations
+
+import re
+
+from ...core.i18n.sentence import Sentence
+from ...core.node.manager import Manager
+from ...core.node.part import AgentCore, AgentPart
+from ...core.rpc.dispatch import handles
+from ...errors import ClusterError, RequestRefused
+from ..prepare.preflight import listed
+from ..process import ReplicatorProcess
+from . import worker_api
+from .peer_api import NewlyShared, PeerListNewlyShared
+
+
+class NewlySharedTables(AgentPart, Manager):
+    """The active gateway asks, and the passive one answers. In doubt, the failover is allowed."""
+
+    def __init__(self, core: AgentCore, worker: ReplicatorProcess) -> None:
+        super().__init__(core)
+        self._worker = worker
+
+    @handles(PeerListNewlyShared)
+    def list_newly_shared(self) -> NewlyShared:
+        return self._worker.send(worker_api.ListNewlyShared()) if self._worker.shared else {"tables": []}
+
+    def check_requested_failover(self) -> None:
+        peer = self._cluster.peer()
+        if peer is None or not self._worker.shared or self._is_rollback():
+            return
+        try:
+            tables = self._rpc.send(PeerListNewlyShared())["tables"]
+            unsent = self._worker.send(worker_api.SelectUnsent(tables=tables))["tables"] if tables else []
+        except ClusterError:  # a database has failed, or the peer has version 0.8.0 or older
+            return
+        if unsent:
+            # The message has the advice, because `maintenance on --wait` prints no remedy.
+            raise RequestRefused(
+                Sentence(
+                    "%(peer)s newly shares these tables, but lacks their rows: %(tables)s. Install the firmware on "
+                    "%(name)s without maintenance or a failover.",
+                    peer=peer.name,
+                    tables=listed(unsent),
+                    name=self._config.node_name,
+                ),
+                Sentence("Then restart its app and its agent. The rows are copied from there."),
+            )
+
+    def _is_rollback(self) -> bool:
+        peer = self._store.peer()
+        return peer is not None and _list_numbers(peer.firmware) < _list_numbers(self._config.firmware_version)
+
+
+def _list_numbers(version: str) -> list[int]:
+    return [int(number) for number in re.findall("[0-9]+", version)]

@@ -1,0 +1,128 @@
+"""A firmware begins to share a table. Each gateway has its real replicator."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+import pytest
+
+from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
+from flask_hsmx_cluster.core.rpc.request import PeerRequest
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.replication.migration.newly_shared import NewlySharedTables
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE
+
+from .migrating import SCOPE, Form, form
+from .migrating_pair import Gateway, MigratingPair
+
+__all__ = ["form"]
+
+LOCAL = Scope((*SCOPE.tables, TableScope("public", "plate", "local")))
+SHARED = Scope((*SCOPE.tables, TableScope("public", "plate", "shared")))
+thorough = pytest.mark.thorough
+
+
+def form_with_plates(form: Form, *releases: Scope) -> MigratingPair:
+    gateways, _history = form()
+    for gateway in (gateways.b, gateways.a):
+        gateway.sql("CREATE TABLE plate (name text PRIMARY KEY, owner text)")
+    for scope in releases:
+        for gateway in (gateways.b, gateways.a):
+            gateway.install(scope)
+        assert gateways.settle() == ""
+    return gateways
+
+
+def find_refusal(gateways: MigratingPair, passive_firmware: str = "hotel-1.10") -> str:
+    """Return why the active gateway, which has hotel-1.9, refuses an operator's failover."""
+    passive = Dispatcher(PeerRequest, NewlySharedTables(Mock(), gateways.passive))
+    core = Mock(cluster=gateways.active, rpc=Mock(send=passive.dispatch), config=Mock(firmware_version="hotel-1.9"))
+    core.store.peer().firmware = passive_firmware
+    try:
+        NewlySharedTables(core, gateways.active).check_requested_failover()
+    except RequestRefused as error:
+        return error.message
+    return ""
+
+
+def read_archived_plates(gateway: Gateway) -> set[tuple[str, str]]:
+    copies = gateway.sql(f"SELECT tablename FROM pg_tables WHERE schemaname = '{ASIDE}'", user="postgres")
+    tables = (f'{ASIDE}."{name}"' for (name,) in copies if "plate" in name)
+    return {row for table in tables for row in gateway.sql(f"TABLE {table}", user="postgres")}
+
+
+@pytest.mark.parametrize(
+    ("releases", "order"),
+    [
+        pytest.param((LOCAL,), "ba", id="passive first"),
+        pytest.param((LOCAL,), "ab", id="active first", marks=thorough),
+        pytest.param((SHARED, LOCAL), "ba", id="again, passive first"),
+        pytest.param((SHARED, LOCAL), "ab", id="again, active first", marks=thorough),
+    ],
+)
+def test_newly_shared_table_is_copied_from_the_active_gateway_and_the_spares_rows_are_archived(
+    form: Form, releases: tuple[Scope, ...], order: str
+) -> None:
+    gateways = form_with_plates(form, *releases)
+    a, b = gateways.a, gateways.b
+    a.sql("INSERT INTO plate VALUES ('B-1', 'Ada'), ('B-2', 'Grace')")
+    b.sql("INSERT INTO plate VALUES ('B-1', 'spare'), ('B-3', 'spare')")
+    for name in order:
+        getattr(gateways, name).install(SHARED)
+        a.sql("UPDATE plate SET owner = owner || '.' WHERE name = 'B-1'")
+        assert gateways.settle() == ""
+    assert b.sql("TABLE plate ORDER BY 1") == [("B-1", "Ada.."), ("B-2", "Grace")]
+    assert read_archived_plates(b) >= {("B-1", "spare"), ("B-3", "spare")}
+    assert find_refusal(gateways) == ""
+    gateways.fail_over()
+
+
+@thorough
+@pytest.mark.parametrize("name", ["a", "b"])
+def test_table_that_one_gateway_kept_local_between_two_checks_is_copied_anew(form: Form, name: str) -> None:
+    gateways = form_with_plates(form, SHARED)
+    gateway = getattr(gateways, name)
+    gateway.install(LOCAL)
+    gateway.sql("INSERT INTO plate VALUES ('B-1', 'Ada')")
+    gateway.install(SHARED)
+    assert gateways.settle() == ""
+    assert gateways.b.sql("TABLE plate") == gateways.a.sql("TABLE plate")
+    assert ("B-1", "Ada") in {*gateways.b.sql("TABLE plate"), *read_archived_plates(gateways.b)}
+
+
+def test_failover_is_refused_only_while_the_spare_lacks_rows_of_a_newly_shared_table(form: Form) -> None:
+    gateways = form_with_plates(form, LOCAL)
+    a, b = gateways.a, gateways.b
+    a.sql("INSERT INTO plate VALUES ('B-1', 'Ada')")
+    b.install(SHARED)
+    assert "b newly shares these tables, but lacks their rows: plate." in find_refusal(gateways)
+    assert find_refusal(gateways, passive_firmware="hotel-1.8") == "", "a rollback"
+    b.install(LOCAL)
+    assert find_refusal(gateways) == "", "the release is given up"
+    b.install(SHARED)
+    a.sql("DELETE FROM plate")
+    assert find_refusal(gateways) == "", "there is nothing to lose"
+
+
+@thorough
+def test_table_that_the_active_gateway_does_not_know_counts_only_if_it_has_more_rows(form: Form) -> None:
+    gateways = form_with_plates(form)
+    for gateway in (gateways.a, gateways.b):
+        gateway.sql("INSERT INTO plate VALUES ('default', now())")
+    gateways.b.install(SHARED)
+    assert find_refusal(gateways) == ""
+    gateways.a.sql("INSERT INTO plate VALUES ('B-1', 'Ada')")
+    assert "plate" in find_refusal(gateways)
+
+
+@thorough
+def test_release_that_makes_a_table_local_can_fail_over_and_back(form: Form) -> None:
+    gateways = form_with_plates(form, SHARED)
+    gateways.a.sql("INSERT INTO plate VALUES ('B-1', 'Ada')")
+    gateways.a.ask("tend_active")
+    assert gateways.caught_up()
+    gateways.b.install(LOCAL)
+    for _ in range(3):
+        assert (gateways.settle(), find_refusal(gateways)) == ("", "")
+        gateways.fail_over()
