@@ -239,7 +239,7 @@ def test_undeclared_tables_under_a_models_view_are_named(
     sa.Table("guest", metadata, sa.Column("id", sa.Integer, primary_key=True))
     declared = read_sharing_declarations(metadata, declarations).scope
     with connect(pair.a.dsn) as connection:
-        connection.execute(NESTED_VIEWS)
+        connection.execute(f"SET search_path = public; {NESTED_VIEWS} RESET search_path")
         findings = list(table_checks.check_tables(connection, declared.shared_table_names(), declared))
     assert [finding.text.rpartition(": ")[2] for finding in findings] == named
     assert not any(finding.blocking for finding in findings)

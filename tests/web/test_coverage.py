@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 from html import unescape
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -154,20 +153,21 @@ def test_coverage_command_omits_plain_columns_and_ends_with_the_local_tables(mak
 
 @pytest.mark.parametrize("page", ["create", "join"])
 def test_pages_that_form_a_cluster_list_what_is_local_by_its_name(
-    make_app: Any, standalone: RealAgent, metadata: MetaData, tmp_path: Path, page: str
+    make_app: Any, standalone: RealAgent, metadata: MetaData, tmp_path_factory: pytest.TempPathFactory, page: str
 ) -> None:
     Table("license_plates", metadata, Column("id", Integer, primary_key=True))
     Table("backup_runs", metadata, Column("id", Integer, primary_key=True), info={"cluster": "local"})
-    (tmp_path / "portal/certificates").mkdir(parents=True)
+    portal = tmp_path_factory.mktemp("portal")
+    (portal / "certificates").mkdir()
     for name in ("<b>.key", "certificates/gift.pem", "own.pem", "menu.pdf"):
-        (tmp_path / "portal" / name).touch()
-    files = [{"name": "portal", "path": str(tmp_path / "portal"), "exclude": ["own.*"]}]
+        (portal / name).touch()
+    files = [{"name": "portal", "path": str(portal), "exclude": ["own.*"]}]
     html = make_app(**options(metadata), HSMX_CLUSTER_FILES=files).test_client().get(f"{PREFIX}/{page}").text
     assert list(map(unescape, re.findall('<code class="hsmx-breaking">([^<]*)</code>', html))) == [
         'cluster.scope("licence", "shared")',
         'cluster.scope("license_plates", "shared")',
-        f"{tmp_path}/portal/<b>.key",
-        f"{tmp_path}/portal/certificates",
+        f"{portal}/<b>.key",
+        f"{portal}/certificates",
     ]
 
 

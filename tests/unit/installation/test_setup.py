@@ -380,7 +380,9 @@ def test_the_plan_lists_what_is_local_only_by_its_name(tmp_path: Path, monkeypat
     for name in ("license_plates", "voucher"):
         Table(name, metadata, Column("id", Integer, primary_key=True))
     monkeypatch.setattr(fake_machine, "SCOPE", read_sharing_declarations(metadata).scope.to_json())
-    with make_machine(tmp_path, HSMX_CLUSTER_FILES=[{"name": "portal", "path": f"{tmp_path}/portal"}]) as gateway:
+    with make_machine(
+        tmp_path / "root", HSMX_CLUSTER_FILES=[{"name": "portal", "path": f"{tmp_path}/portal"}]
+    ) as gateway:
         plan = require_success(gateway.setup(f"{CREATE} --dry-run")).output
     assert 'cluster.scope("license_plates", "shared")' in plan
     assert f"{tmp_path}/portal/licence.jpg" in plan
