@@ -76,7 +76,9 @@ class Gateway:
         register(self)
 
     def find(self, _manager_type: type) -> Any:
-        manager = SimpleNamespace(last_report=lambda: self.worker.ask("look"), when_shared=None)
+        manager = SimpleNamespace(
+            last_report=lambda: self.worker.ask("look"), when_shared=None, get_peer_scope=lambda: None
+        )
         return manager if self._has_database else None
 
     def get(self, _worker_type: type) -> FakeReplicator:
