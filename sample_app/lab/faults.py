@@ -165,8 +165,14 @@ class Faults:
         self._cut.add((gateway, cable, direction))
         return self._apply()
 
+    def silence(self, gateway: Gateway, cable: str) -> float:
+        """Cut both directions in one step, as when a switch port fails and keeps its carrier."""
+        self._check(cable)
+        self._cut |= {(gateway, cable, "out"), (gateway, cable, "in")}
+        return self._apply()
+
     def mend(self, gateway: Gateway, cable: str) -> float:
-        """Undo :meth:`cut` in both directions."""
+        """Undo :meth:`cut` in both directions, or :meth:`silence`."""
         self._cut -= {(gateway, cable, "out"), (gateway, cable, "in")}
         return self._apply()
 

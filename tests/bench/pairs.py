@@ -226,7 +226,6 @@ class Keepalived:
                 os.kill(pid, number)
 
     def _configuration(self, gateway: Gateway) -> str:
-        own, peer = (each.address("sync0").split("/")[0] for each in (gateway, self.lab.other(gateway)))
         return f"""
             global_defs {{
                 vrrp_version 3
@@ -234,22 +233,29 @@ class Keepalived:
             vrrp_instance gateway {{
                 state BACKUP
                 nopreempt
-                interface sync0
-                dont_track_primary
+                {self._advertising(gateway)}
                 virtual_router_id 51
                 priority {KEEPALIVED_PRIORITY}
                 advert_int {self._interval_s:g}
-                unicast_src_ip {own}
-                unicast_peer {{
-                    {peer}
-                }}
-                track_interface {{
-                    lan0
-                }}
                 virtual_ipaddress {{
                     {self.lab.virtual_ip}/24 dev lan0
                 }}
                 {self._more(gateway)}
+            }}
+        """
+
+    def _advertising(self, gateway: Gateway) -> str:
+        """Return the lines that say where its instance advertises, and which carriers it follows."""
+        own, peer = (each.address("sync0").split("/")[0] for each in (gateway, self.lab.other(gateway)))
+        return f"""
+            interface sync0
+            dont_track_primary
+            unicast_src_ip {own}
+            unicast_peer {{
+                {peer}
+            }}
+            track_interface {{
+                lan0
             }}
         """
 

@@ -1,7 +1,8 @@
 """Measures what a guest of a full hotel sees of a failover.
 
-The exit status is 1 if a run of this tree failed, was refused, or lost a sale, a login, a limit or a connection.
-On request, a lost packet, a failed request or a sale on one gateway alone counts too.
+The exit status is 1 if a run of this tree failed, was refused, or lost a sale, a login, a limit or a connection,
+or left the guests offline. On request and at the spare's port, a lost packet, a failed request or a sale on one
+gateway alone counts too.
 """
 
 from __future__ import annotations
@@ -11,15 +12,16 @@ import dataclasses
 import json
 import re
 import sys
+from itertools import product
 from pathlib import Path
 
 from .busy import count_false_failovers
+from .cases import CASES, GROUPS
 from .contenders import KEEPALIVED, THIS_TREE, split_contender
 from .crowd import MAX_GUESTS
 from .desk import MAX_RATE
 from .report import BUSY, HEADING, Row, format_shares
 from .rounds import Series, run_rounds
-from .run import CASES
 
 _ALL_CASES = (*CASES, BUSY)
 
@@ -63,10 +65,10 @@ def main() -> int:
     options = parse_options()
     table: list[Row] = []
     try:
-        for guests in options.guests:
+        for guests, group in product(options.guests, GROUPS):
             all_series = []
             for contender in options.contenders:
-                if rows := [Row(guests, contender, case, options.rate) for case in options.cases if case != BUSY]:
+                if rows := [Row(guests, contender, case, options.rate) for case in options.cases if case in group]:
                     table += rows
                     all_series.append(Series(rows, options.runs, options.steps))
             for together in [all_series] if options.in_turn else [[series] for series in all_series]:

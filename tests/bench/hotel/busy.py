@@ -24,7 +24,7 @@ def count_false_failovers(rows: Sequence[Row], minutes: float) -> None:
         watched: list[tuple[Row, Run, Hotel, AddressWatch]] = []
         for row in rows:
             with _noting_failure(row), contextlib.ExitStack() as opened:
-                hotel = opened.enter_context(open_hotel(row.contender, row.guests))
+                hotel = opened.enter_context(open_hotel(row.contender, row.guests, row.case))
                 run = Run()
                 prepare(hotel, run)
                 watched.append((row, run, hotel, _watch(hotel, opened)))

@@ -20,6 +20,7 @@ from .. import former
 from ..pairs import Keepalived
 from ..phases import Phases
 from . import logins
+from .cases import GUEST_NETWORK_CASES
 from .commits import record_commit_times
 from .crowd import Crowd
 from .steps import record_steps
@@ -225,16 +226,25 @@ class KeepalivedWithConntrackd(Keepalived):
         """
 
 
+class KeepalivedOnGuestNetwork(KeepalivedWithConntrackd):
+    """The same with VRRP's usual multicast on the guest network, where it notices a port that keeps its carrier."""
+
+    def _advertising(self, gateway: Gateway) -> str:
+        return "interface lan0"
+
+
 @contextlib.contextmanager
-def open_hotel(contender: str, guests: int) -> Iterator[Hotel]:
+def open_hotel(contender: str, guests: int, case: str) -> Iterator[Hotel]:
     """Build a hotel in a lab of its own. All cables go through switches.
 
     :param contender: ``this``, ``keepalived``, or a commit; see :func:`split_contender`.
+    :param case: decides where keepalived advertises.
     """
     software, heartbeat_ms = split_contender(contender)
     if software == KEEPALIVED:
+        keepalived = KeepalivedOnGuestNetwork if case in GUEST_NETWORK_CASES else KeepalivedWithConntrackd
         with _Lab(sync="switch", backup="switch", wan=True) as lab:
-            yield KeepalivedWithConntrackd(lab, guests, heartbeat_ms)
+            yield keepalived(lab, guests, heartbeat_ms)
         return
     with _Lab(sync="switch", backup="switch", app=APP, postgres=True, wan=True) as lab:
         if software != THIS_TREE:

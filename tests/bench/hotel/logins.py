@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import math
 import re
 import time
 from collections import Counter
@@ -27,7 +28,6 @@ FROM unnest(%s::text[], %s::text[]) AS device (mac, address)
 """
 #: A login is tried again this often, s. TCP would wait a second, which hides every shorter outage.
 _RETRY_S = 0.02
-_LOGIN_TIMEOUT_S = 60
 
 
 def identify(namespace: Namespace, address: str) -> Device:
@@ -40,9 +40,9 @@ def insert_logins(active: Gateway, devices: Collection[Device]) -> None:
         connection.execute(_INSERT, [list(column) for column in zip(*devices, strict=True)])
 
 
-def log_in(device: Namespace, portal: str, voucher: str) -> float:
-    """Enter a voucher at the portal until it is accepted, and return when that was."""
-    deadline = time.monotonic() + _LOGIN_TIMEOUT_S
+def log_in(device: Namespace, portal: str, voucher: str, timeout_s: float) -> float:
+    """Enter a voucher at the portal until it is accepted, and return when that was; infinity if it never is."""
+    deadline = time.monotonic() + timeout_s
     form = urlencode({"code": voucher})
     while (began := time.monotonic()) < deadline:
         line = http.client.HTTPConnection(portal, timeout=_RETRY_S)
@@ -54,7 +54,7 @@ def log_in(device: Namespace, portal: str, voucher: str) -> float:
             if line.getresponse().status == 303:
                 return time.monotonic()
         time.sleep(max(0, began + _RETRY_S - time.monotonic()))
-    raise LabError(f"the portal accepted no login for {_LOGIN_TIMEOUT_S} s")
+    return math.inf
 
 
 def has_rules(gateway: Gateway) -> bool:

@@ -5,23 +5,28 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import product
+from math import inf, isfinite
 from statistics import median
 
+from .cases import CASES, SILENCE_S
 from .contenders import DEFAULT_HEARTBEAT_MS, KEEPALIVED, split_contender
-from .run import CALLS, CASES, FALSE_FAILOVER, Run
+from .run import CALLS, FALSE_FAILOVER, Run
 
 BUSY = "busy"
 _MEDIANS = ("ping", "later", "stream", "login", "commits", "answers", "boot", "cpu")
 _SALES = ("failed", "alone")
 _PACKETS = tuple(f"{name}_{direction}" for name in CALLS for direction in ("out", "in"))
 _LOSSES = ("sales_lost", "logins_lost", "limits_lost", "connections_lost")
+#: How the watch of a silent port can end badly.
+_ENDINGS = {"offline": f"STILL OFFLINE after {SILENCE_S} s", "both_active": "BOTH ACTIVE"}
 HEADING = (
     "Times are ms, and cpu is the percentage of all processors that was busy: the median, and the worst.\n"
-    "Counts are sums: the lost packets of call and fast (from the guest/to the guest), failed requests, and sales "
-    "that one gateway confirmed alone.\n"
+    "A pause that had not ended with the watch is inf.\n"
+    "Counts are sums: the lost packets of call and fast (from the guest/to the guest), failed requests, sales "
+    "that one gateway confirmed alone, and moves of the role.\n"
     f"{'guests':>6} {'contender':<14}{'case':<9}{'runs':>4}{'refused':>8}"
     + "".join(f"{name:>15}" for name in _MEDIANS)
-    + "".join(f"{name:>12}" for name in (*CALLS, *_SALES))
+    + "".join(f"{name:>12}" for name in (*CALLS, *_SALES, "moves"))
     + "  lost: sales, logins, limits, connections"
 )
 
@@ -46,7 +51,7 @@ class Row:
 
     def is_sound(self) -> bool:
         """Return whether every run gave figures and lost nothing."""
-        harms = (*_LOSSES, *_SALES, *_PACKETS) if self.case == "request" else _LOSSES
+        harms = (*_LOSSES, *_ENDINGS, *((*_SALES, *_PACKETS) if self.case in ("request", "spare") else ()))
         return not (self.failures or self.refusals or any(any(self._collect(name)) for name in harms))
 
     def has_false_failover(self) -> bool:
@@ -68,11 +73,16 @@ class Row:
             return start + "".join(counts) + failed
         packets = [f"{self._format_sum(f'{name}_out')}/{self._format_sum(f'{name}_in')}" for name in CALLS]
         medians = [f"{median(each):.0f} ({max(each):.0f})" if each else "-" for each in map(self._collect, _MEDIANS)]
+        endings = [
+            f"  {text}: {sum(counts):.0f} of {len(counts)} runs"
+            for name, text in _ENDINGS.items()
+            if any(counts := self._collect(name))
+        ]
         return (
             start
             + "".join(f"{text:>15}" for text in medians)
-            + "".join(f"{text:>12}" for text in (*packets, *map(self._format_sum, _SALES)))
-            + f"  {', '.join(map(self._format_sum, _LOSSES))}{failed}"
+            + "".join(f"{text:>12}" for text in (*packets, *map(self._format_sum, (*_SALES, "moves"))))
+            + f"  {', '.join(map(self._format_sum, _LOSSES))}{''.join(endings)}{failed}"
         )
 
     def format_profile(self) -> str:
@@ -90,7 +100,8 @@ class Row:
 def format_shares(table: Sequence[Row]) -> Iterator[str]:
     """Yield each contender's median gap in the ping as a share of keepalived's.
 
-    Each is compared with default settings, and at the shortest heartbeat that had no false failover.
+    Each is compared with default settings, and at the shortest heartbeat that had no false failover. An outage that
+    did not end has no share.
     """
     gaps = {
         (row.guests, split_contender(row.contender), row.case): median(run.figures["ping"] for run in row.runs)
@@ -111,7 +122,7 @@ def format_shares(table: Sequence[Row]) -> Iterator[str]:
             shares = [
                 f"{case} {gaps[guests, ours, case] / gaps[guests, theirs, case]:.2f}"
                 for case in CASES
-                if (guests, ours, case) in gaps and (guests, theirs, case) in gaps
+                if all(isfinite(gaps.get((guests, each, case), inf)) for each in (ours, theirs))
             ]
             if shares and software != KEEPALIVED:
                 yield f"{guests:>6} {title:<9}{software}@{ours[1]} of {KEEPALIVED}@{theirs[1]}: {', '.join(shares)}"

@@ -12,6 +12,7 @@ from functools import partial
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from sample_app.lab import LabError
 
+from .cases import SILENT_CASES
 from .contenders import open_hotel
 from .report import Row, format_run, format_steps
 from .run import RUNS_PER_HOTEL, Run, measure, prepare, undo, wait_for_calm
@@ -62,7 +63,7 @@ class Series:
         self._run = Run()
         if self._runs_left_in_hotel <= 1:
             self.close()
-            self._hotel = self._stack.enter_context(open_hotel(self._row.contender, self._row.guests))
+            self._hotel = self._stack.enter_context(open_hotel(self._row.contender, self._row.guests, self._row.case))
             self._runs_left_in_hotel = RUNS_PER_HOTEL
         self._runs_left_in_hotel -= 1
 
@@ -75,7 +76,11 @@ class Series:
         self._tell(format_run(self._run))
         if self._prints_steps:
             print(format_steps(self._run), file=sys.stderr)
-        wait_for_calm(self._hotel.lab)
+        if self._row.case in SILENT_CASES:  # gateways limit their trial failovers, so the next run would wait for that
+            self._runs_left_in_hotel = 0
+            self.close()
+        else:
+            wait_for_calm(self._hotel.lab)
 
     def repair(self) -> None:
         undo(self._hotel, self._row.case, self._active, self._run)
