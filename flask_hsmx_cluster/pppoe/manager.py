@@ -117,12 +117,14 @@ class PPPoEManager(AgentPart, Manager):
 
     def poll(self) -> str:
         """Record state changes, and exchange the sessions with the peer."""
-        rows = self.status()
+        report = self._services.get_participant_report(PPPOE)
+        rows = report["connections"] if report else []
+        routine_ends = report.get("routine_ends", []) if report else []
         for row in rows:
-            self._record_state_change(row)
+            self._record_state_change(row, is_routine=row["name"] in routine_ends)
         self._states = {row["name"]: row["state"] for row in rows}
         self._report_disconnect()
-        if report := self._services.get_participant_report(PPPOE):
+        if report:
             self._last.own = _merge(self._last.own, [read(Session, session) for session in report.get("sessions", ())])
         connections = self._list_enabled_connections()
         role = self._cluster.role() if connections else ""
@@ -197,7 +199,7 @@ class PPPoEManager(AgentPart, Manager):
         self._store.record("pppoe_command", "info", text)
         return {"name": request.name, "connect": request.connect}
 
-    def _record_state_change(self, row: api.ConnectionStatus) -> None:
+    def _record_state_change(self, row: api.ConnectionStatus, is_routine: bool) -> None:
         before = self._states.get(row["name"], "down")
         now = row["state"]
         if now == "up" and before != "up":
@@ -215,6 +217,7 @@ class PPPoEManager(AgentPart, Manager):
                 "pppoe_down",
                 severity,
                 Sentence("PPPoE connection %(name)s has ended. %(why)s", name=row["name"], why=why),
+                facts={"routine": True} if is_routine else None,
             )
 
     def _send_sessions_to_peer(self, sessions: list[Session]) -> None:

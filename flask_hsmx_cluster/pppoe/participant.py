@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import os
 import random
 import select
@@ -50,6 +51,8 @@ REDIAL_DELAYS_S = (1.0, 60.0)
 REFUSED_DELAYS_S = (15.0, 600.0)
 #: An active gateway without a session raises an alarm after this many seconds, or as soon as the cause is known.
 ALARM_DELAY_S = 15.0
+#: Many providers end each session once a day. So the first end in this many seconds gets the whole delay, too.
+ROUTINE_END_INTERVAL_S = 3600.0
 #: A session that lasts this long resets the back-off, in seconds.
 STABLE_UPTIME_S = 30.0
 
@@ -67,6 +70,9 @@ class Dialler:
         self.since = boot_time_s()
         self.fault = ""
         self.refused = False
+        self.quiet_until = -math.inf
+        """Until then a routine end of the session raises no alarm."""
+        self._dropped_at = -math.inf
         self.sessions: list[Session] = []
         """The last session that was up, and the latest that never came up."""
         self._established: list[Session] = []
@@ -164,6 +170,12 @@ class Dialler:
         self.fault = progress.fault
         self.refused = progress.wrong_password
         self._trouble.failed(f"PPPoE connection {self.connection.name}: {self.fault}")
+        if progress.stage == "up":
+            is_routine = now - self._dropped_at >= ROUTINE_END_INTERVAL_S
+            self.quiet_until = now + ALARM_DELAY_S if is_routine else -math.inf
+            self._dropped_at = now
+        if self.refused:
+            self.quiet_until = -math.inf
         if lasted_s >= STABLE_UPTIME_S:
             self.attempts = 1
         self._schedule_redial(now, REFUSED_DELAYS_S if progress.wrong_password else REDIAL_DELAYS_S)
@@ -305,6 +317,7 @@ class PPPoE(Participant):
                 "connections": [self._build_connection_status(dialler, now) for dialler in self._diallers.values()],
                 "sessions": [write(session) for dialler in self._diallers.values() for session in dialler.sessions],
                 "others": write(self._setup.others),
+                "routine_ends": [name for name, dialler in self._diallers.items() if now < dialler.quiet_until],
                 "alarms": [
                     alarm.as_dict() for dialler in self._diallers.values() for alarm in self._build_alarms(dialler, now)
                 ],
@@ -413,7 +426,7 @@ class PPPoE(Participant):
         if (
             not self._should_dial(dialler)
             or dialler.is_up
-            or now < self._may_dial_at
+            or now < max(self._may_dial_at, dialler.quiet_until)
             or not (dialler.fault or now - dialler.since > ALARM_DELAY_S)
         ):
             return

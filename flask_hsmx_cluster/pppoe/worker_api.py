@@ -32,6 +32,7 @@ class PPPoEReport(ParticipantReport):
     connections: list[ConnectionStatus]
     sessions: list[dict[str, object]]  #: This gateway's latest sessions, also if they have ended here.
     others: list[dict[str, object]]  #: The sessions that the worker has got from the agent.
+    routine_ends: list[str]  #: The connections whose session has just ended, for the first time in an hour.
 
 
 PPPOE = ParticipantReportKey[PPPoEReport]("pppoe")

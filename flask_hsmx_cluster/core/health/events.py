@@ -17,7 +17,8 @@ class EventFacts(TypedDict, total=False):
 
     ``reason`` is a code for why the role changed. ``gap_ms`` is the time since the last sign that the other gateway was
     active. ``drained`` says whether that gateway went on forwarding. ``began_at`` and ``ended_at`` are the limits of an
-    outage, in seconds since the epoch. It is ``suspected`` if no verdict has named its cause.
+    outage, in seconds since the epoch. It is ``suspected`` if no verdict has named its cause. A ``routine`` event is
+    not notified, because an alarm follows if the trouble lasts.
     """
 
     reason: Annotated[str, max_length(32)]
@@ -26,6 +27,7 @@ class EventFacts(TypedDict, total=False):
     began_at: _Time
     ended_at: _Time
     suspected: bool
+    routine: bool
 
 
 @named("Event")

@@ -29,7 +29,8 @@ class FakeCluster:
 
     def __init__(self, directory: Path) -> None:
         self.rows: list[dict[str, Any]] = []
-        self.events: list[tuple[str, str, str]] = []
+        self.events: list[tuple[str, str, str, object]] = []
+        self.routine_ends: list[str] = []
         self.peer_requests: list[tuple[str, dict[str, Any]]] = []
         self.worker_requests: list[dict[str, Any]] = []
         self.active = True
@@ -59,8 +60,8 @@ class FakeCluster:
     def set_up(self) -> None:
         self.workers_sessions = self.peer_sessions
 
-    def record(self, kind: str, severity: str, text: str) -> None:
-        self.events.append((kind, severity, text))
+    def record(self, kind: str, severity: str, text: str, facts: object = None) -> None:
+        self.events.append((kind, severity, text, facts))
 
     def role(self) -> str:
         self.role_queries += 1  # each role query wakes the heartbeat loop
@@ -80,7 +81,12 @@ class FakeCluster:
         return request.read_reply(self.reply)
 
     def get_participant_report(self, _key: object) -> dict[str, Any]:
-        return {"connections": self.rows, "sessions": self.own_sessions, "others": self.workers_sessions}
+        return {
+            "connections": self.rows,
+            "sessions": self.own_sessions,
+            "others": self.workers_sessions,
+            "routine_ends": self.routine_ends,
+        }
 
 
 @pytest.fixture
@@ -105,6 +111,18 @@ def test_pppoe_state_change_is_recorded_as_one_event(pppoe: PPPoEManager, cluste
         pppoe.poll()
     assert [event[:2] for event in cluster.events] == [("pppoe_up", "info"), ("pppoe_down", "warning")]
     assert "looped back" in cluster.events[1][2]
+
+
+@pytest.mark.parametrize(("routine_ends", "facts"), [(["fibre"], {"routine": True}), (["other"], None)])
+def test_routine_end_is_marked_and_stays_a_warning_for_the_history(
+    pppoe: PPPoEManager, cluster: FakeCluster, routine_ends: list[str], facts: object
+) -> None:
+    cluster.routine_ends = routine_ends
+    for state, fault in (("up", ""), ("error", "The provider has ended the session.")):
+        cluster.rows = [row(state, fault)]
+        pppoe.poll()
+    kind, severity, _, recorded = cluster.events[-1]
+    assert (kind, severity, recorded) == ("pppoe_down", "warning", facts)
 
 
 @pytest.mark.parametrize("active", [True, False])

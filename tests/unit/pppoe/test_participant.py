@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -187,6 +188,78 @@ def test_a_lost_session_is_dialled_again(make: Make, tmp_path: Path, monkeypatch
     wait_until(lambda: connection_status(pppoe)["fault"] == "The provider has ended the session.")
 
 
+class Line:
+    """A connection whose attempts the test ends, with a clock that the test moves."""
+
+    def __init__(self, make: Make, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.now = 10.0  # soon after a boot
+        monkeypatch.setattr(participant, "boot_time_s", lambda: self.now)
+        self._script = directory / "attempt"
+        self._script.write_text(STAYS)
+        self.pppoe = make(f"trap 'exit 16' HUP\n. {self._script}")
+        become_active(self.pppoe)
+        self.wait_for("up")
+
+    def wait_for(self, state: str) -> None:
+        wait_until(lambda: connection_status(self.pppoe)["state"] == state)
+
+    def drop(self) -> None:
+        self.pppoe._diallers["fibre"].pppd._process.send_signal(signal.SIGHUP)
+        self.wait_for("error")
+
+    def redial(self, script: str, state: str) -> None:
+        attempts = connection_status(self.pppoe)["attempts"]
+        self._script.write_text(script)
+        self.now += 3
+        self.pppoe.tick(self.now)
+        wait_until(lambda: connection_status(self.pppoe)["attempts"] > attempts)
+        self.wait_for(state)
+
+    def is_told(self) -> bool:
+        status = self.pppoe.status()
+        assert bool(status["alarms"]) != (status["routine_ends"] == ["fibre"])
+        return bool(status["alarms"])
+
+
+@pytest.fixture
+def line(make: Make, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Line:
+    return Line(make, tmp_path, monkeypatch)
+
+
+def test_first_drop_raises_its_alarm_only_after_the_delay(line: Line) -> None:
+    line.drop()
+    due_at = line.now + participant.ALARM_DELAY_S
+    assert not line.is_told()
+    line.redial("exit 10", "error")
+    line.now = due_at - 0.1
+    assert not line.is_told()
+    line.now = due_at
+    assert line.is_told()
+
+
+@pytest.mark.parametrize(("up_s", "is_told"), [(1, True), (3590, True), (3600, False)])
+def test_second_drop_within_an_hour_raises_its_alarm_at_once(line: Line, up_s: float, is_told: bool) -> None:
+    line.drop()
+    line.redial(STAYS, "up")
+    line.now += up_s
+    line.drop()
+    assert line.is_told() == is_told
+
+
+def test_password_that_is_refused_after_the_first_drop_raises_its_alarm_at_once(line: Line) -> None:
+    line.drop()
+    line.redial("exit 19", "error")
+    assert line.is_told()
+
+
+def test_operators_disconnect_counts_as_no_drop(line: Line) -> None:
+    for connect, state in ((False, "held"), (True, "up")):
+        set_connection(line.pppoe, "fibre", connect)
+        line.wait_for(state)
+    line.drop()
+    assert not line.is_told()
+
+
 def test_manual_disconnect_lasts_until_the_next_failover(make: Make) -> None:
     pppoe = make(STAYS)
     with pytest.raises(RequestRefused):
@@ -216,7 +289,7 @@ def test_settings_change_affects_only_the_changed_connection(make: Make, tmp_pat
     pppoe.configure({**setup, "connections": [{**ROW, "mtu": 1400}, {**spare, "enabled": True}]})
     wait_until(lambda: count_dials(tmp_path) == 3 and is_up(pppoe))
     pppoe.configure({})
-    wait_until(lambda: pppoe.status() == {"connections": [], "sessions": [], "others": [], "alarms": []})
+    wait_until(lambda: not any(pppoe.status().values()))
 
 
 def test_renamed_connection_is_disconnected_before_it_is_dialled_under_its_new_name(make: Make, tmp_path: Path) -> None:
