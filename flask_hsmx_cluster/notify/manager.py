@@ -1,7 +1,8 @@
 """Collects alarms and events in the agent, and decides which gateway sends the notification.
 
 The active gateway notifies for both. The passive one forwards its notices and gets the history back, so that a failover
-repeats nothing. It notifies directly if it hears no active gateway or cannot forward.
+repeats nothing. It notifies directly if it hears no active gateway or cannot forward. Afterwards it forwards the alarms
+that it has sent, so that the active gateway ends them.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from typing import NamedTuple
 from ..core.decision import reasons
 from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from ..core.health.alarms import Alarm, AlarmRegistry
-from ..core.health.blind_spots import KINDS_OF_ONE_ROLE, compute_recheck_s, list_hiding_alarms
+from ..core.health.blind_spots import KINDS_OF_ONE_ROLE, compute_recheck_s, list_hiding_alarms, needs_peer
 from ..core.health.events import EventJson
 from ..core.health.snapshot import Summary
 from ..core.health.status import AlarmJson, VerdictState, VerdictStatus, provides
@@ -32,7 +33,7 @@ from ..errors import ClusterError, RequestRefused, cause_of
 from . import api, policy
 from .message import Message, Notice, SendResult, clean
 from .peer_api import ForwardNotices, NotificationHistory, ReportedAlarm
-from .policy import TargetState
+from .policy import AlarmHistory, TargetState
 from .sender import SenderProcess
 from .state import StateFile
 
@@ -135,8 +136,15 @@ def collect_events(rows: Iterable[EventJson], gateway: str) -> list[Notice]:
             user=clean(row.get("user") or ""),
         ).named()
         for row in rows
-        if row["kind"] in NOTIFIED_EVENTS or (row["severity"] != "info" and not row["kind"].startswith(COVERED_EVENTS))
+        if _is_worth_notifying(row)
     ]
+
+
+def _is_worth_notifying(event: EventJson) -> bool:
+    if event.get("facts", {}).get("routine"):
+        return False
+    kind = event["kind"]
+    return kind in NOTIFIED_EVENTS or (event["severity"] != "info" and not kind.startswith(COVERED_EVENTS))
 
 
 def _comes_with_restart(event: EventJson) -> bool:
@@ -167,10 +175,15 @@ def _list_unresolved_keys(status: Summary) -> list[str]:
     return [*status["unresolved"], "not_ready"] if is_unready else status["unresolved"]
 
 
-def _may_follow_role(key: str, unresolved: set[str], role_age_s: float) -> bool:
-    """Return whether an alarm may only have moved to the other gateway, which checks it since a failover."""
+def _may_follow_role(history: AlarmHistory, unresolved: set[str], role_age_s: float, now: float) -> bool:
+    """Return whether an alarm may only have moved to the other gateway, which checks it since a failover.
+
+    An alarm that was raised after the failover has been checked since, so it is over as soon as it vanishes.
+    """
+    key = history.notice.key
     is_found = any(ident.startswith(f"{key}@") for ident in unresolved)
-    return identify(key).kind.name in KINDS_OF_ONE_ROLE and (is_found or role_age_s < compute_recheck_s(key))
+    is_unchecked = role_age_s < min(compute_recheck_s(key), now - history.queued_at)
+    return identify(key).kind.name in KINDS_OF_ONE_ROLE and (is_found or is_unchecked)
 
 
 def _is_planned(verdict: VerdictStatus, status: Summary) -> bool:
@@ -268,8 +281,12 @@ class NotifyManager(AgentPart, Manager):
         not_ready = find_failover_readiness_alarm(status)
         self._not_ready.update([not_ready] if not_ready else [], now)
         rows = [*status["alarms"], *self._not_ready.as_dicts(now)]
-        other = status["peer"]["id"] if status["peer"] else ""
-        return collect_alarms(rows, self._cluster.node_id, other, self._config.node_name)
+        return collect_alarms(rows, self._cluster.node_id, self._get_peer_id(), self._config.node_name)
+
+    def _get_peer_id(self) -> str:
+        """Return the peer's id; empty without one. The status lacks it while the settings are not in force."""
+        peer = self._cluster.peer()
+        return peer.node_id if peer else ""
 
     def _collect_new_events(self, status: Summary) -> None:
         state_file = self._state_file
@@ -303,22 +320,21 @@ class NotifyManager(AgentPart, Manager):
         verdict: VerdictStatus | None,
         now: float,
     ) -> None:
-        peer = status["peer"]["id"] if status["peer"] else ""
+        peer = self._get_peer_id()
         report = self._get_peer_report(peer, now)
         alarms = {**report.alarms, **own} if report else own
-        unseen = self._find_unseen(status, peer, report)
         critical = {alarm.key for alarm in alarms.values() if alarm.severity == "critical"}
         timestamp = wall_time()
         grace = now - self._started_at < policy.STARTUP_GRACE_S or status["node"].get("recent_restart", False)
-        known = {self._cluster.node_id, peer}
         for name, target in targets.items():
             state = self._state_file.targets[name]
-            nodes = {ident.rpartition("@")[2] for ident in state.histories if "@" in ident}
+            told = list((state.incidents | state.histories).values())
+            unseen = self._find_unseen(told, status, peer, report, now)
             if verdict:
                 state.verdict.observe(verdict, now, 60 * target.repeat_min, critical, status["node"]["since_s"])
             state.add_events(self._events, now, target)
             others = {ident: alarm for ident, alarm in alarms.items() if alarm.key != f"notify_{name}"}
-            state.hear(others, now, timestamp, target, unseen=unseen, gone=nodes - known, grace=grace)
+            state.hear(others, now, timestamp, target, unseen=unseen, gone=self._find_gone(told, peer), grace=grace)
             if name in self._senders:  # its message has an earlier verdict
                 continue
             if verdict and not grace and not (state.verdict.has_bad_news and _is_planned(verdict, status)):
@@ -336,18 +352,27 @@ class NotifyManager(AgentPart, Manager):
         report = self._peer_report
         return report if report and report.node == peer and now - report.at < MAX_REPORT_AGE_S else None
 
-    def _find_unseen(self, status: Summary, peer: str, report: _PeerReport | None) -> set[str]:
+    def _find_gone(self, told: list[AlarmHistory], peer: str) -> set[str]:
+        """Return the ids of the gateways that have left, and of the alarms that went with the peer."""
+        own = self._cluster.node_id
+        notices = [each.notice for each in told]
+        nodes = {each.ident.rpartition("@")[2] for each in notices if "@" in each.ident} - {own, peer, ""}
+        return nodes | {each.ident for each in notices if not peer and needs_peer(each.key, own)}
+
+    def _find_unseen(
+        self, told: list[AlarmHistory], status: Summary, peer: str, report: _PeerReport | None, now: float
+    ) -> set[str]:
         """Return the ids of the alarms that must get no all-clear, and the peer's id if its alarms are unknown."""
         unseen = {
             build_cluster_wide_alarm_id(key, self._cluster.node_id, peer) for key in _list_unresolved_keys(status)
         }
-        told = [each.notice for state in self._state_file.targets.values() for each in state.histories.values()]
         if report:
             unseen |= report.unresolved
         elif peer:  # An alarm of the pair has no gateway in its id, although only the peer may be able to see it.
-            found_by_peer = (each for each in told if each.gateway != self._config.node_name)
+            found_by_peer = (each.notice for each in told if each.notice.gateway != self._config.node_name)
             unseen |= {peer, *(each.key for each in found_by_peer if "peer" in list_hiding_alarms(each.key))}
-        return unseen | {each.ident for each in told if _may_follow_role(each.key, unseen, status["node"]["since_s"])}
+        role_age_s = status["node"]["since_s"]
+        return unseen | {each.notice.ident for each in told if _may_follow_role(each, unseen, role_age_s, now)}
 
     def _can_start_sender_process(self, name: str) -> bool:
         return name not in self._senders and len(self._senders) < MAX_SENDERS
@@ -438,13 +463,14 @@ class NotifyManager(AgentPart, Manager):
                 for name, state in self._state_file.targets.items()
                 if name not in self._senders
             }
+            incidents = {name: state.export_unshared_incidents(now) for name, state in self._state_file.targets.items()}
             events = list(self._events)
             verdicts = self._list_told_verdicts() if self.is_sender else None
             forwarded_at, forwarded_alarms, forwarded_keys = self._last_forwarded
         if (
             (alarms, unresolved) == (forwarded_alarms, forwarded_keys)
             and not (events or verdicts)
-            and not any(waiting.values())
+            and not any([*waiting.values(), *incidents.values()])
             and now - forwarded_at < FORWARD_INTERVAL_S
         ):
             self._peer_informed_at = now
@@ -463,7 +489,12 @@ class NotifyManager(AgentPart, Manager):
         try:
             reply = self._rpc.send(
                 ForwardNotices(
-                    events=events, alarms=reported, waiting=waiting, verdicts=verdicts, unresolved=unresolved
+                    events=events,
+                    alarms=reported,
+                    waiting=waiting,
+                    verdicts=verdicts,
+                    unresolved=unresolved,
+                    incidents=incidents,
                 )
             )
         except ClusterError as error:
@@ -494,15 +525,22 @@ class NotifyManager(AgentPart, Manager):
         unresolved = {build_cluster_wide_alarm_id(key, request.sender, self._cluster.node_id) for key in keys}
         events = request.events[:MAX_EVENTS]
         waiting = {name: notices[:MAX_EVENTS] for name, notices in islice(request.waiting.items(), MAX_EVENTS)}
+        incidents = {name: (request.incidents or {}).get(name, [])[: policy.MAX_HISTORY] for name in targets}
         with self._lock:
             self._update_target_states(targets)
             self._peer_report = _PeerReport(now, request.sender, alarms, unresolved)
             received = {notice.id for notices in (events, *waiting.values()) for notice in notices}
+            received |= {entry["news"].id for entries in incidents.values() for entry in entries}
             new = received - self._received_ids.keys()  # the peer resends notices after a lost reply
             self._received_ids = dict.fromkeys([*self._received_ids, *new][-MAX_RECEIVED_IDS:])
             for name, target in targets.items():
+                state = self._state_file.targets[name]
                 fresh = [notice for notice in (*events, *waiting.get(name, ())) if notice.id in new]
-                self._state_file.targets[name].add_events(fresh, now, target)
+                if request.incidents is not None:  # an older peer may have opened an incident that is unknown here
+                    state.add_incidents([entry for entry in incidents[name] if entry["news"].id in new], now)
+                    fresh = [notice for notice in fresh if not state.is_ended_here(notice)]
+                state.add_events(fresh, now, target)
+                state.unshared.clear()  # the reply has them
             self._adopt_told_verdicts(request.verdicts or {})
             self._state_file.save()
             told = {name: self._state_file.targets[name].export_history(now) for name in targets}
@@ -617,7 +655,7 @@ def _record_delivery_result(state: TargetState, news: tuple[Notice, ...], result
         state.failed(result.answer, now)
     else:
         news = tuple(notice for notice in news if result.ok or notice.id in result.sent)
-        state.delivered(news, now, wall_time())
+        state.delivered(news, now)
         # Keep the previous warning if this delivery has no new warning and some recipients still await a retry.
         if result.flaw or not result.later:
             state.warning = result.flaw

@@ -29,6 +29,7 @@ class ForwardNotices(SentenceArguments, PeerRequest[NotificationHistory], name="
 
     ``verdicts`` has the verdict of each target's newest message, if the sender has notified directly until now.
     ``unresolved`` has the keys of the sender's alarms that are not known to be over. Version 0.7 does not send it.
+    ``incidents`` has each target's open alarms that only the sender knows of. Version 0.8 neither sends nor reads it.
     """
 
     events: list[Notice]
@@ -36,3 +37,4 @@ class ForwardNotices(SentenceArguments, PeerRequest[NotificationHistory], name="
     waiting: dict[str, list[Notice]]
     verdicts: dict[str, VerdictState] | None = None
     unresolved: list[str] | None = None
+    incidents: dict[str, list[HistoryEntry]] | None = None

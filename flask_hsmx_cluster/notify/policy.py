@@ -14,7 +14,7 @@ from ..core.health.status import VerdictState, VerdictStatus
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.settings.notify import SEVERITIES, Target
 from ..core.values import between
-from .message import Notice, is_severity_at_least
+from .message import Notice, clean, is_severity_at_least
 from .verdicts import VERDICT_KEY, VerdictTracker
 
 #: Notices within this time are batched into one message, in seconds.
@@ -55,7 +55,8 @@ class StoredTarget(TypedDict):
     """The stored form of a notification target's state.
 
     ``said`` records the alarms already notified. ``flaw`` is a warning about partial delivery, and ``put_off`` has the
-    messages to retry. Version 0.1 stores neither of these two. ``verdict`` is that of the newest message.
+    messages to retry. Version 0.1 stores neither of these two. ``verdict`` is that of the newest message. Versions up
+    to 0.8 store neither ``incidents`` nor ``unshared``.
     """
 
     said: list[HistoryEntry]
@@ -64,6 +65,8 @@ class StoredTarget(TypedDict):
     flaw: NotRequired[str]
     put_off: NotRequired[list[StoredDeferredMessage]]
     verdict: NotRequired[VerdictState]
+    incidents: NotRequired[list[HistoryEntry]]
+    unshared: NotRequired[list[str]]
 
 
 @dataclass
@@ -102,9 +105,15 @@ class DeferredMessage:
 
 @dataclass
 class TargetState:
-    """The state of one notification target: the alarms already notified, the queued notices, and delivery failures."""
+    """The state of one notification target: the alarms already notified, the queued notices, and delivery failures.
+
+    ``histories`` follows what is queued, and ``incidents`` what is delivered. An incident is an alarm whose start the
+    target has, and whose end it lacks. Both gateways keep the incidents, so that either can send that end.
+    """
 
     histories: dict[str, AlarmHistory] = field(default_factory=dict)
+    incidents: dict[str, AlarmHistory] = field(default_factory=dict)
+    unshared: set[str] = field(default_factory=set)  #: the ids of the incidents that the peer does not have yet
     waiting: list[Notice] = field(default_factory=list)
     present: set[str] = field(default_factory=set)
     dropped: int = 0
@@ -134,10 +143,12 @@ class TargetState:
 
         :param timestamp: the present wall-clock time, in ISO format.
         :param unseen: the ids of alarms that are not known to be over, and of gateways whose alarms are all unknown.
-        :param gone: ids of gateways that have left; their alarms end without a notice.
+        :param gone: the ids of gateways that have left, and of alarms that nobody can check without them. Such alarms
+            end at once, with a notice that claims no repair.
         :param grace: whether either agent has just started. If so, no alarm counts as cleared yet.
         """
         grace |= self.verdict.holds_good_news(now)
+        self._reopen_incidents()
         current = {
             ident: alarm for ident, alarm in alarms.items() if is_severity_at_least(alarm.severity, target.least)
         }
@@ -146,10 +157,11 @@ class TargetState:
             self.present.add(ident)
         for ident in [ident for ident, history in self.histories.items() if history.open] + list(self.present):
             node = ident.rpartition("@")[2] if "@" in ident else ""
-            if ident in alarms or ident in unseen or node in unseen or (grace and node not in gone):
+            is_gone = ident in gone or node in gone
+            if ident in alarms or (not is_gone and (grace or ident in unseen or node in unseen)):
                 continue
             self.present.discard(ident)
-            self._on_alarm_cleared(ident, now, timestamp, silently=node in gone)
+            self._on_alarm_ended(ident, now, timestamp, is_gone)
         self._report_flapping_alarm(now, timestamp, target)
         self._trim_queue()
 
@@ -172,6 +184,19 @@ class TargetState:
         if is_outdated or (is_wanted and tracker.is_notice_due(now, bool(self.waiting))):
             self._enqueue(tracker.build_notice(verdict, gateway, timestamp), now)
 
+    def _reopen_incidents(self) -> None:
+        """Watch each incident that no queued notice will end.
+
+        The peer may have opened it, its alarm may have ended during the delivery, or a full queue has dropped its end.
+        """
+        if len(self.waiting) >= MAX_WAITING:
+            return
+        queued = {notice.ident for notice in self.waiting}
+        for ident, incident in self.incidents.items():
+            history = self.histories.get(ident)
+            if ident not in queued and not (history and history.open):
+                self.histories[ident] = replace(incident)
+
     def _on_alarm_present(self, alarm: Notice, now: float, timestamp: str, target: Target) -> None:
         history = self.histories.get(alarm.ident)
         if history is None:
@@ -188,23 +213,22 @@ class TargetState:
         elif history.open and target.remind_h and now - history.queued_at >= 3600 * target.remind_h:
             self._enqueue_alarm("reminder", alarm, now, timestamp)
 
-    def _on_alarm_cleared(self, ident: str, now: float, timestamp: str, silently: bool) -> None:
+    def _on_alarm_ended(self, ident: str, now: float, timestamp: str, is_gone: bool) -> None:
         history = self.histories.get(ident)
         if history is None or not history.open:
             return
         history.open = False
+        text = _explain_end_without_repair(history.notice.text) if is_gone else history.notice.text
         for index, notice in enumerate(self.waiting):
             if notice.ident == ident and notice.kind in ("raised", "reminder"):
                 if notice.kind == "raised":  # The notice that the alarm was raised is still queued.
-                    text = join_sentences(
-                        [notice.text, Sentence("It was cleared at %(time)s UTC.", time=timestamp[11:19])]
-                    )
+                    cleared = Sentence("It was cleared at %(time)s UTC.", time=timestamp[11:19])
+                    text = text if is_gone else join_sentences([notice.text, cleared])
                     self.waiting[index] = replace(notice, kind="passed", text=text)
                 else:
-                    self.waiting[index] = replace(notice, kind="over", at=timestamp)
+                    self.waiting[index] = replace(notice, kind="over", text=text, at=timestamp)
                 return
-        if not silently:
-            self._enqueue(replace(history.notice, kind="over", at=timestamp, times=1, id=""), now)
+        self._enqueue(replace(history.notice, kind="over", text=text, at=timestamp, times=1, id=""), now)
 
     def _report_flapping_alarm(self, now: float, timestamp: str, target: Target) -> None:
         """Once the repeat interval has passed, report how often an alarm came and went.
@@ -268,19 +292,16 @@ class TargetState:
         is_due = now >= max(self.next_at, self.waits_since + BATCH_DELAY_S) and not self.verdict.is_settling(now)
         return tuple(self.waiting) if is_due else ()
 
-    def delivered(self, sent: Sequence[Notice], now: float, timestamp: str = "") -> None:
-        """Record that notices were delivered. An alarm that was cleared meanwhile still gets a notice saying so.
-
-        :param timestamp: the present wall-clock time, in ISO format.
-        """
-        by_id = {notice.id: notice for notice in sent}
-        self.waiting = [
-            replace(by_id[notice.id], kind="over", at=timestamp or notice.at, times=1, id="").named()
-            if notice.id in by_id
-            else notice
-            for notice in self.waiting
-            if notice != by_id.get(notice.id)
-        ]
+    def delivered(self, sent: Sequence[Notice], now: float) -> None:
+        """Record that notices were delivered."""
+        ids = {notice.id for notice in sent}
+        self.waiting = [notice for notice in self.waiting if notice.id not in ids]
+        for notice in sent:
+            if notice.kind in ("raised", "reminder"):
+                self.incidents[notice.ident] = AlarmHistory(notice, now)
+                self.unshared.add(notice.ident)
+            elif self.incidents.pop(notice.ident, None):
+                self.unshared.discard(notice.ident)
         self.failures = 0
         self.error = ""
         self.dropped = 0
@@ -313,12 +334,26 @@ class TargetState:
     def export_history(self, now: float) -> list[HistoryEntry]:
         """Return the history of delivered notices, for the peer."""
         unsent = {notice.ident for notice in self.waiting}
-        return [history.to_entry(now) for ident, history in self.histories.items() if ident not in unsent]
+        histories = {ident: history for ident, history in self.histories.items() if ident not in unsent}
+        return [history.to_entry(now) for history in (histories | self.incidents).values()]
 
     def adopt(self, entries: Sequence[HistoryEntry], now: float) -> None:
         """Replace the record of notified alarms with one that comes from the peer or from the state file."""
-        self.histories = {entry["news"].ident: AlarmHistory.from_entry(entry, now) for entry in entries[:MAX_HISTORY]}
-        self.present = {ident for ident, history in self.histories.items() if history.open}
+        self.histories = _read_entries(entries, now)
+        self.incidents = {ident: replace(history) for ident, history in self.histories.items() if history.open}
+        self.present = set(self.incidents)
+        self.unshared = set()
+
+    def export_unshared_incidents(self, now: float) -> list[HistoryEntry]:
+        return [incident.to_entry(now) for ident, incident in self.incidents.items() if ident in self.unshared]
+
+    def add_incidents(self, entries: Sequence[HistoryEntry], now: float) -> None:
+        """Take the incidents that the peer has opened, so that they get their end from here."""
+        self.incidents = _read_entries([entry for entry in entries if entry["open"]], now) | self.incidents
+
+    def is_ended_here(self, notice: Notice) -> bool:
+        """Return whether a notice is the peer's all-clear for an alarm that this gateway ends, or has ended, itself."""
+        return notice.kind == "over" and (notice.ident in self.incidents or notice.ident in self.histories)
 
     def list_notices_to_forward(self) -> list[Notice]:
         """Return the notices to forward to the active gateway.
@@ -341,6 +376,8 @@ class TargetState:
         """Return the stored form. Times become ages, because the clock restarts at boot."""
         return {
             "said": [history.to_entry(now) for history in self.histories.values()],
+            "incidents": [incident.to_entry(now) for incident in self.incidents.values()],
+            "unshared": sorted(self.unshared),
             "waiting": self.waiting,
             "dropped": self.dropped,
             "flaw": self.warning,
@@ -361,4 +398,21 @@ class TargetState:
             if message["news"]:
                 state.defer(message["news"], message["recipients"], state.warning, now, max(0, message["attempts"]))
         state.adopt(stored["said"], now - age_s)
+        if "incidents" in stored:
+            state.incidents = _read_entries(stored["incidents"], now - age_s)
+            state.unshared = state.incidents.keys() & stored.get("unshared", ())
+        else:
+            for notice in state.waiting:
+                if notice.kind == "raised":  # the target does not have it yet
+                    state.incidents.pop(notice.ident, None)
         return state
+
+
+def _read_entries(entries: Sequence[HistoryEntry], now: float) -> dict[str, AlarmHistory]:
+    return {entry["news"].ident: AlarmHistory.from_entry(entry, now) for entry in entries[:MAX_HISTORY]}
+
+
+def _explain_end_without_repair(text: str) -> str:
+    """Put the reason before an alarm's text, because a subject shows only the beginning."""
+    reason = Sentence("No repair was seen. This alarm ends because the other gateway has left or was replaced:")
+    return clean(join_sentences([reason, text]))

@@ -16,7 +16,7 @@ from ..core.linux.clock import Moment, boot_time_s
 from ..core.logs import FailureLog
 from ..core.values import read, write
 from ..errors import cause_of
-from .policy import StoredTarget, TargetState
+from .policy import HistoryEntry, StoredTarget, TargetState
 
 log = logging.getLogger(__name__)
 
@@ -78,4 +78,10 @@ class StateFile:
 
 
 def _copy_with_ages_set_to_zero(states: _StoredTargets) -> _StoredTargets:
-    return {name: {**state, "said": [{**row, "age_s": 0} for row in state["said"]]} for name, state in states.items()}
+    def reset(entries: list[HistoryEntry]) -> list[HistoryEntry]:
+        return [{**entry, "age_s": 0} for entry in entries]
+
+    return {
+        name: {**state, "said": reset(state["said"]), "incidents": reset(state["incidents"])}
+        for name, state in states.items()
+    }

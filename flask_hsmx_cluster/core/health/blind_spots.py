@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .alarm_kinds import DATABASE_DOWN, LINK_KINDS, PEER_DATABASE_DOWN, identify
+from .alarm_kinds import DATABASE_DOWN, LINK_KINDS, PEER_ABSENT, PEER_DATABASE_DOWN, identify
 
 #: Once a check can run again, it finds a lasting fault within this many seconds.
 RECHECK_S = 45.0
@@ -40,6 +40,19 @@ KINDS_OF_ONE_ROLE = (
     "guests_*",
     "service_*",
 )
+#: Faults of the pair that a gateway sees even while its peer is silent.
+_KINDS_OF_THE_PAIR = (
+    *PEER_ABSENT,
+    "data_differs",
+    "data_unverified",
+    "degraded",
+    "not_ready",
+    "settings_conflict",
+    "stale",
+    "stale_wait",
+    "unseen_*",
+    "wal_kept",
+)
 
 
 def list_hiding_alarms(key: str) -> set[str]:
@@ -50,6 +63,14 @@ def list_hiding_alarms(key: str) -> set[str]:
     return {
         name.replace("*", subject) for names, hidden in HIDDEN_KINDS.items() if kind.name in hidden for name in names
     }
+
+
+def needs_peer(key: str, node_id: str) -> bool:
+    """Return whether an alarm vanishes without a repair when this gateway's peer is removed from the cluster."""
+    kind, subject, _ = identify(key)
+    if kind.name == "quarantine_*":
+        return not node_id.startswith(subject)
+    return kind.name in _KINDS_OF_THE_PAIR or "peer" in list_hiding_alarms(key)
 
 
 def compute_recheck_s(key: str) -> float:

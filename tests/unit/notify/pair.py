@@ -81,6 +81,7 @@ class Pair:
     maintenance: bool = False
     is_ready: bool = True
     dead: set[str] = field(default_factory=set)
+    role_changed_at: float | None = None
 
     def __post_init__(self) -> None:
         self.notifiers = {name: self.start(name) for name in "AB"}
@@ -92,6 +93,18 @@ class Pair:
         notifier._get_verdict = lambda: self.verdict(name)
         return notifier
 
+    def restart(self, name: str) -> None:
+        """Start a gateway's agent again, in its former role."""
+        role = self.world.gateways[name].heartbeat.role
+        gateway = self.world.restart(name)
+        gateway.heartbeat.role = role
+        gateway.heartbeat.membership = gateway.agent.cluster.membership()
+        self.notifiers[name] = self.start(name)
+
+    def fail_over(self, name: str) -> None:
+        self.world.gateways[name].service.failover()
+        self.role_changed_at = self.clock.now
+
     def verdict(self, name: str) -> dict[str, Any]:
         state = self.verdicts[name]
         alarm = next(iter(self.alarms[name]), None)
@@ -101,8 +114,11 @@ class Pair:
         status = self.world.gateways[name].service.status()
         other = "B" if name == "A" else "A"
         deaf = self.world.cut or other in self.dead
-        status["peer"] |= {"role": "unknown" if deaf else self.world.gateways[other].heartbeat.role}
-        status["peer"]["maintenance"] = self.maintenance
+        if self.role_changed_at is not None:
+            status["node"]["since_s"] = self.clock.now - self.role_changed_at
+        if status["peer"]:
+            status["peer"] |= {"role": "unknown" if deaf else self.world.gateways[other].heartbeat.role}
+            status["peer"]["maintenance"] = self.maintenance
         status["alarms"] = [
             {"key": key, "severity": "critical", "text": f"{key} is wrong.", "remedy": "", "since_s": 0.0}
             for key in self.alarms[name]

@@ -76,7 +76,7 @@ def test_a_passive_gateway_notifies_directly_if_the_active_one_is_unreachable(pa
     assert pair.run(60) == ["B: raised hold"]
     pair.world.cut = False
     pair.alarms["B"] = []
-    assert pair.run(60) == []
+    assert pair.run(60) == ["A: over hold"]
 
 
 def test_the_active_gateway_sends_the_passive_gateways_events(pair: Pair) -> None:
@@ -107,9 +107,7 @@ def test_a_restart_neither_loses_nor_repeats_notifications(pair: Pair) -> None:
     pair.alarms["A"] = ["disk", "database"]
     pair.run(60)
     pair.world.a.store.record("handover_failed", "warning", "x")
-    pair.world.restart("A").heartbeat.role = "active"
-    pair.world.a.heartbeat.membership = pair.world.a.agent.cluster.membership()
-    pair.notifiers["A"] = pair.start("A")
+    pair.restart("A")
     pair.post.refuses = ""
     assert sorted(pair.run(120)) == ["A: event handover_failed", "A: raised database"]
 
@@ -253,6 +251,13 @@ def test_event_is_notified_only_if_no_alarm_reports_the_same_thing() -> None:
         ("both_active", "critical"),
         ("own_addresses_failed", "warning"),
     ]
+
+
+def test_routine_event_is_not_notified(pair: Pair) -> None:
+    pair.world.a.store.record("pppoe_down", "warning", "It has ended.", facts={"routine": True})
+    assert pair.run(60) == []
+    pair.world.a.store.record("pppoe_down", "warning", "It has ended again.")
+    assert pair.run(60) == ["A: event pppoe_down"]
 
 
 def test_not_ready_for_failover_alarm_is_raised_only_if_no_other_alarm_gives_the_cause() -> None:

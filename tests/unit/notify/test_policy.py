@@ -194,11 +194,50 @@ def test_queued_notices_are_sent_after_a_restart(target: SimulatedTarget) -> Non
     ]
 
 
-def test_alarms_of_a_silent_or_departed_gateway_get_no_all_clear(target: SimulatedTarget) -> None:
+def test_alarm_of_a_silent_gateway_ends_only_when_that_has_left(target: SimulatedTarget) -> None:
     target.run(60, DISK)
     assert target.run(600, unseen={"a"}) == []
-    assert target.run(600, gone={"a"}) == []
+    assert target.run(600, gone={"a"}, grace=True) == [["over disk"]]
     assert target.run(600) == []
+
+
+@pytest.mark.parametrize(("queued", "kind"), [("raised", "passed"), ("reminder", "over"), ("in flight", "over")])
+def test_queued_alarm_of_a_gateway_that_has_left_claims_no_repair(
+    target: SimulatedTarget, queued: str, kind: str
+) -> None:
+    if queued == "reminder":
+        target.run(60, DISK)
+        target.now += 86400
+    target.run(1, DISK)
+    on_its_way = tuple(target.state.waiting)
+    target.run(1, gone={"a"})
+    if queued == "in flight":
+        target.state.delivered(on_its_way, target.now)
+        target.run(1, gone={"a"})
+    (notice,) = target.state.waiting
+    assert notice.kind == kind
+    assert notice.text.startswith("No repair was seen.")
+    assert notice.text.endswith(DISK.text)
+
+
+def test_all_clear_that_a_full_queue_has_dropped_is_sent_later(target: SimulatedTarget) -> None:
+    target.run(60, DISK)
+    target.answers = False
+    target.run(5)
+    events = [Notice("event", f"e{count}", "x", "a", "critical", "x") for count in range(MAX_WAITING)]
+    target.state.add_events(events, target.now, LIMITS)
+    target.run(60)
+    assert target.state.dropped == 1
+    target.answers = True
+    assert target.run(MAX_RETRY_DELAY_S)[1:] == [["over disk"]]
+
+
+def test_state_of_version_0_8_has_an_incident_for_each_delivered_alarm(target: SimulatedTarget) -> None:
+    target.run(60, DISK)
+    target.run(1, DISK, DEAD)
+    stored = target.state.to_stored(target.now)
+    del stored["incidents"], stored["unshared"]
+    assert list(TargetState.from_stored(stored, 0.0, 9.0).incidents) == [DISK.ident]
 
 
 def test_the_history_from_the_peer_prevents_duplicate_notifications(target: SimulatedTarget) -> None:

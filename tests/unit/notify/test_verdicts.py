@@ -86,7 +86,8 @@ def test_the_active_gateway_corrects_what_the_passive_one_said_while_it_was_cut_
     pair.alarms["B"] = ["hold"]
     assert pair.run(45) == ["B: raised hold"]
     pair.world.cut = False
-    assert run(pair, 45, "protected") == ["A: event verdict"]
+    assert run(pair, 45, "protected") == ["A: over hold"]
+    assert "(Guests are online and protected)" in pair.post.subjects[-1]
 
 
 def test_maintenance_and_a_moment_of_doubt_send_nothing(pair: Pair) -> None:
