@@ -78,5 +78,7 @@ def test_both_gateways_say_that_a_second_wait_needs_the_operator(pair: Simulated
         assert status["verdict"]["state"] == "partly_offline"
         assert "database lock" in status["verdict"]["remedy"]
         assert "in the last hour" in status["active"]["why_stays"]
+    (event,) = (each for each in pair.a.call("events")["events"] if each["kind"] == "role_stays")
+    assert (event["severity"], event["text"]) == ("critical", status["active"]["why_stays"])
     pair.a.call("failover")
     assert pair.active is pair.b

@@ -18,6 +18,7 @@ EVENT_TITLES = {
     "wait": Sentence("Waiting to take over"),
     "data_wait_ended": Sentence("Wait for newer data ended"),
     "handover_failed": Sentence("Failover failed"),
+    "role_stays": Sentence("No failover"),
     "late": Sentence("Agent ran late"),
     "stall": Sentence("Heartbeats delayed"),
     "peer_lost": Sentence("Other gateway lost"),

@@ -40,6 +40,7 @@ WAITING_AFTER_S = 20.0
 MAX_WAIT_S = 180.0
 #: A gateway hands over for a waiting app at most once in this many seconds, because the wait usually follows the role.
 WAIT_HANDOVER_INTERVAL_S = 3600.0
+_MAY_BE_WAITING = Sentence("No failover yet: the web app may only be waiting, so it gets three minutes.")
 _RESULTS = {True: "it answers", False: "it does not answer", None: "unknown"}
 
 
@@ -70,6 +71,7 @@ class WebAppMonitor(AgentPart, Manager):
         self._peer_answers: bool | None = None
         self._awaits_peer = False
         self._why_stays = ""
+        self._has_recorded_stay = False
 
     def periodic_jobs(self) -> Periodic:
         return {
@@ -116,6 +118,15 @@ class WebAppMonitor(AgentPart, Manager):
         is_dead = fails_guests and not self._why_stays
         self._is_leaving_wait = is_dead and self._is_waiting()
         self._heartbeat.report_health(WEB_APP_DOWN, is_dead)
+        self._record_stay()
+
+    def _record_stay(self) -> None:
+        """Record once in an outage that no failover will come. The page says so too, but the dead app serves it."""
+        if not self._fails_guests():
+            self._has_recorded_stay = False
+        elif self._why_stays not in ("", _MAY_BE_WAITING) and not self._has_recorded_stay:
+            self._store.record("role_stays", "critical", self._why_stays)
+            self._has_recorded_stay = True
 
     def _find_reason_to_stay(self) -> str:
         if self._is_waiting() and self._has_left_wait_lately():
@@ -125,7 +136,7 @@ class WebAppMonitor(AgentPart, Manager):
                 name=self._config.node_name,
             )
         if self._is_waiting() and self._measure_silence_s() < MAX_WAIT_S:
-            return Sentence("No failover yet: the web app may only be waiting, so it gets three minutes.")
+            return _MAY_BE_WAITING
         if not self._is_peer_ready():
             peer = self._cluster.peer()
             return Sentence("No failover: %(peer)s is not ready to take over.", peer=peer.name if peer else "")

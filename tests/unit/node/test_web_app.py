@@ -74,6 +74,27 @@ def test_own_app_is_dead_after_30_s_of_silence(answers, situation, alarmed, move
     assert ("why_stays" in snapshot["node"]) == (alarmed and not moves)
 
 
+@pytest.mark.parametrize(
+    ("answers", "situation", "count"),
+    [
+        (DIES, "", 0),
+        (DIES, "spare dead", 1),
+        ([*DIES, False, False], "spare not ready", 1),
+        ([*DIES, *DIES], "spare not ready", 2),
+    ],
+)
+def test_event_says_once_in_each_outage_that_no_failover_will_come(answers, situation, count, monkeypatch) -> None:
+    monitor, _ = watch(answers, situation, monkeypatch)
+    assert [call.args[:2] for call in monitor._store.record.mock_calls] == [("role_stays", "critical")] * count
+
+
+def test_app_that_still_has_its_three_minutes_causes_no_event(monkeypatch) -> None:
+    monkeypatch.setattr(web_app.WebAppMonitor, "_is_waiting", lambda _: True)
+    monitor, _ = watch([*DIES, False], "", monkeypatch)
+    assert monitor._why_stays.startswith("No failover yet")
+    monitor._store.record.assert_not_called()
+
+
 @pytest.mark.parametrize("answers", [[True], DIES[:-1]], ids=["answers", "restarts"])
 @pytest.mark.parametrize(
     ("situation", "is_down"),
