@@ -26,6 +26,7 @@ from . import (
     patroni,
     simulation,
     upkeep,
+    wear,
     writes,
 )
 from .results import Results
@@ -46,6 +47,7 @@ BENCHES = {
     "pages": pages,
     "patroni": patroni,
     "upkeep": upkeep,
+    "wear": wear,
     "writes": writes,
 }
 _JUDGE = "The judge has its own options: ./tests/bench/run judge --help"
@@ -56,7 +58,7 @@ def main() -> int:
     parser.add_argument("name", choices=BENCHES, help="what to measure")
     parser.add_argument("--runs", type=int, default=15, help="runs of each case (default: 15)")
     parser.add_argument("--long-runs", type=int, default=3, help="runs of cases of a minute each (default: 3)")
-    parser.add_argument("--minutes", type=float, default=10, help="machines, upkeep: of each state (default: 10)")
+    parser.add_argument("--minutes", type=float, default=10, help="machines, upkeep, wear: each state (default: 10)")
     parser.add_argument("--cases", default="", help="only these, separated by commas (default: all)")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the summary here, too")
     parser.add_argument(
@@ -79,7 +81,7 @@ def main() -> int:
     source = digest() if bench is simulation else ""
     results = Results.of_this_source(options.name, bench.UNITS, options.again, source)
     try:
-        more = {"minutes": options.minutes} if bench in (machines, upkeep) else {}
+        more = {"minutes": options.minutes} if bench in (machines, upkeep, wear) else {}
         bench.measure(results, cases, options.runs, options.long_runs, **more)
     except KeyboardInterrupt:
         print("\ninterrupted; call it again to go on from here", file=sys.stderr)

@@ -106,14 +106,21 @@ def _sell(active: Gateway, number: int) -> None:
         (portal_of(active) / "news.html").write_text(code)
 
 
-def _read_counters(gateway: Gateway) -> dict[str, float]:
-    """Return the megabytes and flushes that a gateway's disks have seen, its logs' megabytes, and its last event."""
+def read_disks(gateway: Gateway) -> dict[str, float]:
+    """Return the megabytes and flushes that a gateway's disks have seen."""
     devices = {os.stat(path).st_dev for path in (gateway.directory, gateway.state)}
     disks = [Path(f"/sys/dev/block/{os.major(dev)}:{os.minor(dev)}/stat").read_text().split() for dev in devices]
-    logs = [*gateway.directory.glob("*.log"), gateway.postgres_in_place().directory / "log"]
     return {
         "disk": sum(int(fields[6]) for fields in disks) * 512 / 1e6,
         "flushes": sum(int(fields[15]) for fields in disks),
+    }
+
+
+def _read_counters(gateway: Gateway) -> dict[str, float]:
+    """Return the counters of a gateway's disks, its logs' megabytes, and its last event."""
+    logs = [*gateway.directory.glob("*.log"), gateway.postgres_in_place().directory / "log"]
+    return {
+        **read_disks(gateway),
         "logs": sum(path.stat().st_size for path in logs) / 1e6,
         "events": gateway.call("events", limit=1)["events"][0]["id"],
     }
