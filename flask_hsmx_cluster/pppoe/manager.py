@@ -36,7 +36,7 @@ from ..services.planner import ParticipantPlan, compute_watchdog_timeout_s
 from ..uplink.model import find_dialled_port
 from . import api, pppd
 from .peer_api import GetSessions, PeerSetConnection, Session, SessionReport, Sessions, StoreSessions
-from .worker_api import PPPOE, PPPoESetup, WorkerSetConnection
+from .worker_api import ALARM_DELAY_S, PPPOE, PPPoESetup, WorkerSetConnection
 
 PPPOE_JOB = "PPPoE: look"
 POLL_INTERVAL_S = 1.0
@@ -48,6 +48,8 @@ REPORT_INTERVAL_S = 30.0
 STANDBY_INTERVAL_S = 5.0
 #: Seconds that a connection gets to dial after an operator has connected it again.
 REDIAL_S = 20.0
+#: The kinds of alarm that a missing session causes within seconds.
+_CONSEQUENCES = ("uplink_*", "guests_*")
 _SESSIONS_UNKNOWN = Sentence("This gateway does not know which PPPoE sessions it must end after a failover.")
 
 
@@ -72,6 +74,7 @@ class PPPoEManager(AgentPart, Manager):
         self._services = services
         self._states: dict[str, str] = {}
         self._sent_sessions: list[Session] = []
+        self._routine_ended_at: dict[str, float] = {}
         self._held_until = 0.0
         self._retry_at = 0.0
         self._sent_at = float("-inf")
@@ -120,6 +123,7 @@ class PPPoEManager(AgentPart, Manager):
         report = self._services.get_participant_report(PPPOE)
         rows = report["connections"] if report else []
         routine_ends = report.get("routine_ends", []) if report else []
+        self._routine_ended_at = {name: self._routine_ended_at.get(name, boot_time_s()) for name in routine_ends}
         for row in rows:
             self._record_state_change(row, is_routine=row["name"] in routine_ends)
         self._states = {row["name"]: row["state"] for row in rows}
@@ -175,6 +179,11 @@ class PPPoEManager(AgentPart, Manager):
         elif boot_time_s() - (self._reported_at or since) > MAX_AGE_S:
             remedy = Sentence("Check that the other gateway's web app answers over the links.")
             yield Alarm("pppoe", "warning", _SESSIONS_UNKNOWN, remedy)
+
+    def delays_alarm(self, alarm: Alarm) -> bool:
+        """After a routine end of a session, its consequences wait as long as its own alarm."""
+        is_redialling = any(boot_time_s() - at < ALARM_DELAY_S for at in self._routine_ended_at.values())
+        return is_redialling and alarm.kind in _CONSEQUENCES
 
     @handles(api.SetConnection)
     def set_connection(self, request: api.SetConnection) -> api.ConnectionResult:

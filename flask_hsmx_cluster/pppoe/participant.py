@@ -36,7 +36,7 @@ from ..services.interface import Participant, Stage, Transition
 from .api import ConnectionStatus
 from .peer_api import Session
 from .pppd import Pppd, read_mac, send_padt, terminate_orphaned_pppd_processes
-from .worker_api import PPPOE, PPPoEReport, PPPoESetup, WorkerSetConnection
+from .worker_api import ALARM_DELAY_S, PPPOE, PPPoEReport, PPPoESetup, WorkerSetConnection
 
 log = logging.getLogger(__name__)
 #: The time for a clean disconnect before pppd is killed, in seconds. A handover waits longer than this.
@@ -49,9 +49,7 @@ DIAL_TIMEOUT_S = 40.0
 REDIAL_DELAYS_S = (1.0, 60.0)
 #: The redial delays after a refused password, in seconds. Providers lock an account that retries too often.
 REFUSED_DELAYS_S = (15.0, 600.0)
-#: An active gateway without a session raises an alarm after this many seconds, or as soon as the cause is known.
-ALARM_DELAY_S = 15.0
-#: Many providers end each session once a day. So the first end in this many seconds gets the whole delay, too.
+#: Many providers end each session once a day. So the first end in this many seconds gets ``ALARM_DELAY_S``.
 ROUTINE_END_INTERVAL_S = 3600.0
 #: A session that lasts this long resets the back-off, in seconds.
 STABLE_UPTIME_S = 30.0

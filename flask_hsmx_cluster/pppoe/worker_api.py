@@ -11,6 +11,9 @@ from ..services.worker_api import ParticipantReport, ParticipantReportKey
 from .api import ConnectionStatus
 from .peer_api import Session
 
+#: An active gateway without a session raises an alarm after this many seconds, or as soon as the cause is known.
+ALARM_DELAY_S = 15.0
+
 
 @dataclass(frozen=True)
 class PPPoESetup:

@@ -58,6 +58,10 @@ class AlarmRegistry:
         self._since: dict[str, float] = {}
         self._raised: dict[str, tuple[AlarmJson, float]] = {}
 
+    def __contains__(self, key: str) -> bool:
+        """Return whether a condition held at the last update."""
+        return key in self._since
+
     @property
     def is_delaying(self) -> bool:
         """Whether a condition waits for the end of its delay."""

@@ -138,6 +138,10 @@ class Manager:
         A feature supplies its own status section with :func:`.provides`.
         """
 
+    def delays_alarm(self, alarm: Alarm) -> bool:
+        """Return whether another manager's new alarm must wait, because a brief and routine cause may explain it."""
+        return False
+
     def explain_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
         """Return all alarms of this gateway, and name the root cause of each alarm that another alarm causes."""
         return alarms

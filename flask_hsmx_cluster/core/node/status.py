@@ -243,10 +243,14 @@ class StatusReporter(AgentPart, Manager):
         if self._collecting.acquire(timeout=COLLECT_TIMEOUT_S):
             try:
                 managers = sort_for_listing(self._managers)
-                self.registry.update([alarm for each in managers for alarm in self._ask(each)], boot_time_s())
+                alarms = [alarm for each in managers for alarm in self._ask(each) if not self._must_wait(alarm)]
+                self.registry.update(alarms, boot_time_s())
             finally:
                 self._collecting.release()
         return self.registry.as_dicts(boot_time_s())
+
+    def _must_wait(self, alarm: Alarm) -> bool:
+        return alarm.key not in self.registry and any(manager.delays_alarm(alarm) for manager in self._managers)
 
     def _ask(self, manager: Manager) -> list[Alarm]:
         try:

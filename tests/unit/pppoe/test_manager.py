@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.core.decision.model import CheckResult
+from flask_hsmx_cluster.core.health.alarms import Alarm
 from flask_hsmx_cluster.core.node.peer import NOT_UNDERSTOOD
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
 from flask_hsmx_cluster.core.values import write
@@ -17,6 +18,7 @@ from flask_hsmx_cluster.pppoe import manager
 from flask_hsmx_cluster.pppoe.api import SetConnection
 from flask_hsmx_cluster.pppoe.manager import PPPoEManager
 from tests.unit.agent_core import make_core
+from tests.unit.gateways import World
 from tests.unit.services.peer_requests import receive
 
 MAC = "02:00:00:00:00:0a"
@@ -216,6 +218,37 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     clock = SimpleNamespace(now=100.0)
     monkeypatch.setattr(manager, "boot_time_s", lambda: clock.now)
     return clock
+
+
+@pytest.mark.parametrize("until", ["the delay is over", "a second drop"])
+def test_routine_end_delays_the_alarms_that_it_causes(
+    pppoe: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace, until: str
+) -> None:
+    def list_delayed() -> list[str]:
+        pppoe.poll()
+        return [kind for kind in ("uplink_*", "guests_*", "disk") if pppoe.delays_alarm(Alarm(kind, "critical", ""))]
+
+    cluster.routine_ends = ["fibre"]
+    assert list_delayed() == ["uplink_*", "guests_*"]
+    if until == "a second drop":
+        cluster.routine_ends = []
+    else:
+        clock.now += manager.ALARM_DELAY_S
+    assert list_delayed() == []
+
+
+def test_routine_end_hides_no_alarm_that_is_raised_already(
+    pppoe: PPPoEManager, world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def list_raised(*ports: str) -> list[str]:
+        alarms = [Alarm("uplink_*", "critical", "x", subject=port) for port in ports]
+        monkeypatch.setattr(pppoe, "alarms", lambda: alarms)
+        return [alarm["key"] for alarm in world.a.service.status()["alarms"] if alarm["key"].startswith("uplink_")]
+
+    world.a.agent.add(pppoe)
+    assert list_raised("lan0") == ["uplink_lan0"]
+    pppoe._routine_ended_at = {"fibre": manager.boot_time_s()}
+    assert list_raised("lan0", "lan1") == ["uplink_lan0"]
 
 
 @pytest.fixture
