@@ -13,7 +13,9 @@ from pathlib import Path
 
 from ..core.i18n.sentence import Sentence
 from ..errors import ClusterError
+from .disk import acl
 
+_RIGHTS = {"r": os.R_OK, "w": os.W_OK, "x": os.X_OK}
 ACCESS_REMEDY = Sentence(
     "Give the agent's user read and write access, and add the directory to ReadWritePaths of the agent's systemd unit."
 )
@@ -56,6 +58,12 @@ def _describe_opening(directory: str | Path, rights: str) -> str:
 
 
 def _build_command(path: str | Path, rights: str) -> str:
+    """Return the command that gives the agent's user these rights, and nobody else any."""
+    with suppress(OSError):
+        if entries := acl.read(str(path)):  # `setfacl -m` would raise the mask for all of them
+            bits = sum(_RIGHTS[letter] for letter in rights)
+            granted = acl.grant(entries, acl.USER, os.geteuid(), bits)
+            return shlex.join(["setfacl", "--set", acl.to_text(granted), str(path)])
     user = str(os.geteuid())
     with suppress(KeyError):
         user = pwd.getpwuid(os.geteuid()).pw_name

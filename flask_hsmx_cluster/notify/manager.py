@@ -175,14 +175,15 @@ def _list_unresolved_keys(status: Summary) -> list[str]:
     return [*status["unresolved"], "not_ready"] if is_unready else status["unresolved"]
 
 
-def _may_follow_role(history: AlarmHistory, unresolved: set[str], role_age_s: float, now: float) -> bool:
+def _may_follow_role(history: AlarmHistory, own_name: str, unresolved: set[str], role_age_s: float, now: float) -> bool:
     """Return whether an alarm may only have moved to the other gateway, which checks it since a failover.
 
-    An alarm that was raised after the failover has been checked since, so it is over as soon as it vanishes.
+    An alarm that this gateway has raised since the failover is checked here, so it is over as soon as it vanishes.
     """
     key = history.notice.key
     is_found = any(ident.startswith(f"{key}@") for ident in unresolved)
-    is_unchecked = role_age_s < min(compute_recheck_s(key), now - history.queued_at)
+    is_raised_since = history.notice.gateway == own_name and now - history.queued_at <= role_age_s
+    is_unchecked = role_age_s < compute_recheck_s(key) and not is_raised_since
     return identify(key).kind.name in KINDS_OF_ONE_ROLE and (is_found or is_unchecked)
 
 
@@ -372,7 +373,11 @@ class NotifyManager(AgentPart, Manager):
             found_by_peer = (each.notice for each in told if each.notice.gateway != self._config.node_name)
             unseen |= {peer, *(each.key for each in found_by_peer if "peer" in list_hiding_alarms(each.key))}
         role_age_s = status["node"]["since_s"]
-        return unseen | {each.notice.ident for each in told if _may_follow_role(each, unseen, role_age_s, now)}
+        return unseen | {
+            each.notice.ident
+            for each in told
+            if _may_follow_role(each, self._config.node_name, unseen, role_age_s, now)
+        }
 
     def _can_start_sender_process(self, name: str) -> bool:
         return name not in self._senders and len(self._senders) < MAX_SENDERS

@@ -87,9 +87,12 @@ class SyncState:
         ]
         self._closed_since = {entry: self._closed_since.get(entry, now) for entry in closed}
 
-    def find_still_closed(self, name: str, paths: Iterable[str], since: float) -> str:
-        """Return the first of a tree's paths that has been closed since this time on the boot clock, or ""."""
-        return next((path for path in paths if self._closed_since.get((name, path), since) < since), "")
+    def find_still_closed(self, name: str, paths: Iterable[str], timeout_s: float, now: float) -> str:
+        """Return the first of a tree's paths that has been closed for longer than this, or "".
+
+        A path's time starts here if no exchange with the peer has started it.
+        """
+        return next((path for path in paths if now - self._closed_since.setdefault((name, path), now) > timeout_s), "")
 
     def matches(self, name: str) -> bool:
         """Return whether the last reports of both gateways show the same names, contents and modes."""

@@ -59,8 +59,8 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             subject=tree.name,
         )
     summary = sync_state.report.trees.get(tree.name, Summary())
-    unreadable = sync_state.find_still_closed(tree.name, summary.unreadable, boot_time_s() - SHARING_TIMEOUT_S)
-    unwritable = sync_state.find_still_closed(tree.name, summary.unwritable, boot_time_s() - UNWRITABLE_TIMEOUT_S)
+    unreadable = sync_state.find_still_closed(tree.name, summary.unreadable, SHARING_TIMEOUT_S, boot_time_s())
+    unwritable = sync_state.find_still_closed(tree.name, summary.unwritable, UNWRITABLE_TIMEOUT_S, boot_time_s())
     awaits_opening = summary.unwritable and not unwritable
     if state["state"] == "failed" and not awaits_opening:
         yield Alarm(

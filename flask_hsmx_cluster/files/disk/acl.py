@@ -19,6 +19,7 @@ _OWNER = (0x01, _NO_ID)
 _OWNING_GROUP = (0x04, _NO_ID)
 _MASK = (0x10, _NO_ID)
 _OTHERS = (0x20, _NO_ID)
+_TAG_NAMES = {_OWNER[0]: "u", USER: "u", _OWNING_GROUP[0]: "g", GROUP: "g", _MASK[0]: "m", _OTHERS[0]: "o"}
 _ATTRIBUTE = "system.posix_acl_access"
 _HEADER = struct.pack("<I", 2)
 _ENTRY = struct.Struct("<HHI")
@@ -42,6 +43,14 @@ def write(path: str, acl: Acl) -> None:
 
 def from_mode(mode: int) -> Acl:
     return {_OWNER: mode >> 6 & 0o7, _OWNING_GROUP: mode >> 3 & 0o7, _OTHERS: mode & 0o7}
+
+
+def to_text(acl: Acl) -> str:
+    """Return an ACL as ``setfacl`` takes it."""
+    return ",".join(
+        f"{_TAG_NAMES[tag]}:{'' if named == _NO_ID else named}:{rights:o}"
+        for (tag, named), rights in sorted(acl.items())
+    )
 
 
 def grant(acl: Acl, tag: int, named: int, rights: int) -> Acl:

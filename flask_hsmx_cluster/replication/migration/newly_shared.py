@@ -58,4 +58,6 @@ class NewlySharedTables(AgentPart, Manager):
 
 
 def _list_numbers(version: str) -> list[int]:
-    return [int(number) for number in re.findall("[0-9]+", version)]
+    """Return the first dotted numbers of a version. A suffix, such as ``rc1`` or a commit's hash, has no order."""
+    found = re.search(r"[0-9]+(\.[0-9]+)*", version)
+    return [int(number) for number in found[0].split(".")] if found else []

@@ -91,7 +91,8 @@ _ON_LEAVING = (
 )
 _NEWLY_SHARED = b"""
 SELECT nspname::text, relname::text FROM hsmx_cluster.newly_shared
-JOIN pg_class c ON c.oid = relation JOIN pg_namespace n ON n.oid = relnamespace ORDER BY 1, 2
+JOIN pg_class c ON c.oid = relation JOIN pg_namespace n ON n.oid = relnamespace
+WHERE relation IN (SELECT member FROM hsmx_cluster.publication_row) ORDER BY 1, 2
 """
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import pwd
 import shlex
+import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -63,6 +65,20 @@ def test_directory_that_the_app_does_not_open_in_time_is_named_with_its_command(
     advice, _, command = alarm.remedy.partition("run as root: ")
     assert shlex.split(command) == ["setfacl", "-m", f"u:{USER}:rwx", f"{portal}/it's; closed"]
     assert "tmpfiles.d or StateDirectoryMode=" in advice
+
+
+@pytest.mark.skipif(not shutil.which("setfacl"), reason="not installed: acl")
+def test_command_gives_nobody_else_a_right(portal: Path, closed: dict[str, int]) -> None:
+    folder = portal / "private"
+    folder.mkdir()
+    subprocess.run(["setfacl", "-m", "u:991:rwx,g:33:rx,g::rwx,d:u:991:rwx", folder], check=True)
+    folder.chmod(0o750)
+    closed["private"] = os.W_OK
+    subprocess.run(shlex.split(build_access_remedy(folder).partition("run as root: ")[2]), check=True)
+    entries = subprocess.run(["getfacl", "-cpn", folder], check=True, capture_output=True, text=True).stdout.split()
+    assert {f"user:{os.geteuid()}:rwx", "mask::rwx", "user:991:r-x", "group::r-x", "default:user:991:rwx"} <= set(
+        entries
+    )
 
 
 def test_closed_directory_above_the_shared_one_is_named_with_its_command(

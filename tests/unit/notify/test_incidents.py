@@ -201,6 +201,20 @@ def test_line_that_the_new_active_gateway_has_got_is_not_reported_as_down(
     assert pair.post.got == [each.format(key) for each in expected]
 
 
+def test_alarm_that_the_peer_delivered_after_the_failover_gets_no_early_all_clear(pair: Pair) -> None:
+    pair.alarms["A"] = ["pppoe_fibre"]
+    pair.dead.add("B")  # it fetches no history meanwhile
+    assert pair.run(9) == ["A: raised pppoe_fibre"]
+    pair.dead.clear()
+    pair.fail_over("A")
+    pair.alarms["A"] = []
+    pair.clock.now += 1
+    for incident in pair.notifiers["A"]._state_file.targets["noc"].incidents.values():
+        incident.queued_at = pair.clock.now
+    assert pair.run(39) == []
+    assert pair.run(21) == ["B: over pppoe_fibre"]
+
+
 @pytest.mark.parametrize("roles", ["A", "AB"], ids=["failover", "rollback"])
 def test_line_that_was_down_before_a_failover_gets_no_all_clear_until_it_is_checked(pair: Pair, roles: str) -> None:
     pair.alarms["A"] = ["pppoe_fibre"]
