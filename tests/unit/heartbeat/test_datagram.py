@@ -95,6 +95,8 @@ beats = st.builds(
             st.booleans(),
             st.booleans(),
             st.booleans(),
+            asked_hosts=st.just(False),  # these two share the room for faults, and have a test of their own
+            host_answered=st.just(False),
         ),
         max_size=8,
     ).map(tuple),
