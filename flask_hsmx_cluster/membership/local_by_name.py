@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from ..core.i18n.sentence import Sentence
 from ..errors import ConfigError
 from ..files.config import Files
-from ..files.preflight import list_files_local_by_name
 from ..replication.rules import format_declaration, is_rule_why
 from ..replication.scope.scope import Scope, TableScope
 
@@ -29,6 +28,8 @@ class LocalByName:
 
 def find_local_by_name(read_scope: Callable[[], str], files: Files) -> Iterator[LocalByName]:
     """Yield the tables, and then the files. ``read_scope`` returns the scope as JSON, or "" if there is none."""
+    from ..files.preflight import list_files_local_by_name  # it needs modules that Windows lacks, and pages load there
+
     tables: tuple[TableScope, ...] = ()
     with suppress(ConfigError):  # the checks report a missing or wrong declaration
         tables = Scope.from_json(read_scope()).tables
