@@ -29,6 +29,12 @@ cluster.scope("plate", "{plate}")
 {more}
 END
 """
+UNDO = """
+cp /root/firmware.before /opt/firmware/firmware.py
+flask cluster agent install
+systemctl restart firmware
+flask cluster agent restart --within-s 60
+"""
 FILES = json.dumps([{"name": "photos", "path": PHOTOS}])
 SPA = 'cluster.scope("spa", "shared")'
 LOCAL = RELEASE.format(files=[], note={"cluster": "local"}, plate="local", more="")
@@ -65,8 +71,8 @@ def hotel(pair: Pair) -> Iterator[Pair]:
             install(pair, gateway, LOCAL)
         yield pair
     finally:
-        for gateway in (pair.passive, pair.active):
-            install(pair, gateway, "cp /root/firmware.before /opt/firmware/firmware.py")
+        for gateway in (pair.passive, pair.active):  # a spare without the directory would get no failover
+            gateway.run(UNDO, timeout=300)
 
 
 def test_newly_shared_data_comes_from_the_gateway_that_served(hotel: Pair, report: Callable[[str], None]) -> None:
