@@ -72,6 +72,17 @@ def test_dead_port_of_the_passive_gateway_moves_nothing(way: str) -> None:
     assert len(world.terms) == 1, world.log
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_repair_of_the_passive_gateways_port_moves_nothing(seed: int) -> None:
+    """Heartbeats cross again a moment before the virtual IP has answered."""
+    world = form_at_night(seed=seed)
+    silence(world, "b")
+    world.run(7 + seed / 10)
+    world.lan_up["b"] = True
+    world.run(7)
+    assert len(world.terms) == 1, world.log
+
+
 def test_events_say_who_got_an_answer() -> None:
     world = form_at_night()
     silence(world, "a")

@@ -131,6 +131,7 @@ class Questions:
         self._hosts: dict[str, KnownHosts] = {}
         self._routers: frozenset[str] = frozenset()
         self._rounds: dict[str, Round] = {}
+        self._silence_ended_at: dict[str, float] = {}
         self._next_question_at = -NEVER
 
     # Events ---------------------------------------------------------------------------------------------
@@ -180,10 +181,9 @@ class Questions:
     def step(self) -> bool:
         """Begin and end rounds, and send the question that is due. Return whether a round has ended in vain."""
         state = self.state
-        if self._rounds:
-            self._rounds = {
-                name: each for name, each in self._rounds.items() if each.is_current() and name in state.ports
-            }
+        for name in [name for name, each in self._rounds.items() if not (each.is_current() and name in state.ports)]:
+            del self._rounds[name]
+            self._silence_ended_at[name] = state.now
         for port, report in zip(state.ports.values(), state.peer_ports(), strict=False):
             if round_ := self._rounds.get(port.port):
                 round_.peer_answered_at = min(round_.peer_answered_at, state.now) if report.host_answered else NEVER
@@ -246,15 +246,18 @@ class Questions:
             return False, False
         return round_.has_asked, round_.is_answered
 
-    def is_asking(self, name: str) -> bool:
-        return name in self._rounds and self._rounds[name].is_open
-
     def has_asked_within(self, seconds: float) -> bool:
         """Return whether a question went out lately, on any port."""
         return self.state.now - self._next_question_at < seconds
 
-    def has_answer(self, name: str) -> bool:
-        return name in self._rounds and self._rounds[name].is_answered
+    def rules_out_guess(self, name: str) -> bool:
+        """Return whether a host of this port has answered or still may, or the silence has just ended.
+
+        Heartbeats cross a repaired port before the peer reports that it reaches the virtual IP again.
+        """
+        if round_ := self._rounds.get(name):
+            return round_.is_open or round_.is_answered
+        return self.state.now - self._silence_ended_at.get(name, -NEVER) < QUIET_S
 
     def find_dead_ports(self) -> dict[str, float]:
         """Return the ports on which the peer got an answer and this gateway none, each with the start of its round.

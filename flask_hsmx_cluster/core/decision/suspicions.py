@@ -169,9 +169,7 @@ class Suspicions:
         served_at = max(self.serving_since, state.contact_since, self._served_at.get(port.port, -NEVER))
         if report.unseen and self._is_cut_off(port, served_at):
             return Suspicion.GUESTS_UNHEARD
-        if self.questions.is_asking(port.port) or self.questions.has_answer(port.port):
-            return None
-        return self._guess(port, report, served_at)
+        return None if self.questions.rules_out_guess(port.port) else self._guess(port, report, served_at)
 
     def _is_cut_off(self, port: PortEvidence, served_at: float) -> bool:
         """Return whether this gateway has lost the guests of a port."""

@@ -28,7 +28,7 @@ def ask_in_vain(ports: int) -> tuple[Core, list[tuple[float, str]]]:
     for _ in range(1000):
         core.questions.step()
         asked += [(core.now, effect.port) for effect in core._drain()]
-        if not any(map(core.questions.is_asking, core.ports)):
+        if not any(map(core.questions.rules_out_guess, core.ports)):
             return core, asked
         core.now = core.questions.deadline()
     raise AssertionError("the questions do not end")
