@@ -29,7 +29,7 @@ RETRY_INTERVAL_S = 0.25
 #: A host has this many seconds to answer, because a Wi-Fi device may be saving power.
 ANSWER_TIMEOUT_S = 1.0
 #: If the virtual IP still answers this many seconds into a silence, only the heartbeats are filtered.
-#: A port that has stopped receiving takes almost as long to miss it.
+#: The time is so long because a peer whose port only sends needs 10.5 s to report that the virtual IP is silent.
 FILTERED_AFTER_S = 12.0
 #: A host tests its address for at most 2 s after its last probe (RFC 5227, 2.1.1). One probe may have been missed.
 ADDRESS_TEST_S = 5.0
@@ -188,7 +188,7 @@ class Questions:
             if round_ := self._rounds.get(port.port):
                 round_.peer_answered_at = min(round_.peer_answered_at, state.now) if report.host_answered else NEVER
                 if report.answered and state.now - round_.began_at > FILTERED_AFTER_S:
-                    round_.is_answered = False  # it says nothing about the day on which the virtual IP falls silent
+                    round_.is_answered = False  # otherwise it would hide a later fault of this port
             elif self._has_lost_peer(port, report):
                 self._begin_round(port)
         if not self._rounds:
