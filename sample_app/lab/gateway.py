@@ -369,10 +369,10 @@ class Gateway:
         return self.web is None or bool(self.namespace.run("ss", "-Hltn", "sport = :80").strip())
 
     def _start(self, name: str, uid: int, capabilities: str, *argv: str) -> subprocess.Popen[bytes]:
-        with contextlib.ExitStack() as files:
-            log = files.enter_context((self.directory / f"{name}.log").open("ab"))
+        command = self._command(uid, capabilities, *argv)
+        with (self.directory / f"{name}.log").open("ab") as log, self.namespace.entered():  # a power-off finds it there
             return subprocess.Popen(
-                self._command(uid, capabilities, *argv),
+                command,
                 cwd=self.directory,
                 env=self._environment(),
                 stdin=subprocess.DEVNULL,

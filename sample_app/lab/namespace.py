@@ -63,9 +63,10 @@ class Namespace:
     def popen(self, *argv: str, output: IO[bytes] | None = None) -> subprocess.Popen[bytes]:
         """Start a command in the namespace. Its output goes to a file, or is discarded."""
         sink = subprocess.DEVNULL if output is None else output
-        return subprocess.Popen(
-            self.command(*argv), stdin=subprocess.DEVNULL, stdout=sink, stderr=sink, start_new_session=True
-        )
+        with self.entered():  # otherwise `kill_all` misses it until `ip` has entered the namespace
+            return subprocess.Popen(
+                self.command(*argv), stdin=subprocess.DEVNULL, stdout=sink, stderr=sink, start_new_session=True
+            )
 
     def ip(self, *lines: str) -> None:
         """Run ``ip`` commands in the namespace, in one process (about 3 ms)."""

@@ -101,6 +101,15 @@ def test_a_lab_cleans_up_after_an_exception() -> None:
     assert leftovers(lab.name, lab.directory.parent) == []
 
 
+def test_a_process_is_in_its_namespace_before_it_has_run(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    namespace = lab.a.namespace
+    monkeypatch.setattr(namespace, "command", lambda *argv: argv)  # an `ip` that never gets the processor
+    with namespace.popen("sleep", "600") as sleeper:
+        found = namespace.pids()
+        sleeper.kill()
+    assert sleeper.pid in found
+
+
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGKILL])
 def test_a_lab_cleans_up_after_a_signal(number: signal.Signals) -> None:
     owner = subprocess.Popen(
