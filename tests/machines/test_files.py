@@ -53,10 +53,13 @@ for mode in (0o755, 0o700):
 shutil.copytree("/usr/share/doc/acl", "theme/" + sys.argv[1])
 """
 UPLOAD = f"""
-import sys, time
+import os, sys, time
+folder = os.open("{PORTAL}", os.O_RDONLY)
 for number in range(int(sys.argv[2])):
     with open(f"{PORTAL}/{{sys.argv[1]}}-{{number}}", "w") as file:
-        file.write("the same scan")
+        print("the same scan", file=file, flush=True)
+        os.fsync(file)  # the power cut would erase it otherwise, on a single gateway too
+    os.fsync(folder)
     print(f"{{sys.argv[1]}}-{{number}}", flush=True)
     time.sleep(0.03)
 """

@@ -98,6 +98,7 @@ def test_failover_is_refused_only_while_the_spare_lacks_rows_of_a_newly_shared_t
     b.install(SHARED)
     assert "b newly shares these tables, but lacks their rows: plate." in find_refusal(gateways)
     assert find_refusal(gateways, passive_firmware="hotel-1.8") == "", "a rollback"
+    assert "plate" in find_refusal(gateways, passive_firmware="hotel-1.9-0f3a"), "a suffix has no order"
     b.install(LOCAL)
     assert find_refusal(gateways) == "", "the release is given up"
     b.install(SHARED)

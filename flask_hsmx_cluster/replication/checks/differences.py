@@ -10,7 +10,7 @@ import json
 import logging
 import threading
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
@@ -82,13 +82,13 @@ class _SavedState:
     """The content of the state file.
 
     :param due: the time of this gateway's next comparison.
-    :param scope: the digest of each shared table's declaration.
+    :param scope: the digest of each shared table's declaration. Versions up to 0.8 save none, so any may have changed.
     :param is_redeclared: a table's declaration has changed, and no comparison has begun since.
     """
 
     findings: ComparisonFindings
     due: Moment
-    scope: dict[str, str] = field(default_factory=dict)
+    scope: dict[str, str] | None = None
     is_redeclared: bool = False
 
 
@@ -229,7 +229,8 @@ class DifferenceMonitor:
         try:
             saved = values.read(_SavedState, json.loads(self._path.read_bytes()))
             self._findings = saved.findings
-            self._scope, self._is_redeclared = saved.scope, saved.is_redeclared
+            self._scope = saved.scope or {}
+            self._is_redeclared = saved.is_redeclared or saved.scope is None
             left_s = saved.due.left_s()
         except FileNotFoundError:
             return

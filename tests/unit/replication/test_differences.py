@@ -188,3 +188,15 @@ def test_changed_declaration_is_compared_once_when_both_gateways_have_it(cluster
     assert due_after(monitor, RECHECK_DELAY_S + 1) == is_due
     monitor.record_comparison_start(boot_time_s() + RECHECK_DELAY_S + 1)
     assert not due_after(monitor, RECHECK_DELAY_S + 1)
+
+
+def test_first_start_after_a_version_that_saved_no_declarations_compares_once(cluster):
+    build_monitor(cluster).observe(finished_comparison(EQUAL))
+    path = cluster.state_dir / differences.FILE_NAME
+    saved = json.loads(path.read_text())
+    path.write_text(json.dumps({key: saved[key] for key in ("findings", "due")}))
+    for is_due in (True, False):
+        monitor = build_monitor(cluster)
+        monitor.observe_scopes(NEW, NEW, boot_time_s())
+        assert due_after(monitor, RECHECK_DELAY_S + 1) == is_due
+        monitor.record_comparison_start(boot_time_s() + RECHECK_DELAY_S + 1)
