@@ -22,7 +22,6 @@ from flask import Blueprint, Flask, Response, appcontext_pushed, current_app
 from sqlalchemy import Engine, MetaData
 from werkzeug.routing import BuildError
 
-from . import jobs
 from .config import Config, ConfigVars, FirmwareVersion
 from .control import VERBS as VERBS
 from .control import ControlClient
@@ -32,15 +31,16 @@ from .core.web.state import EXTENSION_KEY, AppState, UserName, get_app
 from .core.web.state import Action as Action
 from .core.web.state import Permission as Permission
 from .core.web.state import state as core_state
-from .declarations import AppDeclarations, Declarations
 from .entry_point import build_cluster_command
 from .errors import ConfigError
 from .firewall.host_app import FirewallRules, HostFirewall, build_firewall_report
 from .hooks import CheckFunction, HookFunction, Registered, Step
+from .host import scheduled_jobs
+from .host.declarations import AppDeclarations, Declarations
+from .host.role_cache import Role, RoleCache
 from .replication.rules import Declaration
 from .replication.scope.host_app import HostDatabase, host_database
 from .replication.scope.host_database import hide_cluster_tables_from_alembic
-from .role_cache import Role, RoleCache
 from .services.config import Check, Hook, ServicesConfig
 from .signals import send_event
 from .web import dropped_writes, psycopg_watch, read_only, sessions, writers
@@ -329,10 +329,10 @@ class HSMXCluster:
         In a ``flask cluster`` command, a call from a background thread is skipped too.
         """
         name = getattr(job, "__name__", type(job).__name__)
-        jobs.guarded.add(name)
+        scheduled_jobs.guarded.add(name)
 
         def is_due() -> bool:
-            if jobs.is_skipped(name):
+            if scheduled_jobs.is_skipped(name):
                 return False
             if (role := self.role()) == "unknown":
                 log.warning("%s is skipped, because this gateway's role is unknown", getattr(job, "__name__", job))

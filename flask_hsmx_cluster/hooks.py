@@ -20,12 +20,12 @@ from typing import Literal, NoReturn, TypedDict
 from flask import Flask
 from sqlalchemy import Engine
 
-from . import jobs
 from .core import logs
 from .core.i18n.sentence import Sentence, add_translation_keys
 from .core.linux.clock import wait_until
 from .core.redaction import redact_output
 from .core.values import Json
+from .host import scheduled_jobs
 from .replication.scope.host_app import host_database
 from .services.config import Check, Hook
 
@@ -114,7 +114,8 @@ class HookRunner:
         self._connection.send(json.dumps({"id": 0, "error": "", "pid": os.getpid()}).encode())
         has_reported = False
         while True:
-            has_reported = has_reported or jobs.report_won_locks(self._app)  # a starting agent may not listen yet
+            # A starting agent may not listen yet.
+            has_reported = has_reported or scheduled_jobs.report_won_locks(self._app)
             is_idle = has_reported and not self._running
             ready, _, _ = select.select([self._connection], [], [], None if is_idle else REAP_EVERY_S)
             self._reap_child_processes()
@@ -136,7 +137,7 @@ class HookRunner:
 
     def _call(self, message: _Call) -> NoReturn:
         os.setsid()
-        jobs.skip_in_background("gevent.monkey" in sys.modules)  # only gevent's threads outlive a fork
+        scheduled_jobs.skip_in_background("gevent.monkey" in sys.modules)  # only gevent's threads outlive a fork
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
         signal.setitimer(signal.ITIMER_REAL, message["limit_s"])
         for engine in self._engines:
@@ -173,7 +174,7 @@ def leave_threads_behind() -> None:
 
     The loader ends by becoming ``cat``, which waits for the fork's end. The agent and systemd watch its process id.
     """
-    jobs.resign()  # at once, because the web server may be starting too
+    scheduled_jobs.resign()  # at once, because the web server may be starting too
     # A lock that a thread holds at the fork stays locked for good.
     wait_until(lambda: threading.active_count() == 1, START_UP_TIMEOUT_S, REAP_EVERY_S)
     sys.stdout.flush()
@@ -189,7 +190,7 @@ def leave_threads_behind() -> None:
         os.execv("/bin/cat", ["cat"])
     os.close(waiting)
     os.register_at_fork(after_in_child=FileIO(alive, "w").close)
-    jobs.resign()  # a thread may have won the election since
+    scheduled_jobs.resign()  # a thread may have won the election since
 
 
 def _list_engines(app: Flask) -> set[Engine]:

@@ -17,7 +17,7 @@ import click
 from flask import Flask
 from flask.cli import ScriptInfo, pass_script_info
 
-from .. import extension, jobs
+from .. import extension
 from ..core.cli.base import (
     Command,
     HelpSection,
@@ -39,6 +39,7 @@ from ..core.node.api import GetStatus, RepairResult, RepairStore, RestartAgent
 from ..core.rpc.request import get_arguments
 from ..errors import AgentUnavailable, ConfigError
 from ..hooks import HookRunner, leave_threads_behind
+from ..host import scheduled_jobs
 from ..installation import host_app
 from ..services.config import RUNNER_FD
 from ..settings.cli_options import DurationType
@@ -190,7 +191,7 @@ def _load_config(info: ScriptInfo, environment: dict[str, str]) -> AppConfig:
     with info.load_app().app_context():
         config = extension.agent_config(build_hook_runner_command())
     variables = {name: value for name, value in os.environ.items() if environment.get(name) != value}
-    return AppConfig(config, variables, jobs.list_won_locks())
+    return AppConfig(config, variables, scheduled_jobs.list_won_locks())
 
 
 def _load_app_and_build_report(info: ScriptInfo, environment: dict[str, str]) -> Report:

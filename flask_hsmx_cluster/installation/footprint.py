@@ -11,7 +11,7 @@ from pathlib import Path
 
 from flask import Flask
 
-from .. import jobs
+from ..host import scheduled_jobs
 
 _SETTINGS_SUFFIXES = (".py", ".cfg", ".conf", ".json", ".toml", ".yaml", ".yml")
 
@@ -47,7 +47,9 @@ class Footprint:
         instance = sorted(glob.glob(f"{glob.escape(str(app.instance_path))}/*"))
         settings = tuple(name for name in (*instance, *named) if name.endswith(_SETTINGS_SUFFIXES))
         url = str(app.config.get("SQLALCHEMY_DATABASE_URI") or "")
-        return cls(os.getcwd(), dict(os.environ), str(app.root_path), settings, code, url, jobs.list_won_locks())
+        return cls(
+            os.getcwd(), dict(os.environ), str(app.root_path), settings, code, url, scheduled_jobs.list_won_locks()
+        )
 
     def list_own_files(self) -> list[Path]:
         """Return the app's source and settings, without those of libraries."""

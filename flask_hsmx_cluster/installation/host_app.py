@@ -21,7 +21,7 @@ from flask.cli import NoAppException, ScriptInfo
 from sqlalchemy import Engine, event
 from sqlalchemy.engine import ExceptionContext
 
-from .. import extension, jobs
+from .. import extension
 from ..config import DEFAULT_STATE_DIR, ConfigVars
 from ..core.agent_config import AgentConfig
 from ..core.cli import stdout
@@ -35,6 +35,7 @@ from ..core.values import Json, read, write
 from ..core.web.state import DEVELOPMENT_KEY, EXTENSION_KEY
 from ..entry_point import NAME
 from ..errors import ClusterError, ConfigError, Finding
+from ..host import scheduled_jobs
 from ..startup.config import LAST_GOOD, AppConfig, read_saved_config
 from ..startup.loader import APP_TIMEOUT_S, REFUSED_WRITE_REMEDY, Failure
 from ..web.read_only import MESSAGE_PREFIX, is_refused_write
@@ -197,7 +198,7 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
         info.data[WEB_APP_KEY] = web
         prints_usage = not is_own or list(args) == ["--help"]
         if prints_usage and web.uid and os.getuid() == 0:  # it needs the host's commands, and no rights
-            jobs.skip_in_background()
+            scheduled_jobs.skip_in_background()
             web.enter_for_good()
             return _import_app(info, web)
         child = _fork(context, web, args) if web.uid and os.getuid() == 0 else None  # before the timer's thread starts
@@ -320,12 +321,12 @@ def _fork(context: click.Context, web: WebApp, args: Sequence[str]) -> AppProces
     is_watch = "watch" in args[:1]
 
     def load_as_user() -> Json | None:
-        jobs.skip_in_background(logs=is_watch)
+        scheduled_jobs.skip_in_background(logs=is_watch)
         try:
             web.enter_for_good()
             app = end_simulation(_import_app(context.ensure_object(ScriptInfo), web))
-            jobs.resign_if_skipping()
-            jobs.report_won_locks(app)
+            scheduled_jobs.resign_if_skipping()
+            scheduled_jobs.report_won_locks(app)
             context.with_resource(app.app_context())
         except (AppNotLoaded, click.ClickException, OSError) as error:
             return {"failure": write(describe_failure(error)), "is_missing": isinstance(error, NoAppException)}

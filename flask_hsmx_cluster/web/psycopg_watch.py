@@ -17,9 +17,9 @@ from ..core.web.access import is_own_view
 from ..core.web.expiring import Expiring
 from ..core.web.state import change_requested, state
 from ..errors import ClusterError, RequestRefused
+from ..host.role_cache import HUNG_RETRY_INTERVAL_S, MAX_AGE_S
 from ..replication.api import STATUS
 from ..replication.scope.host_app import host_database
-from ..role_cache import HUNG_RETRY_INTERVAL_S, MAX_AGE_S
 from . import dropped_writes
 from .read_only import refusal_answered
 

@@ -35,7 +35,7 @@ from ..core.web.state import get_app, state
 from ..errors import ClusterError
 from ..files.config import Files
 from ..files.private_files import share_private_files
-from ..jobs import report_watched_locks
+from ..host.scheduled_jobs import report_watched_locks
 from ..membership.api import RelayPairingMessage
 from .session_keys import report_session_keys
 

@@ -7,8 +7,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from flask_hsmx_cluster import election_locks, jobs
 from flask_hsmx_cluster.core.agent_config import AgentConfig
+from flask_hsmx_cluster.host import election_locks, scheduled_jobs
 from flask_hsmx_cluster.installation import checks
 from flask_hsmx_cluster.installation.footprint import Footprint
 from flask_hsmx_cluster.installation.web_app import WebApp
@@ -22,9 +22,9 @@ def win(tmp_path, monkeypatch):
     """Return a function that wins an election in this process, which passes for a command."""
     list_own, pytests = election_locks.list_own, election_locks.list_own()
     monkeypatch.setattr(election_locks, "list_own", lambda: dict(list_own().items() - pytests.items()))
-    monkeypatch.setattr(jobs, "_is_command", True)
-    monkeypatch.setattr(jobs, "_released", set())
-    monkeypatch.setattr(jobs, "_loaded_at", 0.0)
+    monkeypatch.setattr(scheduled_jobs, "_is_command", True)
+    monkeypatch.setattr(scheduled_jobs, "_released", set())
+    monkeypatch.setattr(scheduled_jobs, "_loaded_at", 0.0)
     monkeypatch.chdir(tmp_path)
 
     def win(kind, name="jobs", flags=fcntl.LOCK_NB):
@@ -43,30 +43,30 @@ def win(tmp_path, monkeypatch):
 @pytest.mark.parametrize("kind", ["flock", "lockf", "port", "path", "abstract"])
 def test_a_lock_is_unheld_once_its_holder_has_resigned(win, kind):
     win(kind)
-    (lock,) = jobs.list_won_locks()
+    (lock,) = scheduled_jobs.list_won_locks()
     assert not election_locks.is_unheld(lock)
-    jobs.resign()
+    scheduled_jobs.resign()
     assert election_locks.is_unheld(lock)
-    assert jobs.list_won_locks() == (lock,)
+    assert scheduled_jobs.list_won_locks() == (lock,)
 
 
 def test_a_shared_lock_is_released_but_is_no_election(win, tmp_path):
     with (tmp_path / "cache").open("w") as file:
         fcntl.flock(file, fcntl.LOCK_SH)
-        jobs.resign()
+        scheduled_jobs.resign()
         assert election_locks.is_unheld(f"lock:{file.name}")
-        assert not jobs.list_won_locks()
+        assert not scheduled_jobs.list_won_locks()
 
 
 @pytest.mark.own_process  # an audit hook cannot be removed
 @pytest.mark.parametrize("kind", ["flock", "lockf"])
 def test_a_lock_that_the_app_waits_for_is_released_but_is_no_election(win, tmp_path, kind):
-    sys.addaudithook(jobs.note_awaited_lock)
+    sys.addaudithook(scheduled_jobs.note_awaited_lock)
     win(kind, "start-up", flags=0)
     win(kind, "jobs")
-    jobs.resign()
+    scheduled_jobs.resign()
     assert election_locks.is_unheld(f"lock:{tmp_path}/start-up")
-    assert jobs.list_won_locks() == (f"lock:{tmp_path}/jobs",)
+    assert scheduled_jobs.list_won_locks() == (f"lock:{tmp_path}/jobs",)
 
 
 @pytest.mark.parametrize("names", [("tmpk_3xw9qz", "tmp0hhu2mna"), ("job-3fa85f64-57ab", "job-c9bf9e57-1685")])
@@ -96,8 +96,8 @@ def test_the_alarm_stands_while_the_app_answers_and_nobody_is_elected(make_app, 
 
     with SimulatedPair(app, formed=False) as pair:
         win("flock")
-        jobs.resign()
-        assert jobs.report_won_locks(app)
+        scheduled_jobs.resign()
+        assert scheduled_jobs.report_won_locks(app)
         assert not list_alarms(reports=1), "the web server may have been restarting"
         assert "FLASK_RUN_FROM_CLI" in list_alarms(reports=1)[0]
         win("flock")
@@ -110,6 +110,6 @@ def test_the_alarm_stands_while_the_app_answers_and_nobody_is_elected(make_app, 
 
         pair.a.call("watch_seats", won=[f"lock:{tmp_path}/start-up"])
         assert list_alarms(reports=2)
-        monkeypatch.setattr(jobs, "_loaded_at", pair.a.machine.scheduler.now)
+        monkeypatch.setattr(scheduled_jobs, "_loaded_at", pair.a.machine.scheduler.now)
         assert not list_alarms(reports=1), "the restarted app does not want the lock"
         assert not pair.a.call("watch_seats", won=[f"lock:{tmp_path}/start-up"])["seats"]

@@ -90,5 +90,5 @@ roles = [gevent.spawn(cluster.role) for _ in range(6)]
 pages = [gevent.spawn(app.test_client().get, "/network/cluster/role") for _ in range(6)]
 assert {role.get() for role in roles} | {page.get().text.strip() for page in pages} == {"active"}
 """
-    patient = "from flask_hsmx_cluster import role_cache; role_cache.TIMEOUT_S = 60"  # for a busy machine
+    patient = "from flask_hsmx_cluster.host import role_cache; role_cache.TIMEOUT_S = 60"  # for a busy machine
     run(patient + APP + visitors, tmp_path)

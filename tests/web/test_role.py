@@ -11,8 +11,9 @@ from unittest import mock
 import pytest
 from flask import Flask
 
-from flask_hsmx_cluster import HSMXCluster, RequestRefused, role_cache
+from flask_hsmx_cluster import HSMXCluster, RequestRefused
 from flask_hsmx_cluster.core.web import expiring
+from flask_hsmx_cluster.host import role_cache
 
 from ..manual.pages import blocks
 from .real_agent import RealAgent, borrow, form_pair

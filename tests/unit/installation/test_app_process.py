@@ -142,7 +142,8 @@ def test_a_mistake_does_not_load_the_app_as_root(command: str) -> None:
 
 ELECTED = """
 import fcntl, os, socket, threading
-from flask_hsmx_cluster import hooks, jobs
+from flask_hsmx_cluster import hooks
+from flask_hsmx_cluster.host import scheduled_jobs
 
 bound = socket.create_server(("127.0.0.1", 0))
 address, pair = bound.getsockname(), socket.socketpair()
@@ -151,10 +152,10 @@ for lock, file in zip((fcntl.flock, fcntl.lockf, fcntl.flock), files):
     lock(file, fcntl.LOCK_EX)
 os.set_inheritable(files[2].fileno(), True)
 hooks.START_UP_TIMEOUT_S = 60
-jobs.guarded.add("charge")
-jobs.skip_in_background(logs=True)
+scheduled_jobs.guarded.add("charge")
+scheduled_jobs.skip_in_background(logs=True)
 (warming := threading.Lock()).acquire()
-threading.Timer(0.1, lambda: (jobs.is_skipped("charge"), jobs.is_skipped("charge"), warming.release())).start()
+threading.Timer(0.1, lambda: ([scheduled_jobs.is_skipped("charge") for _ in range(2)], warming.release())).start()
 %s()
 socket.create_server(address)
 pair[0].send(b"still connected")
@@ -162,7 +163,7 @@ print(warming.acquire(timeout=30), *("lock:" in open(f"/proc/self/fdinfo/{file.f
 """
 
 
-@pytest.mark.parametrize("call", ["hooks.leave_threads_behind", "jobs.resign_if_skipping"])
+@pytest.mark.parametrize("call", ["hooks.leave_threads_behind", "scheduled_jobs.resign_if_skipping"])
 def test_the_election_is_released_and_start_up_work_finishes(tmp_path: Path, call: str) -> None:
     command = [sys.executable, "-c", ELECTED % call]
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)

@@ -7,11 +7,11 @@ import time
 from pathlib import Path
 from typing import Literal
 
-from .core.linux.clock import boot_time_s
-from .core.node.api import GetStatus
-from .core.rpc.client import ControlClient
-from .core.web.expiring import Expiring
-from .errors import ClusterError, RequestRefused
+from ..core.linux.clock import boot_time_s
+from ..core.node.api import GetStatus
+from ..core.rpc.client import ControlClient
+from ..core.web.expiring import Expiring
+from ..errors import ClusterError, RequestRefused
 
 Role = Literal["active", "passive", "standalone", "unknown"]
 

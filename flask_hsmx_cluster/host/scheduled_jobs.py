@@ -12,12 +12,12 @@ from contextlib import suppress
 
 from flask import Flask
 
+from ..core.linux.clock import boot_time_s
+from ..core.node.api import MAX_ELECTION_LOCKS, ReportSeats, WatchSeats
+from ..core.rpc.client import ControlClient
+from ..core.web.state import EXTENSION_KEY
+from ..errors import AgentUnavailable, ClusterError
 from . import election_locks
-from .core.linux.clock import boot_time_s
-from .core.node.api import MAX_ELECTION_LOCKS, ReportSeats, WatchSeats
-from .core.rpc.client import ControlClient
-from .core.web.state import EXTENSION_KEY
-from .errors import AgentUnavailable, ClusterError
 
 log = logging.getLogger(__name__)
 

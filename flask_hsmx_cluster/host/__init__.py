@@ -1,0 +1,1 @@
+"""What runs inside the host's app, behind :class:`.HSMXCluster`: its declarations, its role and its scheduled jobs."""
