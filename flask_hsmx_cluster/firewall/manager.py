@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from ipaddress import ip_address
+from typing import NamedTuple
 
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence
@@ -19,16 +20,22 @@ from ..files.config import read_files_config
 from ..services.planner import find_conntrackd
 from ..settings.api import PortReport, ReportPorts
 from ..settings.preflight import Report
-from . import api, port_probes
-from . import rules as firewall_rules
-from .check import allowed, check, closes, drops_by_default
+from . import api, check, port_probes, rules
 from .nft_table import NftTable
 from .peer_api import ProbePorts, ProbeReport
-from .rules import MOST_PEERS, Peer, Service, Use, peers_of, rules
+from .rules import MOST_PEERS, Peer, Service, Use, peers_of
 
 #: Seconds between checks of the agent's nftables table: while it is enabled, and while it is disabled.
 TABLE_INTERVAL_S = 5.0
 TABLE_OFF_INTERVAL_S = 3600.0
+
+
+class _KernelRules(NamedTuple):
+    """What the kernel's rules do to the cluster's ports."""
+
+    findings: list[Finding]
+    blocks_anything: bool | None  #: None if the rules cannot be read
+    blocks_strangers: bool  #: a sender that no rule admits is kept out
 
 
 class FirewallManager(AgentPart, Manager):
@@ -66,7 +73,7 @@ class FirewallManager(AgentPart, Manager):
     def _list_own_services(self, connections: bool = False) -> tuple[Service, ...]:
         """Return this gateway's TCP and UDP ports that the peer connects to."""
         config = self._config
-        return firewall_rules.services(
+        return rules.services(
             self._list_firmware_versions(),
             config.http_port,
             config.database_port,
@@ -100,18 +107,18 @@ class FirewallManager(AgentPart, Manager):
         """
         services = self._list_services()
         peers = _parse_peer_addresses(request.peers or ()) or self._list_peers()
-        needed_rules = rules(services, peers)
-        findings, blocks, _is_closed = self._check_kernel_rules(services, peers)
+        needed_rules = rules.rules(services, peers)
+        kernel = self._check_kernel_rules(services, peers)
         firmwares = self._list_firmware_versions()
         return {
             "rules": [rule.as_dict() for rule in needed_rules],
             "services": [service.as_dict() for service in services],
-            "nftables": firewall_rules.nftables(needed_rules),
-            "iptables": firewall_rules.iptables(needed_rules),
+            "nftables": rules.nftables(needed_rules),
+            "iptables": rules.iptables(needed_rules),
             "firmware": firmwares[0],
             "peer_firmware": firmwares[1] if len(firmwares) > 1 else "",
-            "findings": [finding.as_dict() for finding in findings],
-            "closes": blocks,
+            "findings": [finding.as_dict() for finding in kernel.findings],
+            "closes": kernel.blocks_anything,
             "table": "off" if not self.table.wanted else "kept" if self.table.is_applied else "waits",
         }
 
@@ -119,9 +126,9 @@ class FirewallManager(AgentPart, Manager):
         """Add findings about the kernel's rules and, if there is a peer, about the ports in both directions."""
         services = self._list_services()
         peers = self._list_peers()
-        findings, _closes, is_closed = self._check_kernel_rules(services, peers)
-        if findings or is_closed:  # without a firewall, nothing was seen that deserves a tick
-            report.add("firewall", findings, strict=True)
+        kernel = self._check_kernel_rules(services, peers)
+        if kernel.findings or kernel.blocks_strangers:  # without a firewall, nothing was seen that deserves a tick
+            report.add("firewall", kernel.findings, strict=True)
         if peers:
             report.add("ports", self._check_ports(), strict=True)
 
@@ -132,26 +139,23 @@ class FirewallManager(AgentPart, Manager):
         settings = self._cluster.settings()
         return list(peers_of(settings, self._cluster.node_id)) if settings else []
 
-    def _check_kernel_rules(
-        self, services: Sequence[Service], peers: Sequence[Peer]
-    ) -> tuple[list[Finding], bool | None, bool]:
-        """Return findings about the kernel's rules, whether they block anything, and whether they block all the rest.
-
-        The second is None if the rules cannot be read.
-        An open web app port is not reported, because guests use that port too.
-        """
+    def _check_kernel_rules(self, services: Sequence[Service], peers: Sequence[Peer]) -> _KernelRules:
+        """Check the ports that only the host's rules protect. The web app's port is open on purpose, for guests."""
         try:
             listing = nftables.ruleset()
-            accept_rules = allowed(listing)
+            accept_rules = check.allowed(listing)
         except ClusterError:
-            return [], None, False
-        table = self.table.is_applied
-        checked = [
+            return _KernelRules([], blocks_anything=None, blocks_strangers=False)
+        left_to_host = [
             service
             for service in services
-            if service.use is not Use.SETTINGS and not (table and firewall_rules.closes(service))
+            if service.use is not Use.SETTINGS and not (self.table.is_applied and rules.is_in_own_table(service))
         ]
-        return list(check(accept_rules, checked, peers)), closes(listing), not checked or drops_by_default(listing)
+        return _KernelRules(
+            list(check.check(accept_rules, left_to_host, peers)),
+            blocks_anything=check.closes(listing),
+            blocks_strangers=not left_to_host or check.drops_by_default(listing),
+        )
 
     # -- trying the ports -------------------------------------------------------------------------------------
 

@@ -194,7 +194,7 @@ def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
     """
     closed: dict[str, list[int]] = {}
     for service in services:
-        if closes(service):
+        if is_in_own_table(service):
             closed.setdefault(service.protocol, []).append(service.port)
     addresses = sorted(set(sources), key=lambda address: (address.version, address))
     let_in = [
@@ -217,6 +217,9 @@ def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
     )
 
 
-def closes(service: Service) -> bool:
+def is_in_own_table(service: Service) -> bool:
     """Return whether the agent's table covers a port. conntrackd has a separate table."""
     return service.only_peer and service.use is not Use.CONNECTIONS
+
+
+closes = is_in_own_table  # its released name
