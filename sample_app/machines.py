@@ -23,7 +23,8 @@ APP = "sample_app.firmware:create_app"
 NETWORK_UID = 61003
 #: The seconds between two accounting reports. A hotel has minutes.
 INTERIM_S = 1
-
+#: The network of the gateways' own WAN addresses. With one of its own, NAT goes on using the shared address.
+OWN_UPLINKS = "192.0.2"
 
 _FIRST_REQUEST = "import urllib.request; urllib.request.urlopen('http://127.0.0.1/login').read()"
 
@@ -51,6 +52,7 @@ class Machines:
         self.internet = Internet(lab) if portal else None
         #: The simulated hotel guest, after :meth:`check_in`.
         self.guest: Guest | None = None
+        self._is_connected = False
         self._daemons: dict[str, subprocess.Popen[bytes]] = {}
         for gateway in lab.gateways:
             gateway.environment |= {
@@ -79,10 +81,18 @@ class Machines:
         for gateway in self.lab.gateways:  # The firmware makes its tables when it is first asked for a page.
             gateway.namespace.run(sys.executable, "-c", _FIRST_REQUEST)
 
+    def connect_each_gateway(self) -> None:
+        """Give each gateway an uplink of its own, as standalone gateways have. A cluster then needs no shared one."""
+        self.lab.router.ip(f"addr add {OWN_UPLINKS}.1/24 dev wan0")
+        for number, gateway in enumerate(self.lab.gateways, 11):
+            gateway.add_fallback_uplink(f"{OWN_UPLINKS}.{number}/24", f"{OWN_UPLINKS}.1")
+        self._is_connected = True
+
     def check_in(self) -> Guest:
-        """Connect the formed pair to the internet, and let a guest log in and surf."""
+        """Connect the formed pair to the internet if it has no way there, and let a guest log in and surf."""
         assert self.internet is not None, "there is no portal"
-        connect_uplink(self.lab)
+        if not self._is_connected:
+            connect_uplink(self.lab)
         guest = Guest(self.lab, self.internet)
         guest.log_in(sell_voucher(wait_for_roles(self.lab), "The lab's guest"))
         guest.surf()

@@ -12,7 +12,6 @@ from ipaddress import ip_interface
 from pathlib import Path
 
 from flask import Flask, has_request_context, request
-from flask_babel import Babel
 from sqlalchemy import NullPool, create_engine, event
 from sqlalchemy.orm import Session
 from sqlalchemy.pool import ConnectionPoolEntry
@@ -58,6 +57,7 @@ def create_app(state: Path) -> Flask:
             "FIRMWARE_PORTAL": "",
             "FIRMWARE_PORTAL_DIR": "",
             "FIRMWARE_SERVICES": True,
+            "FIRMWARE_READ_LANGUAGE": lambda: db.session.get_one(Language, 1).interface,
             "FIRMWARE_READ_PORTS": _read_ports,
             "FIRMWARE_SET_ADDRESSES": _set_addresses,
             "SQLALCHEMY_DATABASE_URI": f"sqlite:///{state / 'firmware.sqlite'}",
@@ -65,7 +65,6 @@ def create_app(state: Path) -> Flask:
         }
     )
     app.context_processor(_name_gateway)
-    Babel(app, locale_selector=lambda: db.session.get_one(Language, 1).interface)
     prepare(app)
     with app.app_context():
         _separate_local_tables(app, state)

@@ -13,13 +13,14 @@ from typing import TYPE_CHECKING, Any
 
 from flask import Flask, current_app, g, redirect, render_template, request, url_for
 from flask.typing import ResponseReturnValue
+from flask_babel import Babel
 from sqlalchemy import func, select
 from werkzeug.exceptions import HTTPException
 
 from flask_hsmx_cluster import HSMXCluster
 
 from . import config as configuration
-from . import firewall, services
+from . import firewall, language, services
 from .access import current_user, permits, user_name
 from .demo_data import HOTEL, make_demo_rows
 from .models import Base, FirewallRule, Language, db
@@ -46,6 +47,7 @@ def create_app(config: Mapping[str, Any] | None = None) -> Flask:
     app.config.from_mapping(configuration.from_environment())
     app.config.from_mapping(config or {})
     db.init_app(app)
+    Babel(app, locale_selector=app.config.get("FIRMWARE_READ_LANGUAGE", language.read))
     app.register_blueprint(blueprint)
     if app.config["FIRMWARE_PORTAL"]:
         from . import captive  # importing the module registers its table
@@ -99,6 +101,7 @@ def prepare(app: Flask) -> None:
             db.session.add_all(firewall.make_default_rules(app.config))
             db.session.commit()
         firewall.save(state, db.session.scalars(_RULES))
+        language.save(db.session.get_one(Language, 1).interface)
     app.extensions[_PREPARED] = True
 
 
@@ -136,7 +139,6 @@ def _build_template_context() -> dict[str, Any]:
         "navigation": NAVIGATION,
         "user": user,
         "hotel": HOTEL,
-        "translates": "babel" in current_app.extensions,
         "gateway_name": current_app.config["FIRMWARE_NAME"],
         "may_change": user is not None and user.administers,
     }

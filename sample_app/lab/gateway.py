@@ -90,6 +90,7 @@ class Gateway:
         self.sshd: Sshd | None = None
         self.https: subprocess.Popen[bytes] | None = None
         self._gateway_address = self._packet_rules = ""
+        self._fallback_routes: list[str] = []
 
     def __repr__(self) -> str:
         return f"Gateway({self.name!r})"
@@ -221,9 +222,15 @@ class Gateway:
             lines += [f"addr add {each} dev {port} {'nodad' if ':' in each else ''}" for each in addresses]
         if self._gateway_address:
             lines.append(f"route add default via {self._gateway_address}")
-        self.namespace.ip(*lines)
+        self.namespace.ip(*lines, *self._fallback_routes)
         if self._packet_rules:
             self.namespace.run("nft", "-f", "-", stdin=self._packet_rules)
+
+    def add_fallback_uplink(self, address: str, router: str) -> None:
+        """Give the machine an own address on wan0, and a default route that yields to a cluster's."""
+        self.addresses["wan0"] = (address,)
+        self._fallback_routes = [f"route add default via {router} metric 100"]
+        self.namespace.ip(f"addr add {address} dev wan0", *self._fallback_routes)
 
     def die(self, tidy_after_s: float = 0.0) -> None:
         """Simulate a power cut: kill all processes at once, then remove addresses and routes.

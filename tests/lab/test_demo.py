@@ -17,6 +17,7 @@ from sample_app.demo.forward import find_free_ports
 from sample_app.demo.lab_page.client import COLUMNS
 from sample_app.demo.lab_page.real_rig import RealRig
 from sample_app.lab import Lab
+from sample_app.lab.forming import create, ends, join
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.privileges import REPOSITORY
 from sample_app.machines import APP, Machines
@@ -44,6 +45,22 @@ def test_second_demo_instance_listens_on_different_ports() -> None:
     first = find_free_ports(23450)
     with contextlib.closing(socket.create_server(("127.0.0.1", first + 2))):
         assert find_free_ports(first) == first + 10
+
+
+def test_a_cluster_that_is_formed_by_hand_serves_guests_with_its_own_settings() -> None:
+    with Lab(app=APP, postgres=True, wan=True) as lab, contextlib.closing(Machines(lab, portal=True)) as machines:
+        machines.start()
+        with contextlib.closing(RealRig(machines)) as rig, contextlib.closing(Bench(rig)) as bench:
+            code = create(lab.a, "--virtual-ip", f"{lab.virtual_ip}/24@lan0", *ends(lab, lab.a))["code"]
+
+            def list_guest_checks() -> list[str]:
+                services = lab.a.call("status")["services"] or {}
+                return [check["served"]["state"] for check in services.get("guest_checks", ())]
+
+            wait_until(lambda: list_guest_checks() == ["good"] * 4, lambda: str(list_guest_checks()))
+            join(lab, lab.b, code)
+            wait(bench, lambda state: bool(state["guest"] and state["guest"]["pages"]))
+            assert lab.a.call("settings")["revision"] == 2, "a revision of the demo's would outdate an open form"
 
 
 @pytest.fixture(scope="module")

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from flask import Flask
 from flask.testing import FlaskClient
+from sqlalchemy import event
 from sqlalchemy.exc import InternalError
 
 from flask_hsmx_cluster.replication.scope.host_app import host_database
@@ -350,3 +351,11 @@ def test_interface_address_can_be_changed_and_an_invalid_one_is_refused(
     assert "moved" in viewer.get(page).text
     assert viewer.post(page, data={"address": "198.51.100.8/24", "note": ""}).status_code == 403
     assert admin.get("/network/interfaces/wan/99").status_code == 404
+
+
+def test_the_clusters_pages_follow_the_language_also_without_the_database(firmware: Flask) -> None:
+    client = log_in(firmware, "admin")
+    client.post("/system/language", data={"interface": "de", "date_format": "31.12.2026", "time_zone": "UTC"})
+    with firmware.app_context():
+        event.listen(db.engine, "before_cursor_execute", lambda *_query: pytest.fail("it might hang"))
+    assert 'class="hsmx" lang="de"' in client.get("/network/cluster/").text

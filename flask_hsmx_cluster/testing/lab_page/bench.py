@@ -227,7 +227,7 @@ class Bench:
                 return
         try:
             if self.rig.client and (voucher := self.rig.client.check_in()):
-                self._add_log_entry(f"The pair got its uplink, and a guest logged in with voucher {voucher}")
+                self._add_log_entry(f"A guest logged in with voucher {voucher}")
         except (self.rig.error, ClusterError) as error:
             self._add_log_entry(f"No guest could log in: {str(error).splitlines()[0]}", "problem")
 

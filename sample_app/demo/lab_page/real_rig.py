@@ -56,6 +56,8 @@ class RealRig:
     def __init__(self, machines: Machines) -> None:
         self._machines = machines
         self._lab = machines.lab
+        if machines.internet:  # a cluster that is formed on the pages has no shared uplink
+            machines.connect_each_gateway()
         self.gateways = {gateway.name: RealGateway(machines, gateway) for gateway in self._lab.gateways}
         self._probes = LiveClient(machines)
         self.client: Client | None = self._probes

@@ -22,6 +22,7 @@ from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.firewall.rules import Peer, Use
 
 from .. import firewall as firewall_rules
+from ..language import save as save_language
 from ..models import (
     Backup,
     BackupSettings,
@@ -140,7 +141,10 @@ def _edit_single_row(form: Any, row: Base, template: str, **context: Any) -> Res
 @blueprint.route("/system/language", methods=["GET", "POST"])
 def language() -> ResponseReturnValue:
     row = db.session.get_one(Language, 1)
-    return _edit_single_row(LanguageForm(obj=row), row, "language")
+    response = _edit_single_row(LanguageForm(obj=row), row, "language")
+    if request.method == "POST":
+        save_language(row.interface)
+    return response
 
 
 @blueprint.route("/system/licence", methods=["GET", "POST"])
