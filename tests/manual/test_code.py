@@ -13,6 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 
+import jinja2
 import pytest
 import yaml
 from flask import Flask
@@ -84,6 +85,7 @@ CHECKS: dict[str, Callable[[str], object]] = {
     "json": json_values,
     "ini": ini_files,
     "yaml": yaml.safe_load,
+    "jinja": jinja2.Environment().parse,
     "mermaid": str,
     "text": str,
 }

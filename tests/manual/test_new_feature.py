@@ -5,18 +5,20 @@ import shutil
 import subprocess
 import sys
 
-from .pages import PACKAGE, REPOSITORY, blocks
+from .pages import PACKAGE, REPOSITORY, blocks, prose, spans
 
 #: Runs an agent behind its control socket, and uses the feature as an operator does.
 OPERATOR = """
 import json, flask, flask_hsmx_cluster
 from flask_hsmx_cluster.core.node.control_server import ControlServer
-from tests.unit.gateways import World, make_memory_directory
+from tests.unit.gateways import World, make_memory_directory, make_single_node_settings
 
 with make_memory_directory() as root:
     gateway = World(root).a
+    gateway.service.create(make_single_node_settings())
     ControlServer(gateway.config, gateway.agent.control).start()
     app = flask.Flask("firmware")
+    app.secret_key = "key"
     app.config.update(HSMX_CLUSTER_STATE_DIR=gateway.config.state_dir, HSMX_CLUSTER_FIRMWARE_VERSION="5.3")
     flask_hsmx_cluster.HSMXCluster(app, allow_unprotected=True)
     client = app.test_client()
@@ -25,20 +27,27 @@ with make_memory_directory() as root:
         "refusal": refused.json["error"]["message"],
         "command": app.test_cli_runner().invoke(args=["cluster", "ups", "7"]).output,
         "status": client.get("/network/cluster/api/status").json,
+        "page": client.get("/network/cluster/").text,
         "openapi": client.get("/network/cluster/api/openapi.json").json,
     }))
 """
 
 
+def insert(path, text, before):
+    path.write_text(path.read_text().replace(text, "").replace(before, text + before))
+
+
 def test_the_example_feature_has_its_command_rest_path_status_and_alarm(tmp_path):
     package = shutil.copytree(PACKAGE, tmp_path / PACKAGE.name)
-    (package / "ups").mkdir()
+    shutil.rmtree(package / "ups", ignore_errors=True)  # a contributor may have typed the example
+    for block in blocks("python", "jinja"):
+        if (path := block.text.split()[1]).startswith("ups/"):
+            (package / path).parent.mkdir(parents=True, exist_ok=True)
+            (package / path).write_text(block.text)
     (package / "ups" / "__init__.py").touch()
-    for block in blocks("python"):
-        if block.text.startswith("# ups/"):
-            (package / block.text.split()[1]).write_text(block.text)
-    features = package / "features.py"
-    features.write_text(features.read_text().replace('    "status",\n', '    "ups",\n    "status",\n'))
+    insert(package / "features.py", '    "ups",\n', before='    "status",\n')
+    (place,) = (span for span in spans(prose(PACKAGE / "README.md")) if 'data-part="ups"' in span)
+    insert(package / "status/templates/hsmx_cluster/_status.html", place, before='<div data-part="services">')
 
     environment = {"PYTHONPATH": f"{tmp_path}:{REPOSITORY}"}
     process = subprocess.run([sys.executable, "-c", OPERATOR], cwd=tmp_path, env=environment, capture_output=True)
@@ -49,5 +58,6 @@ def test_the_example_feature_has_its_command_rest_path_status_and_alarm(tmp_path
     assert result["command"] == "The UPS is at 7 %.\n"
     assert result["status"]["ups"] == {"percent": 7}
     assert [alarm["key"] for alarm in result["status"]["alarms"]] == ["ups"]
+    assert "UPS charge in percent: 7" in result["page"]
     assert "/ups/charge" in result["openapi"]["paths"]
     assert "ups" in result["openapi"]["components"]["schemas"]["Status"]["properties"]

@@ -78,7 +78,7 @@ def find(pattern: str, *folders: str) -> list[str]:
 
 
 def test_continuous_integration_has_each_feature_each_promise_and_each_way_to_lose_data() -> None:
-    assert set(FEATURE_TESTS) == set(FEATURES)
+    assert set(FEATURE_TESTS) == set(FEATURES), "Give each feature a line in FEATURE_TESTS, with a test of the lab."
     wanted = FEATURE_TESTS | PROMISE_TESTS | DATA_LOSS_TESTS
     if not find_spec("playwright"):  # only the long stages install it
         del wanted["the demo"]

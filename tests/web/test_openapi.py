@@ -181,7 +181,8 @@ def test_rest_replies_throughout_a_cluster_lifecycle_match_the_openapi_document(
         method = "GET" if body is None else "POST"
         covered.add((known, method))
         schema[f"/{known}"][method].validate_response(schemathesis.Response.from_any(answer))
-    assert set(api.OPERATIONS) - covered <= {("replace", "POST")}
+    uncalled = set(api.OPERATIONS) - covered - {("replace", "POST")}
+    assert not uncalled, "Add each to the list `requests` above, as its path and a valid body."
 
 
 def test_cross_site_requests_are_refused(client: Any, standalone: RealAgent) -> None:

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.health.status import SECTIONS
 from flask_hsmx_cluster.core.linux import clock
 from flask_hsmx_cluster.core.linux.clock import Moment
 from flask_hsmx_cluster.core.node.api import Ping
@@ -392,19 +393,11 @@ def test_status_has_the_documented_keys(world: World) -> None:
         "jobs",
         "counters",
         "pairing",
-        "data",
-        "services",
-        "pppoe",
-        "dhcp_uplink",
-        "files",
-        "guest_traffic",
-        "notify",
-        "renewal",
-        "arbiter",
         "active",
         "guest_path",
         "verdict",
         "next_step",
+        *SECTIONS,
     }
     assert {"id", "name", "role", "firmware", "version", "protocol"} <= set(status["node"])
     assert status["peer"]["firmware"] == "5.3"
