@@ -102,6 +102,9 @@ class HSMXCluster:
         Flask-Login's current user is asked if the app has one.
     """
 
+    #: The pages, the REST API and the other gateway's endpoints. Registering it does the work of :meth:`init_app`.
+    blueprint: Blueprint
+
     def __init__(
         self,
         app: Flask | None = None,
@@ -129,8 +132,7 @@ class HSMXCluster:
         self._firewall_rules: list[FirewallRules] = []
         #: The ``extensions`` of the newest app of each gateway, by control socket.
         self._gateways: dict[Path, Mapping[str, _State]] = {}
-        #: The pages, the REST API and the other gateway's endpoints. Registering it does the work of :meth:`init_app`.
-        self.blueprint: Blueprint = create_blueprint(self._set_up_for_blueprint)
+        self.blueprint = create_blueprint(self._set_up_for_blueprint)
         if app is not None:
             self.init_app(app)
 
@@ -248,9 +250,9 @@ class HSMXCluster:
     ) -> Callable[[HookFunction], HookFunction]:
         """Decorator: call a function at each change of role.
 
-        The function runs in its own process and in an app context, and gets a :class:`.RoleChange`. The shared
-        addresses wait at most one second for ``before_active`` hooks. A handover waits at most one second for
-        ``before_passive`` hooks.
+        The function runs in its own process and in an app context, and gets a :class:`.RoleChange`. A role
+        change waits 0.5 s for all ``before_active`` hooks together, and as long for the ``before_passive`` hooks. Then
+        it goes on, and reports a failure.
 
         :param step: ``before_active``, ``after_active``, ``before_passive`` or ``after_passive``.
         :param order: hooks with a lower number are called first.

@@ -12,6 +12,8 @@ INTERNAL = {"agent_config", "act", "call_on_close", "protect_writes"}
 #: A host gets these objects, and never creates one.
 WITHOUT_CONSTRUCTOR = {"Gateway"}
 LINE_LENGTH = 100
+#: A public attribute that its class declares below a comment.
+ATTRIBUTE = re.compile(r"\n\n    #: (.*)\n    ([a-z]\w*): (.*)")
 
 
 def list_exports(module: ModuleType) -> list[Any]:
@@ -24,6 +26,11 @@ def describe(subject: Any) -> str:
     """Return a docstring as Markdown, with its fields as a list."""
     text = inspect.getdoc(subject)
     assert text, f"{subject} is public, so it needs a docstring."
+    return convert(text)
+
+
+def convert(text: str) -> str:
+    """Return reStructuredText as Markdown."""
     text = re.sub(r":\w+:`\.?", "`", text).replace("``", "`").replace("\n    ", "\n  ")
     text = re.sub(r":(?:param|ivar) (\w+):", r"- `\1`:", text)
     return re.sub(r":raises (\w+):", r"- Raises `\1`:", text)
@@ -56,6 +63,8 @@ def render(subject: Any, with_members: bool = False) -> str:
     parts = [f"### {subject.__name__}", describe(subject)]
     if subject.__name__ not in WITHOUT_CONSTRUCTOR:
         parts.insert(1, render_signature(subject))
+    for comment, name, kind in ATTRIBUTE.findall(inspect.getsource(subject)) if with_members else ():
+        parts += [f"#### {subject.__name__}.{name}", f"```text\n{name}: {kind}\n```", convert(comment)]
     for name, member in vars(subject).items() if with_members else ():
         if not name.startswith("_") and name not in INTERNAL:
             parts.append(f"#### {subject.__name__}.{name}")
