@@ -463,7 +463,7 @@ class Setup:
             return not is_start_untested(self._send(GetStatus()))
 
         if not has_result():
-            yield "Testing whether the app can start on a passive gateway."
+            yield "Testing whether the app loads on a passive gateway. Other commands of its unit are not tested."
             if not wait_until(has_result, READY_TIMEOUT_S, checks.POLL_INTERVAL_S):
                 yield "That has no result yet. If it fails, `flask cluster status` will show an alarm."
 

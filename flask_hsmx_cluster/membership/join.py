@@ -37,6 +37,7 @@ from ..replication.scope.table_schema import compare_layouts
 from ..settings import checks, rules
 from ..settings.checks import EchoWindow
 from ..settings.credentials import strip_passwords
+from ..settings.ports import parse_own_addresses
 from ..settings.preflight import GatewayInfo, Report
 from . import api, inventory, pairing, pairing_api, peer_api
 from .cloned_image import warn_of_cloned_identifiers
@@ -207,8 +208,14 @@ class JoinManager(AgentPart, Manager):
         host, port = parse_address(address, self._config.http_port)
         secret = pairing.code_hash(code)
         self._cluster.reset_cloned_identity()
-        self._run_local_checks(self._describe_this_gateway(), ends)
-        return self._open_pairing_client(PeerRoute(_choose_source_address(host, ends), host), port, secret)
+        own = self._describe_this_gateway()
+        self._run_local_checks(own, ends)
+        try:
+            return self._open_pairing_client(PeerRoute(_choose_source_address(host, ends), host), port, secret)
+        except (PairingFailed, PeerUnavailable):
+            if port == self._config.http_port and _is_own_address(host, own):  # another port may be a tunnel
+                raise ChecksFailed([_build_own_address_finding(host)]) from None
+            raise
 
     def _open_pairing_client(self, route: PeerRoute, port: int, secret: bytes) -> _PairingClient:
         """Exchange keys with the inviting gateway.
@@ -429,6 +436,20 @@ def _fetch_peer_data_inventory(client: _PairingClient) -> Inventory:
 def _get_shared_tables_size(database: DatabasePreflightReport | None) -> int | None:
     """Return the size of the shared tables; None if they could not be inspected."""
     return database.shared_bytes if database and database.tables else None
+
+
+def _is_own_address(host: str, own: GatewayInfo) -> bool:
+    address = ip_address(host)
+    return address.is_loopback or any(address == each.ip for port in own.ports for each in parse_own_addresses(port))
+
+
+def _build_own_address_finding(host: str) -> Finding:
+    return Finding(
+        "join_itself",
+        Sentence("%(ip)s is this gateway's own address.", ip=host),
+        Sentence("Enter the first gateway's address, which is shown with its pairing code."),
+        "address",
+    )
 
 
 def _choose_source_address(host: str, ends: Ends) -> str:

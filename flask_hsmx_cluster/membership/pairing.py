@@ -82,7 +82,8 @@ _REFUSALS = {
     _CLOSED: (
         Sentence("The other gateway has no valid pairing code. None was shown, or the code has expired."),
         Sentence(
-            "Show a new code on the other gateway (on its page or with `flask cluster pairing-code`) and enter it here."
+            "Check that the address is the first gateway's. If so, show a new code there (on its page or with "
+            "`flask cluster pairing-code`) and enter it here."
         ),
     ),
     _WRONG_CODE: (

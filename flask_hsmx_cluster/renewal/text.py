@@ -139,11 +139,7 @@ def _describe_step_instruction(kind: str, key: str, name: str, other: str) -> tu
     install = {
         "certificate": (
             _("Install the new certificate on %(name)s", name=name),
-            _(
-                "Use the certificate page of %(name)s. %(other)s has its own page and is renewed later.",
-                name=name,
-                other=other,
-            ),
+            _("Use the certificate page of %(name)s. Each gateway has its own.", name=name),
         ),
         "firmware": (
             _("Install the new firmware on %(name)s", name=name),

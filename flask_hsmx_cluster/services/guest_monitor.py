@@ -191,9 +191,12 @@ class GuestMonitor:
         faults = find_failing_guest_checks(own_results, self._peer_results)
         for name, fault in faults.items():
             check = self._checks[name]
+            snapshot = self._heartbeat.snapshot()
             why = self._judge(name, faults, own_results)[1]
             if why in (_WAIT_FOR_MIGRATION, FIND_APP_WAIT):
                 remedy = why
+            elif snapshot["peer"] is None:  # no other gateway has joined
+                remedy = _REMEDIES[check.kind]
             elif why:
                 remedy = Sentence(
                     "%(remedy)s There is no automatic failover: %(why)s. You can fail over manually.",
@@ -210,7 +213,7 @@ class GuestMonitor:
                 )
             yield Alarm(
                 "guests_*",
-                "warning" if check.port in list_idle_ports(self._heartbeat.snapshot()["guest_path"]) else "critical",
+                "warning" if check.port in list_idle_ports(snapshot["guest_path"]) else "critical",
                 Sentence(
                     "Guests are not served (%(name)s): %(problem)s",
                     name=describe_guest_check(name, self._checks[name].port),

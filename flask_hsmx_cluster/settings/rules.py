@@ -44,6 +44,7 @@ def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[
         *_check_nodes(settings),
         *_check_virtual_ips(settings),
         *_check_virtual_ip_ports(settings, known),
+        *_check_virtual_ip_prefixes(settings, known),
         *_check_links(settings),
         *_check_link_ports(settings, known),
         *_check_links_share_no_port_or_subnet(settings),
@@ -173,6 +174,28 @@ def _check_virtual_ip_ports(settings: Settings, known: KnownPorts) -> Iterator[F
                     ),
                     f"virtual_ips.{at}.address",
                 )
+
+
+def _check_virtual_ip_prefixes(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
+    """Warn of a virtual IP with another prefix than an own address in its network. A /32 or /128 has no network."""
+    for at, vip in enumerate(settings.virtual_ips):
+        network = vip.address.network
+        ports = (ports[vip.port] for ports in known.values() if vip.port in ports)
+        own = [each for port in ports for each in parse_own_addresses(port) if each.network.num_addresses > 1]
+        overlapping = [each for each in own if networks_overlap(each, vip.address)]
+        if overlapping and network.num_addresses > 1 and all(each.network != network for each in overlapping):
+            yield Finding(
+                "virtual_ip_prefix",
+                Sentence(
+                    "The virtual IP %(address)s has another prefix length than the own address %(other)s on %(port)s.",
+                    address=vip.address,
+                    other=overlapping[0],
+                    port=vip.port,
+                ),
+                Sentence("Unless that is intended, give both the same length."),
+                f"virtual_ips.{at}.address",
+                blocking=False,
+            )
 
 
 def _check_links(settings: Settings) -> Iterator[Finding]:

@@ -106,9 +106,15 @@ def form(a: Any, b: Any) -> None:
     b.click("main >> a:text('Join a cluster')")
     wait_until_usable(b, "#address")
     b.fill("#address", "10.99.0.1")
-    b.fill("#code", "WRONG")
+    b.fill("#code", code)
     for kind, port in ENDS.items():
         b.select_option(f"#{kind}-port", port)
+    b.click("button:text('Join the cluster')")
+    wait_until_usable(b, "button:text('Replace the data and join')")
+    b.go_back()
+    b.wait_for_function("document.querySelector('#address')?.value === '10.99.0.1'")
+    assert b.input_value("#sync-address") == "10.99.0.2/24"
+    b.fill("#code", "WRONG")
     b.click("button:text('Join the cluster')")
     wait_until_usable(b, "#code-messages")
     b.fill("#code", code.lower())

@@ -72,10 +72,18 @@ def test_pages_follow_the_layouts_own_switch(page: Any, own_app: Flask) -> None:
 
 
 def test_the_hosts_variables_win_and_the_other_colours_suit_them(page: Any, own_app: Flask) -> None:
-    own_app.config["STYLE"] = WHITE + ".hsmx { --hsmx-card: rgb(0, 0, 40); --hsmx-ink: white }"
-    page.goto(PREFIX + "/")
-    expect_cards(page, "rgb(0, 0, 40)")
-    assert flaws(page) == {}
+    for layout, variables, card in (
+        (WHITE, "--hsmx-card: rgb(0, 0, 40); --hsmx-ink: white", "rgb(0, 0, 40)"),
+        (WHITE, "--hsmx-card: rgb(0, 0, 40)", "rgb(0, 0, 40)"),
+        (WHITE, "--hsmx-ink: white", CARDS["dark"]),
+        (BLACK, "--hsmx-card: #fff", CARDS["light"]),
+        (BLACK, "--hsmx-card: color(srgb 1 1 1)", "color(srgb 1 1 1)"),
+        (BLACK, "--hsmx-card: rgba(255, 255, 255, 0.04)", "rgba(255, 255, 255, 0.04)"),
+    ):
+        own_app.config["STYLE"] = f"{layout} .hsmx {{ {variables} }}"
+        page.goto(PREFIX + "/")
+        expect_cards(page, card)
+        assert flaws(page) == {}, variables
 
 
 def measure_elements(page: Any, app: Flask, path: str, style: str, window_px: int) -> list[list[Any]]:

@@ -64,6 +64,15 @@ def _describe_carrier(port: str, name: str, has_both: bool, path: GuestPathStatu
     return cause, join_sentences([Sentence("Check the cable and the switch port."), *removal])
 
 
+def advise_journal(name: str) -> str:
+    """Return the advice for a web app that refuses connections. It may be restarting in a loop."""
+    return Sentence(
+        "Start the web app and its web server on %(name)s. If they don't stay up, read the journal of the app's unit "
+        "(`journalctl -u UNIT`). `flask cluster check` names other causes.",
+        name=name,
+    )
+
+
 def advise_removal(port: str, guest_ports: Collection[str]) -> list[str]:
     """Return how to give up the network of a port without a carrier. An uplink and the only guest port are needed."""
     advice = Sentence(

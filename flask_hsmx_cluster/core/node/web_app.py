@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from ..decision import reasons
 from ..decision.model import WEB_APP_DOWN
 from ..health.alarms import WEB_APP, Alarm
-from ..health.cause_wording import APP_IS_SILENT, FIND_APP_WAIT
+from ..health.cause_wording import APP_IS_SILENT, FIND_APP_WAIT, advise_journal
 from ..health.idle_ports import list_proofs_for_guests
 from ..health.snapshot import Snapshot
 from ..i18n.sentence import Sentence
@@ -218,5 +218,5 @@ class WebAppMonitor(AgentPart, Manager):
     def alarms(self) -> Iterator[Alarm]:
         if self.measure_outage_s() and self._heartbeat.role == "active":
             is_down = self._fails_guests() and not self._is_waiting()
-            remedy = Sentence("Restart the web app and its web server.") if is_down else FIND_APP_WAIT
+            remedy = advise_journal(self._config.node_name) if is_down else FIND_APP_WAIT
             yield Alarm(WEB_APP, "critical", APP_IS_SILENT, remedy)

@@ -30,7 +30,7 @@ _WHAT_TO_DO = Sentence(
     "Check that the other gateway is on, that its web app is running, and that its firewall allows "
     "the web app's TCP port."
 )
-_IF_STALLED = Sentence(
+IF_STALLED = Sentence(
     "The other gateway is on and accepted the connection. Its web app may be hung or overloaded, "
     "or the link may be dropping packets. Compare the MTU of both interfaces and of the switches "
     "between them."
@@ -173,7 +173,7 @@ class _RouteAttempts(ExitStack):
         stalled = any(isinstance(self._errors[route], TimeoutError) for route in self.connected)
         return PeerUnavailable(
             Sentence("The other gateway did not answer (%(why)s).", why=why or Sentence("there is no link to it")),
-            _IF_STALLED if stalled else _WHAT_TO_DO,
+            IF_STALLED if stalled else _WHAT_TO_DO,
         )
 
 

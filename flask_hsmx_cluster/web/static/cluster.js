@@ -36,13 +36,16 @@
 
   // ---- light or dark: many layouts declare no color-scheme, or a wrong one, so the colour of their text decides ----
 
-  function hasLightText(node) {
+  function measure(colour) {
     const probe = make("span", {hidden: true});
-    probe.style.color = `lab(from ${getComputedStyle(node).color} l a b)`;  // from any notation
-    const lightness = getComputedStyle(root.appendChild(probe)).color.match(/^lab\(([\d.]+)/)?.[1];
+    probe.style.color = `lab(from ${colour} l 0 0 / alpha)`;  // from any notation
+    const [lightness, , , opacity = 1] = getComputedStyle(root.appendChild(probe)).color.match(/[\d.e-]+/g).map(Number);
     probe.remove();
-    return lightness > 58;  // light layouts have text as pale as #888
+    return {lightness, opacity};
   }
+
+  // Light layouts have text as pale as #888.
+  const hasLightText = (node) => measure(getComputedStyle(node).color).lightness > 58;
 
   let layoutColour;
 
@@ -50,8 +53,10 @@
     const {color} = getComputedStyle(root.parentElement);
     if (color === layoutColour) return;
     layoutColour = color;
-    // The panel's own text has the last word, because the host may have set --hsmx-ink.
+    // The panel's own colours have the last word, because the host may have set --hsmx-ink or --hsmx-card.
     for (const node of [root.parentElement, root]) root.dataset.scheme = hasLightText(node) ? "dark" : "light";
+    const card = measure("var(--hsmx-card, transparent)");
+    if (card.opacity > .5) root.dataset.scheme = card.lightness > 50 ? "light" : "dark";
   }
 
   if (CSS.supports("color", "lab(from red l a b)")) {

@@ -147,6 +147,16 @@ def test_mistyped_pairing_code_is_refused_before_anything_is_sent(world: World, 
     assert not world.posted
 
 
+@pytest.mark.parametrize("address", ["10.9.0.2", "10.9.0.2:80"])
+def test_joining_ones_own_address_blames_the_address(world: World, address: str) -> None:
+    code = world.a.service.create(make_single_node_settings())["code"]
+    for ask in (world.b.service.join_preview, world.b.service.join):
+        with pytest.raises(ChecksFailed) as refused:
+            ask(address, code, ENDS_OF_B)
+        assert [(each.key, each.field) for each in refused.value.findings] == [("join_itself", "address")]
+    assert world.b.service.join("10.9.0.1", code, ENDS_OF_B)["peer"] == "A"
+
+
 def test_wrong_pairing_codes_change_nothing_and_the_correct_code_still_works(world: World) -> None:
     """Any guest can send wrong codes, and must not be able to block pairing."""
     code = world.a.service.create(make_single_node_settings())["code"]

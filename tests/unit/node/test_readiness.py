@@ -21,11 +21,13 @@ from flask_hsmx_cluster.core.node import readiness, state_disk
 from flask_hsmx_cluster.core.node.agent import Agent
 from flask_hsmx_cluster.core.node.manager import Manager
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
-from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.core.rpc.http_client import IF_STALLED
+from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.files.process import FilesProcess
 from flask_hsmx_cluster.renewal.manager import RenewalManager
 from flask_hsmx_cluster.services.config import Hook, Service, ServicesConfig
 from flask_hsmx_cluster.services.process import ServicesProcess
+from flask_hsmx_cluster.status.repairs import find_repair
 
 from .proving_world import run_job, world
 
@@ -164,6 +166,20 @@ def test_a_web_app_that_stays_silent_raises_an_alarm_and_costs_the_protection(wo
     assert read_status(readiness.FAILURE_ALARM_DELAY_S) == ("unprotected", ["peer_web_app"])
     world.cut = False
     assert read_status(readiness.FAILURE_ALARM_DELAY_S) == ("protected", [])
+
+
+@pytest.mark.parametrize(("hint", "advice"), [(IF_STALLED, "workers"), ("It refuses.", "journal")])
+def test_the_advice_for_the_spares_silent_app_follows_how_it_fails(world, monkeypatch, hint, advice):
+    def fail(*_message):
+        raise PeerUnavailable("The other gateway did not answer.", hint)
+
+    world.tap = fail
+    for after_s in (0, readiness.FAILURE_ALARM_DELAY_S):
+        monkeypatch.setattr(readiness, "boot_time_s", lambda after_s=after_s: boot_time_s() + after_s)
+        run_job(world.a, readiness.JOB)
+    status = world.a.service.status()
+    for text in (status["verdict"]["remedy"], " ".join(find_repair(status).steps)):
+        assert [word for word in ("workers", "journal") if word in text] == [advice]
 
 
 def test_peer_report_from_before_a_role_change_is_ignored(world):

@@ -354,3 +354,12 @@ def test_a_waiting_app_excuses_only_the_portal(pair: Pair, check: str, moves: in
     pair.active.broken = {check}
     pair.active.monitor.is_app_busy = lambda: True
     assert pair.count_failovers_within(100) == moves
+
+
+def test_a_gateway_without_a_peer_advises_no_failover(pair: Pair) -> None:
+    pair.active.broken = {"uplink", "dns"}
+    pair.active.snapshot = lambda: {"peer": None, "guest_path": None}
+    pair.active.monitor.poll()
+    remedies = [alarm.remedy for alarm in pair.active.monitor.alarms()]
+    assert len(remedies) == 2
+    assert not [remedy for remedy in remedies if "fail" in remedy]

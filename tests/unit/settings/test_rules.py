@@ -254,3 +254,27 @@ def test_huge_numbers_in_settings_are_refused_with_a_message(name: str, number: 
     data["advanced"][name] = number
     with pytest.raises(ChecksFailed):
         from_dict(data)
+
+
+@pytest.mark.parametrize(
+    ("address", "own", "is_warned"),
+    [
+        ("10.0.0.100/16", ["10.0.0.1/24"], True),
+        ("10.0.0.100/28", ["10.0.0.1/24"], True),
+        ("10.0.7.100/16", ["10.0.0.1/24"], True),
+        ("fd00::100/48", ["10.0.0.1/24", "fd00::1/64"], True),
+        ("10.0.0.100/24", ["10.0.0.1/24"], False),
+        ("10.0.0.100/32", ["10.0.0.1/24"], False),
+        ("fd00::100/128", ["fd00::1/64"], False),
+        ("fd00::100/64", ["fd00::1/128"], False),
+        ("10.0.0.100/24", ["10.0.0.1/16", "10.0.0.3/24"], False),
+        ("10.5.0.1/16", ["10.0.0.1/24"], False),
+    ],
+)
+def test_virtual_ip_with_another_prefix_than_its_network_gets_one_warning(address, own, is_warned) -> None:
+    ports = {
+        node: [port | {"addresses": own} if port["name"] == "lan0" else port for port in PORTS[node]] for node in PORTS
+    }
+    findings = rules.check(build_virtual_ip(address, off_subnet=True), ports)
+    about_it = [(each.key, each.blocking) for each in findings if each.field.startswith("virtual_ips")]
+    assert about_it == [("virtual_ip_prefix", False)] * is_warned
