@@ -49,7 +49,7 @@ class Allowed:
         )
 
 
-def check(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequence[Peer]) -> Iterator[Finding]:
+def check_allowed(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequence[Peer]) -> Iterator[Finding]:
     """Yield a finding for each rule that opens a port of ``services`` to a whole network or to any source.
 
     :param peers: the peer's known addresses.
@@ -268,3 +268,6 @@ def _get_list_or_empty(data: Any, key: str) -> list[Any]:
 
 def _make_printable(text: str) -> str:
     return replace_unprintable(text[:64])
+
+
+check = check_allowed  # its released name

@@ -12,7 +12,7 @@ from ..core.values import read
 from ..core.web.state import state
 from ..errors import ConfigError
 from .api import FirewallReport, GetFirewall
-from .check import check, stated
+from .check import check_allowed, stated
 from .rules import Peer, Service
 
 log = logging.getLogger(__name__)
@@ -38,7 +38,7 @@ def build_firewall_report(peers: Sequence[str] = ()) -> FirewallReport:
     findings = [
         finding.as_dict()
         for function in state().part(HostFirewall).rule_functions
-        for finding in check(stated(_read_host_rules(function)), services, list(sources.values()))
+        for finding in check_allowed(stated(_read_host_rules(function)), services, list(sources.values()))
     ]
     return {**report, "findings": [*findings, *report["findings"]]}
 

@@ -107,7 +107,7 @@ class FirewallManager(AgentPart, Manager):
         """
         services = self._list_services()
         peers = _parse_peer_addresses(request.peers or ()) or self._list_peers()
-        needed_rules = rules.rules(services, peers)
+        needed_rules = rules.list_needed_rules(services, peers)
         kernel = self._check_kernel_rules(services, peers)
         firmwares = self._list_firmware_versions()
         return {
@@ -152,7 +152,7 @@ class FirewallManager(AgentPart, Manager):
             if service.use is not Use.SETTINGS and not (self.table.is_applied and rules.is_in_own_table(service))
         ]
         return _KernelRules(
-            list(check.check(accept_rules, left_to_host, peers)),
+            list(check.check_allowed(accept_rules, left_to_host, peers)),
             blocks_anything=check.closes(listing),
             blocks_strangers=not left_to_host or check.drops_by_default(listing),
         )

@@ -113,7 +113,7 @@ def services(
     )
 
 
-def rules(some: Sequence[Service], peers: Iterable[Peer]) -> tuple[Rule, ...]:
+def list_needed_rules(some: Sequence[Service], peers: Iterable[Peer]) -> tuple[Rule, ...]:
     """Return a rule for each peer address and each port needed on its link."""
     return tuple(
         Rule(service, peer.address, peer.kind)
@@ -222,4 +222,6 @@ def is_in_own_table(service: Service) -> bool:
     return service.only_peer and service.use is not Use.CONNECTIONS
 
 
-closes = is_in_own_table  # its released name
+# The released names
+closes = is_in_own_table
+rules = list_needed_rules
