@@ -45,8 +45,8 @@ VALUES = {
     "add KIND": "add syslog",
 }
 PLACEHOLDER = re.compile(rf"(?<![\w$])({'|'.join(map(re.escape, sorted(VALUES, key=len, reverse=True)))})(?!\w)")
-#: The agent's group, and a command that is an argument of another one.
-UNRELATED = re.compile(r"-g hsmx-cluster|--then '[^']*'")
+#: The agent's group, a command that is an argument of another one, and a redirection.
+UNRELATED = re.compile(r"-g hsmx-cluster|--then '[^']*'|2>/dev/null")
 #: Standard input of the commands that read it.
 INPUT = {"network remove": "10.0.0.7"}
 

@@ -69,4 +69,5 @@ def test_the_guide_to_the_package_names_its_files_and_every_folder() -> None:
     paths = re.findall(r"`((?:\w+/)+(?:\w+\.py)?)`", prose(PACKAGE / "README.md"))
     assert not [path for path in paths if not (PACKAGE / path).exists() and not (REPOSITORY / path).exists()]
     folders = {path.parent.name for path in PACKAGE.glob("*/__init__.py")}
-    assert folders <= {path.partition("/")[0] for path in paths}
+    unnamed = folders - {path.partition("/")[0] for path in paths}
+    assert not unnamed, "Name each under 'Where things are' in flask_hsmx_cluster/README.md."

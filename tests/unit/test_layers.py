@@ -40,7 +40,7 @@ def test_core_package_imports_neither_features_nor_the_modules_that_wire_them_to
 
 
 def test_each_core_subpackage_imports_only_lower_layers():
-    assert {path.parent.name for path in PACKAGE.glob("core/*/__init__.py")} == set(CORE)
+    assert {path.parent.name for path in PACKAGE.glob("core/*/__init__.py")} == set(CORE), "Add it to CORE."
     floors = {module: CORE.index(module.split(".")[1]) for module in MODULES if re.match(r"core\.\w+\.", module)}
     assert [(a, b) for a, b in IMPORTS if a in floors and floors.get(b, 0) > floors[a]] == []
 
