@@ -149,6 +149,8 @@ def join() -> PageResponse:
     form.offer(ports)
     if not form.validate_on_submit():
         return _render_join_page(form, ports, 422)
+    if request.form.get("action") == "back":
+        return _render_join_page(form, ports)
     if request.form.get("action") == "check":
         return _render_join_page(form, ports, checklist=run_preflight(form, None))
     arguments = {"address": fields.parse_peer_address(form.address.data), "code": form.code.data, "ends": form.ends()}

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import WEB_APP
-from ..core.health.cause_wording import ACCEPT_ISOLATION, FIND_APP_WAIT, advise_removal, name_port
+from ..core.health.cause_wording import ACCEPT_ISOLATION, FIND_APP_WAIT, advise_journal, advise_removal, name_port
 from ..core.health.status import Status
 from ..core.health.verdict import OUTAGES, get_gateway_name, get_guest_path, get_verdict, is_on_both_gateways
 from ..core.i18n.sentence import Sentence
@@ -31,7 +31,7 @@ def find_repair(status: Status) -> Repair | None:
     if kind.name == "database":
         return _plan_database(Sentence("both gateways") if has_both else name)
     if kind.name == WEB_APP:
-        return _plan_web_app(name, is_busy=FIND_APP_WAIT in verdict["remedy"])
+        return _plan_web_app(name, is_down=verdict["remedy"] == advise_journal(name))
     if kind.name in ("disk", "database_disk"):
         return _plan_disk(name)
     if kind.name == "sysctl_*":
@@ -126,12 +126,12 @@ def _plan_kernel_settings(name: str) -> Repair:
     )
 
 
-def _plan_web_app(name: str, is_busy: bool) -> Repair:
+def _plan_web_app(name: str, is_down: bool) -> Repair:
     read_journal = Sentence("Read the journal of the app's unit on %(name)s: `journalctl -u UNIT`.", name=name)
     return Repair(
         Sentence("Check the web app on %(name)s", name=name),
         [
-            FIND_APP_WAIT if is_busy else read_journal,
+            read_journal if is_down else FIND_APP_WAIT,
             Sentence("If the app is stopped or stuck, restart it and its web server on %(name)s.", name=name),
             Sentence("Run `flask cluster check` there. It names what is still wrong."),
         ],

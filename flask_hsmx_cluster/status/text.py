@@ -189,6 +189,8 @@ def describe_readiness(status: Status) -> tuple[Kind, str]:
         if find_failed_start_of_spare(status):
             return "warn", _("The addresses would move, but the app might not run.")
         return "ok", _("Yes.")
+    if status["peer"] is None:  # nothing has failed: the pair is not formed yet
+        return "warn", _("No.")
     states = {proof["state"] for proof in status["readiness"].get("proofs", ())}
     return ("warn", _("Unknown.")) if "unknown" in states and "failed" not in states else ("bad", _("No."))
 

@@ -228,7 +228,7 @@ class Gateway:
 
     def add_fallback_uplink(self, address: str, router: str) -> None:
         """Give the machine an own address on wan0, and a default route that yields to a cluster's."""
-        self.addresses["wan0"] = (address,)
+        self.addresses = {**self.addresses, "wan0": (address,)}
         self._fallback_routes = [f"route add default via {router} metric 100"]
         self.namespace.ip(f"addr add {address} dev wan0", *self._fallback_routes)
 

@@ -119,6 +119,8 @@ def form(a: Any, b: Any) -> None:
     wait_until_usable(b, "#code-messages")
     b.fill("#code", code.lower())
     b.click("button:text('Join the cluster')")
+    b.click("button:text-is('Back')")
+    b.click("button:text('Join the cluster')")
     b.click("button:text('Replace the data and join')")
     b.get_by_text("This gateway has joined the cluster of Gateway A.").wait_for()
     a.wait_for_url("**" + CLUSTER)

@@ -64,6 +64,23 @@ def test_the_create_form_creates_a_cluster(client: Any, standalone: RealAgent) -
     assert CODE_PATTERN.search(client.post(PREFIX + "/pairing-code").text)
 
 
+def test_a_lone_gateway_shows_no_fault_and_advises_no_failover(client: Any, standalone: RealAgent) -> None:
+    assert CODE_PATTERN.search(client.post(PREFIX + "/create", data=NEW).text)
+    for path in ("/", "/renewal", "/failover"):
+        page = client.get(PREFIX + path)
+        assert page.status_code == 200
+        assert not re.findall("hsmx-ready hsmx-bad|fail over and|Fail over anyway", page.text)
+
+
+def test_another_prefix_is_a_warning_of_the_check_and_is_accepted(client: Any, standalone: RealAgent) -> None:
+    form = NEW | {"vip0-address": "10.0.0.100/16"}
+    page = client.post(PREFIX + "/create", data=form | {"action": "check"}).text
+    assert "another prefix length" in page
+    assert "Read the warnings" in page
+    assert 'aria-invalid="true"' not in page
+    assert CODE_PATTERN.search(client.post(PREFIX + "/create", data=form).text)
+
+
 def test_creating_a_cluster_twice_redirects_to_the_status_page(client: Any, paired: RealAgent) -> None:
     assert client.post(PREFIX + "/create", data=NEW).status_code == REDIRECT
     assert client.get(PREFIX + "/create").status_code == REDIRECT

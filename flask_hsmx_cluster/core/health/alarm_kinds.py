@@ -87,8 +87,9 @@ declare_alarms(
     #: The other gateway's agent is restarting. Fix: Wait.
     AlarmKind("restart", Sentence("the other gateway's agent restarts")),
     #: Warning: the web app has answered no request of its peer for 10 s. Critical: the active gateway's app has
-    #: answered nothing within 30 s. Fix: Look for busy workers, database locks and outside services that hang. Restart
-    #: an app that is stopped or stuck. If it serves guests, open the web port between the gateways.
+    #: answered nothing within 30 s. Fix: If the app refuses connections, read its unit's journal. If it hangs, look
+    #: for busy workers, database locks and outside services. If it serves guests, open the web port between the
+    #: gateways.
     AlarmKind("web_app", Sentence("the web app does not answer"), stops="some"),
     #: One link carries no heartbeats. Fix: Check its cable, switch port and VLAN.
     AlarmKind("path_*", Sentence("no heartbeats (%(name)s)", name=""), caused_by=DEAD_LINK, is_shared=True),

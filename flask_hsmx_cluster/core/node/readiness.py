@@ -18,7 +18,7 @@ from ...errors import ClusterError, RequestRefused
 from ..decision.events import PortsServed
 from ..health.alarms import WEB_APP, Alarm, sort_by_severity
 from ..health.carriers import list_unplugged_guest_ports
-from ..health.cause_wording import FIND_APP_WAIT, advise_journal
+from ..health.cause_wording import advise_journal
 from ..health.last_served import LastServed
 from ..health.proofs import READY_TIMEOUT_S, Evidence, Proof, Readiness
 from ..health.snapshot import Snapshot
@@ -27,7 +27,7 @@ from ..heartbeat.proofs import HEALTH, PEER, ROLES
 from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import UnknownRequest, handles
-from ..rpc.http_client import IF_STALLED
+from ..rpc.http_client import AppRefuses
 from ..settings.model import DIRECT_LINKS
 from ..store.sqlite import StoreError
 from . import api
@@ -85,7 +85,7 @@ class ReadinessManager(AgentPart, Manager):
         self._answered = threading.Event()
         self._requested_at = float("-inf")
         self._failure = ""  # why the last request has failed
-        self._was_kept_waiting = False  # the peer's web server accepted that request
+        self._was_refused = False  # the peer's app did not accept that request's connection
         self._failing_since = 0.0
 
     def periodic_jobs(self) -> Periodic:
@@ -141,8 +141,12 @@ class ReadinessManager(AgentPart, Manager):
     def alarms(self) -> Iterator[Alarm]:
         if self._is_web_app_silent() and (peer := self._store.peer()):
             text = Sentence("%(peer)s sends heartbeats, but its web app does not answer.", peer=peer.name)
-            remedy = FIND_APP_WAIT if self._was_kept_waiting else advise_journal(peer.name)
-            yield Alarm("peer_web_app", "warning", text, remedy)
+            remedy = Sentence(
+                "Start the web app and its web server on %(peer)s. If they run, look for busy workers, a database "
+                "lock, or an outside service that hangs. `flask cluster check` names other causes.",
+                peer=peer.name,
+            )
+            yield Alarm("peer_web_app", "warning", text, advise_journal(peer.name) if self._was_refused else remedy)
 
     def evaluate(self, snapshot: Snapshot) -> Readiness:
         """Return whether a failover would work, from the check results that are already known.
@@ -245,7 +249,7 @@ class ReadinessManager(AgentPart, Manager):
             if lacks_cable:
                 self._answer = None
             self._failure = _NO_CABLE if lacks_cable else error.message
-            self._was_kept_waiting = error.remedy == IF_STALLED
+            self._was_refused = isinstance(error, AppRefuses)
             self._outage_answer = self._fetch_outage_report(snapshot["peer"])
             return self._failure
         self._failure = ""

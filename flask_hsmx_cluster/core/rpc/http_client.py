@@ -30,7 +30,7 @@ _WHAT_TO_DO = Sentence(
     "Check that the other gateway is on, that its web app is running, and that its firewall allows "
     "the web app's TCP port."
 )
-IF_STALLED = Sentence(
+_IF_STALLED = Sentence(
     "The other gateway is on and accepted the connection. Its web app may be hung or overloaded, "
     "or the link may be dropping packets. Compare the MTU of both interfaces and of the switches "
     "between them."
@@ -43,6 +43,10 @@ _IF_TURNED_AWAY = Sentence(
     "server and middleware must accept an IP address as the host name, and must not redirect to HTTPS."
 )
 _TYPE = "application/octet-stream"
+
+
+class AppRefuses(PeerUnavailable):
+    """The peer's web app refuses connections, be it ours or those of the web server in front of it."""
 
 
 @dataclass(frozen=True)
@@ -171,9 +175,10 @@ class _RouteAttempts(ExitStack):
             "; ",
         )
         stalled = any(isinstance(self._errors[route], TimeoutError) for route in self.connected)
-        return PeerUnavailable(
+        refuses = not self.connected and any(isinstance(each, ConnectionRefusedError) for each in self._errors.values())
+        return (AppRefuses if refuses else PeerUnavailable)(
             Sentence("The other gateway did not answer (%(why)s).", why=why or Sentence("there is no link to it")),
-            IF_STALLED if stalled else _WHAT_TO_DO,
+            _IF_STALLED if stalled else _WHAT_TO_DO,
         )
 
 
@@ -221,7 +226,7 @@ def _seconds_until_deadline(until: float) -> float:
 
 def _read_response(response: http.client.HTTPResponse) -> bytes:
     if response.status != 200:
-        raise PeerUnavailable(
+        raise (AppRefuses if response.status == http.client.BAD_GATEWAY else PeerUnavailable)(
             Sentence("The other gateway's web app answered with HTTP status %(status)s.", status=response.status),
             _IF_RELAYED if response.getheader("Content-Type") == _TYPE else _IF_TURNED_AWAY,
         )

@@ -21,7 +21,7 @@ from flask_hsmx_cluster.core.node import readiness, state_disk
 from flask_hsmx_cluster.core.node.agent import Agent
 from flask_hsmx_cluster.core.node.manager import Manager
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
-from flask_hsmx_cluster.core.rpc.http_client import IF_STALLED
+from flask_hsmx_cluster.core.rpc.http_client import AppRefuses
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.files.process import FilesProcess
 from flask_hsmx_cluster.renewal.manager import RenewalManager
@@ -168,10 +168,10 @@ def test_a_web_app_that_stays_silent_raises_an_alarm_and_costs_the_protection(wo
     assert read_status(readiness.FAILURE_ALARM_DELAY_S) == ("protected", [])
 
 
-@pytest.mark.parametrize(("hint", "advice"), [(IF_STALLED, "workers"), ("It refuses.", "journal")])
-def test_the_advice_for_the_spares_silent_app_follows_how_it_fails(world, monkeypatch, hint, advice):
+@pytest.mark.parametrize(("error", "advice"), [(PeerUnavailable, "workers"), (AppRefuses, "journal")])
+def test_the_advice_for_the_spares_silent_app_follows_how_it_fails(world, monkeypatch, error, advice):
     def fail(*_message):
-        raise PeerUnavailable("The other gateway did not answer.", hint)
+        raise error("The other gateway did not answer.")
 
     world.tap = fail
     for after_s in (0, readiness.FAILURE_ALARM_DELAY_S):

@@ -196,7 +196,7 @@ def test_an_app_whose_probes_queue_up_gets_three_minutes(story, handover_s, monk
     [
         ("waits 30", 0, ""),
         ("waits 35", 35, "database lock"),
-        ("stopped 35", 35, "Restart"),
+        ("stopped 35", 35, "journal"),
         ("waits 40, slow 60", 35, "database lock"),
         ("waits 10, slow 60", 0, ""),
         ("waits 5, overtakes 60", 0, ""),

@@ -245,3 +245,11 @@ def test_a_trickling_reply_times_out(drop: bytes) -> None:
     with listener, pytest.raises(PeerUnavailable, match="in time"):
         post([GOOD], listener.getsockname()[1], "/", b"body", 0.4)
     assert not dried_up.is_set()
+
+
+@pytest.mark.parametrize(("status", "refuses"), [(None, True), (502, True), (403, False), (504, False)])
+def test_an_app_that_refuses_connections_is_told_from_other_failures(server: Server, status: int, refuses) -> None:
+    server.answer = f"HTTP/1.1 {status} No\r\nContent-Length: 0\r\n\r\n".encode()
+    with pytest.raises(PeerUnavailable) as failed:
+        post([PeerRoute("", "127.0.0.2" if status else "127.0.0.3")], server.port, "/peer", b"body", 60)
+    assert isinstance(failed.value, http_client.AppRefuses) is refuses
