@@ -44,6 +44,7 @@ from .pages import Visitor
 pytestmark = [needs_postgres, pytest.mark.usefixtures("lab")]
 
 PLAN = "/network/interfaces"
+LANGUAGE = "/system/language"
 NETWORKS = f"{CLUSTER}networks"
 PPPOE = f"{CLUSTER}pppoe"
 SECOND_IP = "10.5.0.100"
@@ -612,15 +613,18 @@ def test_each_gateway_keeps_its_language(pair: Pair) -> None:
     Page: **What is shared**
     Command: ``flask cluster coverage``
     """
-    check.keeps_its_own(
-        pair,
-        "/system/language",
-        "language",
-        [
-            {"interface": "de", "date_format": "2026-12-31", "time_zone": "Europe/Berlin"},
-            {"interface": "fr", "date_format": "31/12/2026", "time_zone": "Europe/Paris"},
-        ],
-    )
+    chosen = [
+        {"interface": "de", "date_format": "2026-12-31", "time_zone": "Europe/Berlin"},
+        {"interface": "fr", "date_format": "31/12/2026", "time_zone": "Europe/Paris"},
+    ]
+    try:
+        check.keeps_its_own(pair, LANGUAGE, "language", chosen)
+        active, passive = pair.both()
+        assert "Cluster-Einstellungen" in pair.open(active).text
+        assert "Paramètres du cluster" in pair.open(passive).text
+    finally:  # The other tests of this pair press English buttons.
+        for gateway in pair.lab.gateways:
+            pair.open(gateway, LANGUAGE).press("Save", interface="en")
 
 
 def test_each_gateway_keeps_its_licence(pair: Pair) -> None:
