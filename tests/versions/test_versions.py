@@ -12,6 +12,9 @@ from pathlib import Path
 import pytest
 from uv import find_uv_bin
 
+from tests.compatibility.installation import write_entry_points
+from tests.machines.pair import copy_package
+
 REPOSITORY = Path(__file__).parents[2]
 #: What the selected tests need themselves.
 TOOLS = ("flask-sqlalchemy", "hypothesis", "pytest")
@@ -84,12 +87,14 @@ def from_conda_forge(package: str, directory: Path) -> Path:
 def test_the_oldest_and_newest_library_versions_pass(tmp_path: Path, resolution: str, version: str) -> None:
     environment = tmp_path / "environment"
 
-    def install(*arguments: str) -> None:
+    def install(*arguments: str | Path) -> None:
         run(find_uv_bin(), "pip", "install", "--quiet", "--python", environment, *arguments)
 
     run(find_uv_bin(), "venv", "--quiet", "--python", python(version, tmp_path / "python"), environment)
-    install("--resolution", resolution, "--requirements", "setup.cfg")
+    # uv builds beside setup.cfg, and other tests would find what it leaves in the checkout.
+    install("--resolution", resolution, "--requirements", copy_package(tmp_path) / "setup.cfg")
     install(*TOOLS)
+    write_entry_points(REPOSITORY, environment / f"lib/python{version}/site-packages")
     run(environment / "bin/python", "-W", "error", "-c", IMPORT_ALL)
     run(environment / "bin/python", "-m", "pytest", "-q", "-p", "no:cacheprovider", "-m", "not thorough", *SELECTED)
 

@@ -105,6 +105,7 @@ class RealAgent:
         HSMXCluster(app, self._database and self._database.db, allow_unprotected=True)
         with mock.patch.object(load("core.store.store"), "uuid4", side_effect=[UUID(OWN_ID), UUID(PEER_ID)]):
             self._pair = SimulatedPair(app, formed=False)
+        atexit.register(self.close)  # only now, so that it runs before the pair's temporary directory is deleted
         scene(self._pair)
         self.changes: set[str] = set()
         self._first_settings = self.settings
@@ -236,6 +237,7 @@ class RealAgent:
             self.changes.clear()
 
     def close(self) -> None:
+        atexit.unregister(self.close)
         self._pair.close()
         if self._database:
             self._database.close()
@@ -252,7 +254,6 @@ def _is_well(status: Json) -> bool:
 
 #: The agents that the next borrower may use. Forming a pair takes about a second.
 _idle: dict[object, RealAgent] = {}
-atexit.register(lambda: [agent.close() for agent in _idle.values()])
 
 
 @contextmanager
