@@ -170,19 +170,24 @@ class Writers:
             thread.join(TIMEOUT_S)
 
     def _run(self) -> None:
+        """Write to one gateway until it fails, then to the other. Like an app's pool, keep connections that work."""
         last = time.monotonic()
-        while not self._ended.is_set():
-            for gateway in self._lab.gateways:
-                try:
-                    with connect(gateway) as connection:
-                        while not self._ended.is_set():
-                            self.acknowledged.append(self._write(connection))
-                            now = time.monotonic()
-                            self.longest_s = max(self.longest_s, now - last)
-                            last = now
-                            self._ended.wait(PAUSE_S)
-                except psycopg.Error:
-                    time.sleep(0.005)
+        connections: dict[Gateway, psycopg.Connection[Any]] = {}
+        gateways = itertools.cycle(self._lab.gateways)
+        gateway = next(gateways)
+        while not self._ended.wait(PAUSE_S):
+            try:
+                if gateway not in connections or connections[gateway].closed:
+                    connections[gateway] = connect(gateway)
+                self.acknowledged.append(self._write(connections[gateway]))
+            except psycopg.Error:
+                gateway = next(gateways)
+            else:
+                now = time.monotonic()
+                self.longest_s = max(self.longest_s, now - last)
+                last = now
+        for connection in connections.values():
+            connection.close()
 
 
 def writable(connection: psycopg.Connection[tuple[Any, ...]]) -> bool:
@@ -195,7 +200,10 @@ def writable(connection: psycopg.Connection[tuple[Any, ...]]) -> bool:
 
 def same(active: Gateway, passive: Gateway) -> None:
     """Both have the same shared data, as the product says and as plain SQL does."""
-    assert active.cli("verify")["equal"]
+    active.call("verify")  # the command would load the app first, for seconds
+    wait_until(lambda: not active.call("verified")["under_way"])
+    comparison = active.call("verified")
+    assert not comparison["error"] and comparison["result"]["equal"], comparison
     with active.postgres_in_place().connect() as here, passive.postgres_in_place().connect() as peer_connection:
         wait_until(lambda: not differing(here, peer_connection), lambda: str(differing(here, peer_connection)))
 

@@ -19,7 +19,7 @@ from flask_hsmx_cluster.replication.streams.slots import advance_slots, create_s
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until
 
-from .conftest import BY_PASSWORD, FOLLOWER, PASSWORD
+from .conftest import BY_PASSWORD, FOLLOWER, HASHED_PASSWORD, PASSWORD
 
 NODE_IDS = ("a" * 32, "b" * 32)
 #: Timeout of the waits, s. They take under a second unless the machine is loaded.
@@ -88,7 +88,7 @@ class GatewayDatabase:
         """
         advance_slots(self.connection, self.scope, self.peer_id)
         if role != FOLLOWER:
-            by_password = f"GRANT {BY_PASSWORD} TO {role}; ALTER ROLE {role} PASSWORD '{PASSWORD}'"
+            by_password = f"GRANT {BY_PASSWORD} TO {role}; ALTER ROLE {role} PASSWORD '{HASHED_PASSWORD}'"
             active.connection.execute(by_password.encode())
         conninfo = make_conninfo(active.server.dsn, user=role, password=PASSWORD)
         subscriptions.subscribe(self.connection, conninfo, self.scope, self.node_id)

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.replication.scope.scope import Scope
 from flask_hsmx_cluster.replication.streams import publications, subscriptions
 from tests.support.waiting import wait_until
 
-from .conftest import BY_PASSWORD, OWNER, PASSWORD, Pair
+from .conftest import BY_PASSWORD, HASHED_PASSWORD, OWNER, PASSWORD, Pair
 from .gateways import Gateway, TwoGateways
 
 
@@ -38,7 +38,7 @@ class HostSchemaPair(TwoGateways):
 
     @staticmethod
     def conninfo(gateway: Gateway) -> str:
-        gateway.execute(f"GRANT {BY_PASSWORD} TO {PEER_ROLE}; ALTER ROLE {PEER_ROLE} PASSWORD '{PASSWORD}'")
+        gateway.execute(f"GRANT {BY_PASSWORD} TO {PEER_ROLE}; ALTER ROLE {PEER_ROLE} PASSWORD '{HASHED_PASSWORD}'")
         access.grant_peer_privileges(gateway.connection)
         return make_conninfo(gateway.server.dsn, user=PEER_ROLE, password=PASSWORD)
 
