@@ -8,7 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Annotated
 
-from .database_address import DEFAULT_PORT, parse_database_url
+from .database_address import parse_database_url
+from .database_probe import DEFAULT_PORT
 from .values import OMIT_DEFAULT, JsonConfig, PortNumber, matches, one_of
 
 

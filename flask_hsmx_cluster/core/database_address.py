@@ -1,19 +1,17 @@
-"""Finds the host's PostgreSQL from its SQLAlchemy URL, and probes it without a driver or a login."""
+"""Finds the host's PostgreSQL from its SQLAlchemy URL."""
 
 from __future__ import annotations
 
 import os
-import socket
-import struct
 from typing import Final, NamedTuple
 
 from sqlalchemy.engine import URL, make_url
 from sqlalchemy.exc import ArgumentError
 
-DEFAULT_PORT: Final = 5432
+from .database_probe import DEFAULT_PORT
+
 #: Debian's socket directory.
 SOCKET_DIRECTORY: Final = "/var/run/postgresql"
-_SSL_REQUEST: Final = struct.pack("!II", 8, 80877103)
 
 
 class DatabaseAddress(NamedTuple):
@@ -44,22 +42,3 @@ def parse_database_url(url: str | URL) -> DatabaseAddress:
         int(port or query.get("port") or parsed.port or os.environ.get("PGPORT") or DEFAULT_PORT),
         query.get("dbname") or parsed.database or "",
     )
-
-
-def request_tls(host: str, port: int, timeout_s: float, source: str = "") -> bytes:
-    """Send an SSLRequest, and return the answer. PostgreSQL's is ``S`` if it offers TLS, and otherwise ``N``.
-
-    :param source: the local address to connect from.
-    :raises OSError: nothing answers.
-    """
-    is_unix = host.startswith("/")
-    with (
-        socket.socket(socket.AF_UNIX)
-        if is_unix
-        else socket.create_connection((host, port), timeout_s, (source, 0) if source else None)
-    ) as connection:
-        if is_unix:
-            connection.settimeout(timeout_s)
-            connection.connect(f"{host}/.s.PGSQL.{port}")
-        connection.sendall(_SSL_REQUEST)
-        return connection.recv(1)

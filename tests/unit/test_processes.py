@@ -81,6 +81,12 @@ def test_the_agent_loads_neither_flask_nor_scapy_nor_psycopg():
     assert done.stdout.strip() == "[]"
 
 
+def test_the_replicator_does_not_load_sqlalchemy():
+    """That would cost 11 MB, and a third of its start."""
+    code = f"import sys, {NAME}.replication.worker; print('sqlalchemy' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "False\n"
+
+
 def test_the_host_gets_the_whole_of_pyroute2_after_the_package_has_used_it():
     code = f"import {NAME}.core.linux.address_lease, pyroute2; pyroute2.netlink.exceptions.NetlinkError"
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -11,7 +11,8 @@ from collections.abc import Iterable
 from functools import partial
 
 from ...errors import cause_of
-from ..database_address import parse_database_url, request_tls
+from ..database_address import parse_database_url
+from ..database_probe import request_tls
 from ..decision.model import DISK_FULL, Cause, CauseKind
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated, TypedDict
 
-from ...core.database_address import DEFAULT_PORT, request_tls
+from ...core.database_probe import DEFAULT_PORT, request_tls
 from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.rpc.http_client import PeerRoute
 from ...core.values import PortNumber, Text, between, matches, max_length, printable, read

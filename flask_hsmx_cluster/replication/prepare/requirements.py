@@ -13,7 +13,7 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from ...core.backoff import MAX_DELAY_S
-from ...core.database_address import request_tls
+from ...core.database_probe import request_tls
 from ...core.i18n.sentence import Sentence
 from ...core.values import Address
 from ...errors import Finding, blocking_first, cause_of
