@@ -201,9 +201,9 @@ def writable(connection: psycopg.Connection[tuple[Any, ...]]) -> bool:
 def same(active: Gateway, passive: Gateway) -> None:
     """Both have the same shared data, as the product says and as plain SQL does."""
     active.call("verify")  # the command would load the app first, for seconds
-    wait_until(lambda: not active.call("verified")["under_way"])
+    wait_until(lambda: not active.call("verified")["under_way"], lambda: str(active.call("verified")))
     comparison = active.call("verified")
-    assert not comparison["error"] and comparison["result"]["equal"], comparison
+    assert not comparison["error"] and comparison["result"] and comparison["result"]["equal"], comparison
     with active.postgres_in_place().connect() as here, passive.postgres_in_place().connect() as peer_connection:
         wait_until(lambda: not differing(here, peer_connection), lambda: str(differing(here, peer_connection)))
 

@@ -105,7 +105,7 @@ class RealAgent:
         HSMXCluster(app, self._database and self._database.db, allow_unprotected=True)
         with mock.patch.object(load("core.store.store"), "uuid4", side_effect=[UUID(OWN_ID), UUID(PEER_ID)]):
             self._pair = SimulatedPair(app, formed=False)
-        atexit.register(self.close)  # only now, so that it runs before the pair's temporary directory is deleted
+        atexit.register(self.close)  # the newest handler runs first, so the pair's directory still exists
         scene(self._pair)
         self.changes: set[str] = set()
         self._first_settings = self.settings
