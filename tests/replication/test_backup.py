@@ -344,6 +344,7 @@ def test_dump_of_any_format_restores_and_none_of_its_sql_runs(gateways: TwoGatew
     b.execute(f"CREATE FUNCTION quoting() RETURNS void LANGUAGE sql AS $x$ /*;{lookalike}*/ $x$")
     before = read(a, (*SHARED, "licence"))
     for form in ("custom", "tar", "directory", "plain"):
+        gateways.settle(a, b)
         path = dump(b, file.with_name(form), f"--format={form}", "--clean", "--encoding=LATIN1")
         if form == "plain":
             path.write_bytes(path.read_bytes().replace(b"\n", b"\r\n") + b"DELETE FROM public.licence;\n")
