@@ -1,4 +1,4 @@
-"""An independent model of two Linux behaviours: late expiry of leases, and BPF socket filters."""
+"""An independent model of Linux: late expiry of leases, forwarding, and BPF socket filters."""
 
 from __future__ import annotations
 
@@ -33,6 +33,11 @@ def _slot_s(timeout_s: float, hz: int) -> float:
     while timeout_s * hz >= 63 * ticks:
         ticks *= 8
     return ticks / hz
+
+
+def forwards(_device: str, _version: int) -> bool:
+    """A simulated gateway always forwards, whatever the machine that runs the tests does."""
+    return True
 
 
 def add_vlan_tag(frame: bytes, vlan: int, priority: int = 0, kind: bytes = CUSTOMER_TAG) -> bytes:

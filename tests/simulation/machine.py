@@ -35,7 +35,7 @@ from flask_hsmx_cluster.core.linux.packet_socket import Frame
 from .clocks import Clocks
 from .database import Database
 from .disk import SimulatedWriter
-from .kernel import max_expiry_delay_s
+from .kernel import forwards, max_expiry_delay_s
 from .lan import PORT_HOLDS, REFERENCE, SimulatedPort, build_port_frames
 from .lease import SimulatedLease
 from .routes import DEVICE, GUESTS, OWN_ADDRESSES
@@ -156,7 +156,7 @@ class Machine:
         self.maintenance = False
         self.ends_maintenance_at = 0.0
         self.stopping = False  #: the agent was asked to stop
-        self.reachability = Reachability()
+        self.reachability = Reachability(forwards)
         self._ready: dict[Callable[[], None], None] = {}
         self._due = self._slow_at = float("inf")
         self._timer_at = self._expiry_at = float("inf")
@@ -193,7 +193,7 @@ class Machine:
             if self.writer.store.failed_takeover:
                 start = replace(start, failed_takeover=True)
             self.frozen = False
-            self.reachability = Reachability()
+            self.reachability = Reachability(forwards)
             self.database.start_worker(keep_lease=start.adopt is not None)
             self.install(Core(plan, start, now), self.new_codec())
             if start.adopt is None and not claim:

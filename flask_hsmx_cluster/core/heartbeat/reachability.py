@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from ipaddress import ip_address
 from itertools import islice
 from typing import NamedTuple
@@ -15,7 +15,6 @@ from ..health.cause_wording import advise_removal
 from ..i18n.sentence import Sentence, join_sentences
 from ..linux.address_lease import SharedAddress
 from ..linux.netlink import KernelAddress
-from ..linux.ports import forwards
 from ..linux.virtual_mac import device_name
 from .runtime import NodeRuntime
 
@@ -41,7 +40,8 @@ class Forwarding:
     if it has forwarded while passive, or if it had the fault when it stepped down.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, forwards: Callable[[str, int], bool | None]) -> None:
+        self._forwards = forwards
         self._ports: dict[ForwardingSwitch, str] = {}
         self._turns = deque[ForwardingSwitch]()
         self._on: set[ForwardingSwitch] = set()
@@ -68,7 +68,7 @@ class Forwarding:
         expected = self._on_since_passive if follows_role else self._ever_on
         self._turns.rotate(-SWITCHES_PER_TICK)
         for switch in {*islice(self._turns, SWITCHES_PER_TICK), *self._faulty}:
-            on = forwards(*switch)
+            on = self._forwards(*switch)
             if on is not False:
                 self._faulty.discard(switch)
             elif switch in expected and not core.active.handover:  # a hook may switch it off before the handover
@@ -111,12 +111,15 @@ def _get_forwarding_switch(address: SharedAddress) -> ForwardingSwitch:
 
 
 class Reachability:
-    """Runs the checks once a second, reports to the decision core, and lists alarms. Survives settings changes."""
+    """Runs the checks once a second, reports to the decision core, and lists alarms. Survives settings changes.
 
-    def __init__(self) -> None:
+    :param forwards: asks the kernel whether a device forwards an IP version.
+    """
+
+    def __init__(self, forwards: Callable[[str, int], bool | None]) -> None:
         self.alarms: list[Alarm] = []
         self._runtime: NodeRuntime | None = None
-        self._forwarding = Forwarding()
+        self._forwarding = Forwarding(forwards)
         self._own: list[KernelAddress] | None = None
         #: The shared addresses in whose network this gateway has an own address.
         self._beside_own: set[SharedAddress] = set()

@@ -8,7 +8,6 @@ from ipaddress import ip_interface
 import pytest
 
 from flask_hsmx_cluster.core.decision.model import NOT_FORWARDING, Cause, CauseKind, Heartbeat, MessageType, Role
-from flask_hsmx_cluster.core.heartbeat import reachability
 from flask_hsmx_cluster.core.heartbeat.reachability import Reachability
 from flask_hsmx_cluster.core.linux.address_lease import SharedAddress
 from flask_hsmx_cluster.core.linux.netlink import KernelAddress
@@ -27,7 +26,7 @@ class Gateway:
         runtime.reconciler.own = [KernelAddress(2, "10.0.0.1", 24, None)]
         runtime.dispatch = lambda report: core.health.report(report.cause, report.bad, core.now)
         self.forwards = True
-        self.reachability = Reachability()
+        self.reachability = Reachability(lambda _port, _version: self.forwards)
 
     def set_role(self, role):
         self.core.role = role
@@ -47,10 +46,8 @@ class Gateway:
 
 
 @pytest.fixture
-def gateway(monkeypatch):
-    gateway = Gateway()
-    monkeypatch.setattr(reachability, "forwards", lambda port, version: gateway.forwards)
-    return gateway
+def gateway():
+    return Gateway()
 
 
 @pytest.mark.parametrize("hooks", [False, True])
