@@ -26,7 +26,7 @@ from .postgres.catalog import SharedTable, read_shared_tables
 from .postgres.connections import Connection, fetch_first_value, translate_errors
 from .postgres.names import FOLLOWS
 from .storage import migration_state, publication_checks
-from .streams import subscriptions, synced_tables
+from .streams import origins, subscriptions, synced_tables
 
 log = logging.getLogger(__name__)
 #: The open transaction waits this many seconds for the handover, and then this many for the peer's promotion.
@@ -148,7 +148,7 @@ class Reversal:
         # Commit the subscriptions first, because a rollback would not undo advancing their origins.
         own.execute("COMMIT AND CHAIN")
         for name in names:
-            subscriptions.advance_origin(own, name, start)
+            origins.advance_origin(own, name, start)
             subscriptions.alter(own, name, "ENABLE")
         own.commit()
         self._has_reversed = True

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 import sqlalchemy as sa
@@ -396,6 +397,28 @@ def test_rows_entered_by_hand_go_to_quarantine_when_they_stall_the_stream(host: 
     kept = {(row.operation, row.new_row["id"], row.new_row["v"]) for row in gateways.b.quarantine()}
     assert kept == {("insert", number, "by hand") for number in "567"}
     gateways.arrives("TABLE t ORDER BY 1", [(1, "used"), (2, "again"), (5, "used"), (7, "old")])
+
+
+def test_resync_waits_for_an_exiting_worker_to_release_the_replication_origin(host: Host) -> None:
+    gateways = host()
+    b = gateways.b
+    b.execute("SET session_replication_role = replica; INSERT INTO t VALUES (1, 'by hand')")
+    gateways.app(gateways.a, "INSERT INTO t VALUES (1, 'sold')")
+    wait_until(lambda: subscriptions.read_subscription_states(b.connection)[0].apply_errors > 0)
+    with ThreadPoolExecutor() as executor, b.server.connect() as worker:
+
+        def take_origin() -> bool:
+            with suppress(errors.ObjectInUse):
+                worker.execute("SELECT pg_replication_origin_session_setup('pg_' || oid) FROM pg_subscription")
+                return True
+            return False
+
+        wait_until(take_origin)
+        start = len(b.server.log())
+        summary = executor.submit(gateways.rejoin, b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})
+        wait_until(lambda: "pg_replication_origin_session_setup" in b.server.log()[start:])  # a refused attempt
+    assert summary.result()["kept"] == 1
+    gateways.arrives("TABLE t", [(1, "sold")])
 
 
 @pytest.mark.parametrize(

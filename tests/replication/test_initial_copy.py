@@ -15,7 +15,7 @@ from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow, initial_copy
 from flask_hsmx_cluster.replication.storage.quarantine_store import Slot, Source, quarantine_writes
-from flask_hsmx_cluster.replication.streams import slots, subscriptions
+from flask_hsmx_cluster.replication.streams import origins, slots, subscriptions
 
 from .conftest import DATABASE, Pair
 from .gateways import TwoGateways
@@ -133,7 +133,7 @@ def test_active_gateway_keeps_accepting_writes_during_the_initial_copy(gateways:
         (initial_copy.InitialCopy, "run"),
         (initial_copy.InitialCopy, "_count"),
         (slots, "create_slots"),
-        (subscriptions, "advance_origin"),
+        (origins, "advance_origin"),
     ],
 )
 def test_interrupted_initial_copy_starts_again_and_completes(

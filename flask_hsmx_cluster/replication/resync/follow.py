@@ -39,7 +39,7 @@ from ..postgres.names import PUBLICATIONS, SCHEMA, SUBSCRIPTION
 from ..postgres.row_sql import SharedRowsSql
 from ..scope.scope import Scope
 from ..storage import archived_copies, migration_state
-from ..streams import slots, subscriptions, synced_tables
+from ..streams import origins, slots, subscriptions, synced_tables
 from ..task import BackgroundTask, Fields, describe_failure
 from . import rejoin
 from .initial_copy import InitialCopy
@@ -114,7 +114,7 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: CopyOrRe
     progress["left_s"] = None
     slots.create_slots(own, scope, gateways.peer_id)
     for name in streams:
-        subscriptions.advance_origin(own, name, peer_snapshot.position)
+        origins.advance_origin(own, name, peer_snapshot.position)
     with own.transaction():
         own.execute(_COPIED.encode(), (system,))
         own.execute("DELETE FROM hsmx_cluster.refreshed")  # the materialized views must be refreshed from the new rows

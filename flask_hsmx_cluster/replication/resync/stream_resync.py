@@ -30,7 +30,6 @@ from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable, describe_local_copies_of_peer_tables, read_shared_tables
 from ..postgres.connections import (
     SLOT_TIMEOUT_S,
-    Connection,
     DatabaseFailure,
     Gateways,
     export_snapshot,
@@ -43,7 +42,7 @@ from ..postgres.row_sql import Key
 from ..scope.scope import Scope
 from ..storage.quarantine_store import Source, clear_old_values_of_conflicting_rows
 from ..storage.schema import is_writable
-from ..streams import subscriptions, synced_tables
+from ..streams import origins, subscriptions, synced_tables
 from .peer_changes import PeerChanges
 from .rejoin_plan import StreamPlan
 from .row_resync import RowReplacement
@@ -109,7 +108,7 @@ class StreamResync:
                     raise
                 strategy = "resume"  # the apply worker keeps retrying, and its alarm reports the cause
         if strategy == "resume":
-            subscriptions.advance_origin(self._own, self._stream.subscription, self._find_start_position())
+            origins.advance_origin(self._own, self._stream.subscription, self._find_start_position())
         return strategy
 
     def _replace_from_snapshot(self, timeout_s: float) -> Strategy:
@@ -205,7 +204,7 @@ class StreamResync:
         changes = PeerChanges(self._peer, self._stream, position, tables)
         strays = 0
         with (
-            _write_under_replication_origin(self._own, self._stream.subscription),
+            origins.write_under_origin(self._own, self._stream.subscription),
             owner_rights.transaction(self._own) as owners,
         ):
             self._own.execute("SET LOCAL synchronous_commit = local")
@@ -268,18 +267,3 @@ class StreamResync:
         if self._knows_peer_changes:
             return changes.read_changed_rows()
         return ((table, None) for table in changes.tables)
-
-
-@contextmanager
-def _write_under_replication_origin(own: Connection, subscription: str) -> Iterator[None]:
-    """Mark writes with the subscription's origin, so that they are never mistaken for local writes."""
-    own.execute(
-        "SELECT pg_replication_origin_session_setup('pg_' || oid) FROM pg_subscription "
-        "WHERE subname = %s AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())",
-        (subscription,),
-    )
-    try:
-        yield
-    finally:
-        if not own.closed:
-            own.execute("SELECT pg_replication_origin_session_reset()")

@@ -114,19 +114,6 @@ def subscribe(connection: Connection, conninfo: str, scope: Scope, own_id: str, 
             transfer_subscription_to_apply_role(connection, name)
 
 
-def advance_origin(connection: Connection, subscription: str, position: str) -> None:
-    """Advance a disabled subscription's replication origin to a WAL position. The origin never moves back.
-
-    Without this, a promotion before the first replicated change would not know how far this gateway had come.
-    """
-    connection.execute(
-        "SELECT pg_replication_origin_advance('pg_' || oid, %s::pg_lsn) FROM pg_subscription WHERE subname = %s "
-        "AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database()) "
-        "AND coalesce(pg_replication_origin_progress('pg_' || oid, true), '0/0') < %s::pg_lsn AND NOT subenabled",
-        (position, subscription, position),
-    )
-
-
 def set_conninfo(connection: Connection, conninfo: str) -> list[str]:
     """Set the subscriptions' connection string, and return the changed subscriptions. Their workers reconnect."""
     changed = []
