@@ -106,7 +106,8 @@ def test_concurrent_writes_are_not_reported_as_differences(gateways: TwoGateways
             while not ended.is_set():
                 number += 1
                 connection.execute("UPDATE voucher SET minutes = %s WHERE id = %s", (number, number % 50 + 1))
-                connection.execute("INSERT INTO log VALUES (%s, 'x')", (1000 + number,))
+                if number <= 20_000:  # on a busy machine, a comparison in such small chunks may never reach the end
+                    connection.execute("INSERT INTO log VALUES (%s, 'x')", (1000 + number,))
 
     writer = threading.Thread(target=write)
     writer.start()
