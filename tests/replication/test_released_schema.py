@@ -56,7 +56,7 @@ from flask_hsmx_cluster.replication.streams.slots import create_slots
 """,
 }
 IMPORTS["0.6.0"] = IMPORTS["0.5.0"] = IMPORTS["0.4.0"] = IMPORTS["0.3.0"]
-IMPORTS["0.8.0"] = IMPORTS["0.7.0"]
+IMPORTS["0.9.0"] = IMPORTS["0.8.0"] = IMPORTS["0.7.0"]
 #: The start-up steps of a released replicator.
 PREPARE = """
 import sys
@@ -80,6 +80,8 @@ COMMENT ON TABLE hsmx_cluster_aside."public.voucher" IS 'public.voucher';
 """
 #: From 0.8.0 on, it may also have listed a table whose rows are in no stream.
 UNREPLICATED = "INSERT INTO hsmx_cluster.unreplicated VALUES ('voucher')"
+#: From 0.9.0 on, it may have listed a table that it has just begun to share.
+NEWLY_SHARED = "INSERT INTO hsmx_cluster.newly_shared VALUES ('voucher')"
 #: Selects the cluster's functions that the last installation did not rewrite. Such a function might run as superuser.
 OLD_FUNCTIONS = """
 SELECT proname FROM pg_proc WHERE pronamespace = 'hsmx_cluster'::regnamespace
@@ -102,7 +104,11 @@ def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair
         connection.execute(STORED)
         if lists_unreplicated := version not in list(read_releases())[:7]:
             connection.execute(UNREPLICATED)
+        if lists_newly_shared := version not in list(read_releases())[:8]:
+            connection.execute(NEWLY_SHARED)
         gateway = GatewayDatabase(pair.a, *NODE_IDS, SCOPE, tables="")
+        listed = connection.execute("SELECT relation::text FROM hsmx_cluster.newly_shared").fetchall()
+        assert listed == ([("voucher",)] if lists_newly_shared else [])
         assert schema.read_node_id(connection) == NODE_IDS[0]
         assert connection.execute(OLD_FUNCTIONS).fetchall() == []
         (row,) = stream_rows(connection, Filter(state="", after=0, limit=10), max_length=1000)

@@ -60,6 +60,12 @@ def test_state_file_of_version_0_2_loads_with_its_warning_and_deferred_messages(
     assert message.attempts == 1
 
 
+def test_state_file_of_version_0_9_loads_with_its_incidents(tmp_path: Path) -> None:
+    incident = {"news": {**NOTICE, "user": ""}, "age_s": 4.0, "open": True, "again": 0}
+    target = load_target(tmp_path, NOTICE, incidents=[incident], unshared=["disk@a"]).targets["night"]
+    assert target.incidents.keys() == target.unshared == {"disk@a"}
+
+
 def test_an_overlong_stored_text_is_shortened_instead_of_refused(tmp_path: Path) -> None:
     target = load_target(tmp_path, {**NOTICE, "text": "x" * 5000}).targets["night"]
     assert target.waiting[0].text == "x" * MAX_TEXT_LENGTH
