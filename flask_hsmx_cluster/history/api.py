@@ -36,7 +36,8 @@ class IncidentSummary(TypedDict):
 
     ``more`` counts the nearby incidents that share this incident's marker on the timeline. An outage counts only in
     the incident in which it began; ``during_outage`` is true there, and for each later failover in it. ``drained``
-    says that the former active gateway forwarded guests' traffic throughout the failover.
+    says that the former active gateway forwarded guests' traffic throughout the failover. ``successor`` names the
+    gateway that was seen to take over while only ``node``'s release of the role is recorded; otherwise it is empty.
     """
 
     id: str
@@ -46,6 +47,7 @@ class IncidentSummary(TypedDict):
     severity: str
     kind: str
     node: str
+    successor: NotRequired[str]
     text: str
     outage: OutageJson | None
     during_outage: NotRequired[bool]
@@ -201,7 +203,7 @@ class GetIncident(
 
 
 class GetGraphs(ControlRequest[Graphs], name="graphs", timeout_s=10, rest="GET history/graphs"):
-    """Round trip, loss, replication lag and WAL kept."""
+    """Round trip, loss, replication lag and the changes kept for catching up."""
 
     span: SpanName = "day"
 

@@ -25,11 +25,13 @@ class GatewayTimeline(NamedTuple):
     :param recorded_until: the time of the gateway's own last record. Later states are what the other gateway observed.
     :param member: whether the gateway still belongs to the cluster. A former member's row only shows when it was
         active.
+    :param joined_at: earlier states are of the gateway's time alone, or of the one that it replaced. They aren't drawn.
     """
 
     points: list[Point]
     recorded_until: float
     member: bool = True
+    joined_at: float = 0.0
 
 
 @dataclass(frozen=True)

@@ -186,7 +186,9 @@ class HistoryManager(AgentPart, Manager):
         incidents = [incident for incident in self._group_incidents(events) if since <= incident.lead.at < until]
         return _Timeline(
             {
-                (node, name): timeline.clip_state_changes_to_range(lanes[node].points, since, until)
+                (node, name): timeline.clip_state_changes_to_range(
+                    timeline.hide_states_before(lanes[node].points, lanes[node].joined_at), since, until
+                )
                 for node, name in members
             },
             list(gaps.trim_gaps_to_actual_outage(candidates, bodies)),
@@ -195,7 +197,22 @@ class HistoryManager(AgentPart, Manager):
 
     def _group_incidents(self, events: Sequence[EventHeader]) -> list[Incident]:
         bodies = self.archive.bodies(event for event in events if event.kind in pair_outages.KINDS)
-        return timeline.group_incidents(events, pair_outages.list_outages(events, bodies))
+        incidents = timeline.group_incidents(events, pair_outages.list_outages(events, bodies))
+        self._name_successors(incidents, events)
+        return incidents
+
+    def _name_successors(self, incidents: Sequence[Incident], events: Sequence[EventHeader]) -> None:
+        """Name a handover for the gateway that took over, also before that gateway's events have been copied."""
+        names = dict(self.gateways())
+        paired_at = max((event.at for event in events if event.kind == "joined"), default=0.0)
+        for incident in incidents:
+            lead = incident.lead
+            if (
+                timeline.is_handover(lead)
+                and lead.at > paired_at  # an earlier successor may have been replaced
+                and timeline.has_peer_taken_over(lead, self._load_gateway_history(lead.node, ()).edges)
+            ):
+                incident.successor = next((name for node, name in names.items() if node != lead.node), "")
 
     def _build_gateway_timelines(
         self, members: Sequence[str], headers: Sequence[EventHeader], until: float
@@ -209,7 +226,10 @@ class HistoryManager(AgentPart, Manager):
             others = (records[member] for member in members if member != node)
             peer_record = next(others, _NO_RECORD) if node in members else _NO_RECORD
             lanes[node] = GatewayTimeline(
-                timeline.build_gateway_state_changes(record, peer_record, until), record.until, node in members
+                timeline.build_gateway_state_changes(record, peer_record, until),
+                record.until,
+                node in members,
+                timeline.find_join_time(record, peer_record),
             )
         if len(members) == 1:  # a former member may have left no record
             lanes[""] = GatewayTimeline(

@@ -42,13 +42,18 @@ def describe_incident_severity(incident: IncidentSummary) -> tuple[str, str, str
     return ("hsmx-plain", "⇄", _("Failover")) if incident["failover"] else describe_severity(incident["severity"])
 
 
+def list_marker_kinds(marks: list[IncidentSummary]) -> list[tuple[str, str, str]]:
+    """Return the legend of the timeline's markers."""
+    return sorted(set(map(describe_incident_severity, marks)))
+
+
 def describe_incident(incident: IncidentSummary) -> str:
     if not incident["failover"]:
         return describe_event(incident)
-    if incident["kind"] == "passive":
+    if incident["kind"] == "passive" and not incident.get("successor"):
         move = _("%(name)s became passive", name=incident["node"])
     else:
-        move = _("%(name)s took over", name=incident["node"])
+        move = _("%(name)s took over", name=incident.get("successor") or incident["node"])
     return _("Rehearsal: %(what)s", what=move) if incident.get("rehearsal") else move
 
 
@@ -57,7 +62,7 @@ def describe_reason(incident: IncidentSummary) -> str:
     text = incident["text"]
     if incident.get("rehearsal"):
         return _("Reason: %(why)s.", why=_("a rehearsal tested the failover"))
-    if incident["failover"]:
+    if incident["failover"] and not incident.get("successor"):  # else the reason's "it" is not the title's gateway
         why = text.values.get("why") if isinstance(text, Sentence) else text.partition(": ")[2]
         return _("Reason: %(why)s.", why=_(why)) if why else _(text)
     return _("%(name)s: %(text)s", name=incident["node"], text=_(text))
@@ -184,7 +189,10 @@ def list_metrics() -> dict[str, tuple[str, str]]:
         "rtt_ms": (_("Round trip"), _("Of the heartbeats on the slowest link that works.")),
         "loss_percent": (_("Heartbeat loss"), _("On the worst link. A link that is down loses all heartbeats.")),
         "lag_bytes": (_("Replication lag"), _("Changes that the passive gateway has not confirmed yet.")),
-        "kept_bytes": (_("WAL kept"), _("Database log that the active gateway keeps for the passive one.")),
+        "kept_bytes": (
+            _("Changes kept for catching up"),
+            _("Disk space for the database changes that the passive gateway may still need."),
+        ),
     }
 
 

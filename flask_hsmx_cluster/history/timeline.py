@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
@@ -15,6 +16,7 @@ from ..core.decision import reasons
 from ..core.health.alarm_kinds import KINDS
 from .api import IncidentSummary, OutageJson, RolePeriodJson
 from .archive import ArchivedEvent, EventHeader, Sample
+from .config import MAX_MARKS
 from .facts import get_facts
 from .pair_outages import Outage
 
@@ -32,8 +34,6 @@ MAX_LOSS_DELAY_S = 10.0
 JOIN_MARGIN_S = 5.0
 MAX_CATCH_UP_S = 60.0
 _CATCHING_UP = re.compile("alarm_(peer|joining|degraded|path_.+|files_failed_.+)")
-#: The maximum number of incident markers on the timeline, so that each marker stays large enough to tap.
-MAX_MARKS = 16
 #: Above this number of periods, a gateway's timeline row omits those too short to be visible.
 MAX_PERIODS = 500
 _SEVERITY_RANKS = {"info": 0, "warning": 1, "critical": 2}
@@ -96,6 +96,28 @@ def build_gateway_state_changes(own: Record, other: Record, until: float) -> lis
     return points
 
 
+def find_join_time(own: Record, other: Record) -> float:
+    """Return when a gateway joined, or 0 if it created the cluster or its join is no longer recorded.
+
+    Both gateways record each join. This gateway's is the last one before it first had a role.
+    """
+    with_role = (
+        *(sample.at for sample in own.edges if sample.role in _OWN_ROLE),
+        *(event.at for event in own.events if event.kind in (*_OWN_ROLE, "joined")),
+    )
+    first = min(with_role, default=math.inf)
+    joins = (event.at for event in (*own.events, *other.events) if event.kind == "joined")
+    return min(first, max((at for at in joins if at <= first + JOIN_MARGIN_S), default=0.0))
+
+
+def hide_states_before(points: Sequence[Point], since: float) -> list[Point]:
+    """Return a gateway's state changes, with everything before a time as ``unknown``."""
+    shown = [(0.0, "unknown")]
+    for at, state in points:
+        _append_state_change(shown, max(at, since), state)
+    return shown
+
+
 def clip_state_changes_to_range(points: Sequence[Point], since: float, until: float) -> list[Point]:
     """Return a gateway's state changes from a start time. If there are too many, omit the shortest periods."""
     first = max(0, bisect_right(points, since, key=itemgetter(0)) - 1)
@@ -154,7 +176,7 @@ def _list_recorded_changes(record: Record, column: str, by_kind: Mapping[str, st
 
 def _is_step_down_without_handover(event: EventHeader, column: str) -> bool:
     """Return whether a gateway gave up the active role without handing it to the peer."""
-    return column == "peer_role" and event.kind == "passive" and not _is_handover(event)
+    return column == "peer_role" and event.kind == "passive" and not is_handover(event)
 
 
 def _find_next_sampled_state(sampled: Sequence[Point], at: float) -> str:
@@ -162,7 +184,7 @@ def _find_next_sampled_state(sampled: Sequence[Point], at: float) -> str:
     return sampled[index][1] if index < len(sampled) else "unknown"
 
 
-def _is_handover(event: EventHeader) -> bool:
+def is_handover(event: EventHeader) -> bool:
     return event.kind == "passive" and event.severity == "info"
 
 
@@ -186,12 +208,14 @@ class Incident:
     :param moves: the events that show the failover.
     :param during_rehearsal: whether a rehearsal was running during the failover. The cause may still be a real fault.
     :param outage: the outage that began in the incident, or that went on during its failover.
+    :param successor: the name of the gateway that was seen to take over, if its own events are missing.
     """
 
     events: list[EventHeader]
     moves: list[EventHeader]
     during_rehearsal: bool = False
     outage: Outage | None = None
+    successor: str = ""
 
     @property
     def at(self) -> float:
@@ -234,6 +258,7 @@ class Incident:
             "severity": self.severity,
             "kind": self.lead.kind,
             "node": lead["node"] if lead else "",
+            "successor": self.successor,
             "text": lead["text"] if lead else "",
             "outage": outage,
             "during_outage": self.outage is not None,
@@ -241,6 +266,12 @@ class Incident:
             "rehearsal": self.during_rehearsal and is_requested,
             "user": next(filter(None, users), ""),
         }
+
+
+def has_peer_taken_over(handover: EventHeader, edges: Sequence[Sample]) -> bool:
+    """Return whether a gateway that handed its role over then saw the other one active. ``edges`` are its samples."""
+    later = (sample for sample in edges if handover.at <= sample.at <= handover.at + MAX_INCIDENT_GAP_S)
+    return any(sample.peer_role == "active" for sample in takewhile(lambda sample: sample.role == "passive", later))
 
 
 def _explains_degraded_writes(cause: EventHeader, event: EventHeader) -> bool:
@@ -279,7 +310,7 @@ def sort_events(headers: Iterable[EventHeader]) -> list[EventHeader]:
     """
     events = sorted(headers)
     for index, event in enumerate(events):
-        if _is_handover(event):
+        if is_handover(event):
             start = bisect_left(events, event.at - MAX_HANDOVER_S, hi=index, key=_AT)
             roles = [at for at in range(max(start, index - 20), index) if events[at].kind in _OWN_ROLE]
             own = any(events[at].node == event.node for at in roles)
@@ -343,7 +374,7 @@ def _separate_outage(incident: Incident) -> Iterator[Incident]:
     outage, moves = incident.outage, incident.moves
     if outage and moves and outage.start in incident.events:
         start, moved_at = outage.start, moves[0].at
-        has_handed_over = any(_is_handover(move) and move.node == start.node for move in moves)
+        has_handed_over = any(is_handover(move) and move.node == start.node for move in moves)
         if not has_handed_over or start.at < moved_at - MAX_HANDOVER_S:
             same_side = (event for event in incident.events if (event.at < moved_at) == (start.at < moved_at))
             events = [event for event in same_side if event not in moves]
@@ -397,7 +428,7 @@ def _is_event_unrelated_to_incident(incident: Incident, event: EventHeader, move
     """Return whether an event is unrelated to an incident's failover, and so needs its own incident."""
     if event.kind == "rehearsal_failed":
         return bool(incident.moves)
-    if not moved and any(map(_is_handover, incident.moves)):
+    if not moved and any(map(is_handover, incident.moves)):
         # A handover takes effect at once, so a lost peer or a much later event has a different cause.
         return event.kind == "peer_lost" or event.at - incident.moves[-1].at > CONTEXT_MARGIN_S
     if event.kind == "announced":

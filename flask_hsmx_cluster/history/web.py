@@ -35,6 +35,7 @@ _TEMPLATE_TEXT = SimpleNamespace(
     outage=text.format_outage,
     outage_method=text.describe_outage_method,
     mark=text.describe_incident_marker,
+    marks=text.list_marker_kinds,
     lane=text.describe_gateway_timeline,
     gap_title=text.describe_gap,
     gap_reason=text.explain_gap,
@@ -79,26 +80,25 @@ def events() -> PageResponse:
 def history() -> PageResponse:
     """Show the role timeline, the graphs and the incidents of a time span."""
     before = _read_cursor_argument()
-    query = (
-        GetHistory(span=_read_span_argument(), limit=PAGE_SIZE, before=before)
-        if before
-        else GetHistory(span=_read_span_argument(), limit=10)
-    )
-    return page(
-        "history",
-        history=send(query),
-        before=before,
-        graphs=drawing.draw_graphs(send(GetGraphs(span=_read_span_argument()))),
-    )
+    shown = _fetch_history(PAGE_SIZE if before else 10, before)
+    graphs = drawing.draw_graphs(send(GetGraphs(span=shown["span"])))
+    return page("history", history=shown, before=before, graphs=graphs)
 
 
 def fetch_role_timeline() -> History | None:
     """Return the data of the role timeline, or None if it is unavailable, so that the page still renders."""
     try:
-        history = send(GetHistory(span=_read_span_argument(), limit=0))
-        return send(GetHistory(span="hour", limit=0)) if "span" not in request.args and _is_new(history) else history
+        return _fetch_history(limit=0)
     except ClusterError:
         return None
+
+
+def _fetch_history(limit: int, before: int | None = None) -> History:
+    """Return the span that the user chose. The default is a day, or an hour while the record is shorter than that."""
+    history = send(GetHistory(span=_read_span_argument(), limit=limit, before=before))
+    if "span" not in request.args and _is_new(history):
+        return send(GetHistory(span="hour", limit=limit, before=before))
+    return history
 
 
 def _is_new(history: History) -> bool:

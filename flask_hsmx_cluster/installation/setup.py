@@ -409,7 +409,7 @@ class Setup:
         else:
             plan = ["Create a cluster, and print a pairing code."]
             plan += [f"Serve the virtual IP {each['address']} on {each['port']}." for each in options.virtual_ips]
-        for group in find_local_by_name(lambda: self._agent_config.scope, self._config.files):
+        for group in find_local_by_name(lambda: self._agent_config.scope, self._config.files, with_code=True):
             plan += [group.text, *(f"  {line}" for line in group.lines)]
         return Step("Cluster", plan, self._form)
 

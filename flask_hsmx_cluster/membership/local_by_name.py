@@ -20,25 +20,37 @@ MAX_FILES_SHOWN = 5
 
 @dataclass(frozen=True)
 class LocalByName:
-    """A sentence, and the declarations or paths that follow it."""
+    """A sentence, and the tables, declarations or paths that follow it."""
 
     text: str
     lines: list[str]
 
 
-def find_local_by_name(read_scope: Callable[[], str], files: Files) -> Iterator[LocalByName]:
-    """Yield the tables, and then the files. ``read_scope`` returns the scope as JSON, or "" if there is none."""
+def find_local_by_name(read_scope: Callable[[], str], files: Files, *, with_code: bool) -> Iterator[LocalByName]:
+    """Yield the tables, and then the files.
+
+    :param read_scope: returns the scope as JSON, or "" if there is none.
+    :param with_code: give the line that shares each table, for a reader who can change the app.
+    """
     from ..files.preflight import list_files_local_by_name  # it needs modules that Windows lacks, and pages load there
 
     tables: tuple[TableScope, ...] = ()
     with suppress(ConfigError):  # the checks report a missing or wrong declaration
         tables = Scope.from_json(read_scope()).tables
-    if names := [table.name for table in tables if table.kind == "local" and is_rule_why(table.why)]:
+    names = [table.name for table in tables if table.kind == "local" and is_rule_why(table.why)]
+    if names and with_code:
         yield LocalByName(
             Sentence(
                 "These tables stay on each gateway because of their names. To share one, add its line to the app:"
             ),
             [format_declaration(name, "shared") for name in names],
+        )
+    elif names:
+        yield LocalByName(
+            Sentence(
+                "Each gateway keeps its own data in these tables. A change on one gateway does not reach the other:"
+            ),
+            [name.removeprefix("public.") for name in names],
         )
     if paths := list_files_local_by_name(files):
         yield LocalByName(

@@ -106,7 +106,7 @@ def _render_create_page(form: SettingsForm, ports: Ports, code: int = 200, **ext
 
 
 def _find_local() -> list[LocalByName]:
-    return list(find_local_by_name(host_database().scope_json, state().part(Files)))
+    return list(find_local_by_name(host_database().scope_json, state().part(Files), with_code=False))
 
 
 @requires_permission("administer")

@@ -335,9 +335,9 @@ declare_alarms(
     #: This gateway skipped the ``may_write`` part of a migration. Fix: If it is passive, migrate the active one.
     #: Otherwise downgrade to the named revision, and upgrade again.
     AlarmKind("data_step_skipped", Sentence("shared tables")),
-    #: WAL kept for the absent gateway exceeds 40 % of ``max_slot_wal_keep_size`` (critical at 80 %), or was given up.
-    #: Fix: Bring it back, or replace it.
-    AlarmKind("wal_kept", Sentence("WAL kept for the other gateway")),
+    #: The changes kept for the absent gateway (WAL) exceed 40 % of ``max_slot_wal_keep_size`` (critical at 80 %), or
+    #: were dropped. Fix: Bring it back, or replace it.
+    AlarmKind("wal_kept", Sentence("changes kept for the other gateway")),
     #: A finding about PostgreSQL. ``database_restored`` follows an upgrade or a restore, and ends by itself. Fix:
     #: Follow the alarm's remedy.
     AlarmKind("database_*", Sentence("database")),

@@ -23,7 +23,7 @@ from ..core.values import write
 from ..core.web.state import state
 from ..errors import Finding
 from . import api, text
-from .rules import is_rule_why
+from .rules import format_declaration, is_rule_why
 from .scope.host_app import host_database
 
 if TYPE_CHECKING:
@@ -165,6 +165,8 @@ def _print_table(table: api.TableCoverage) -> None:
 
     rows = f" – rows: {table['rows']}" if table["rows"] else ""
     echo(f"{describe(table['name'], table['kind'])}{rows} ({table['why']})")
+    if table["kind"] == "local" and is_rule_why(table["why"]):
+        echo(f"    To share it: {format_declaration(table['name'], 'shared')}")
     for field in table["fields"]:
         if table["kind"] != "local" and (field["key"] or field["why"]):
             why = f" ({field['why']})" if field["why"] else ""

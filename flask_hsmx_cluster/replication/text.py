@@ -293,7 +293,7 @@ def _describe_copy_progress(following: CopyOrRejoinStatus) -> Iterator[str]:
 def _list_details(data: DataStatus, peer: str) -> Details:
     details = []
     if data["follower"] is not None:
-        details.append((_("WAL kept for %(peer)s", peer=peer), format_size(data["follower"]["kept_bytes"])))
+        details.append((_("Changes kept for %(peer)s", peer=peer), format_size(data["follower"]["kept_bytes"])))
     if "size_bytes" in data:
         details.append(
             (

@@ -148,7 +148,8 @@ def test_coverage_command_omits_plain_columns_and_ends_with_the_local_tables(mak
     Table("sensor", metadata, Column("id", Integer, primary_key=True), info={"cluster": "local"})
     lines = run(make_app(**options(metadata))).stdout.splitlines()
     assert not [line for line in lines if " code: " in line]
-    assert [line.split()[1] for line in lines[-3:-1]] == ["public.sensor:", "public.licence:"]
+    assert [line.split()[1] for line in lines[-4:-2]] == ["public.sensor:", "public.licence:"]
+    assert lines[-2] == '    To share it: cluster.scope("licence", "shared")'
 
 
 @pytest.mark.parametrize("page", ["create", "join"])
@@ -164,8 +165,8 @@ def test_pages_that_form_a_cluster_list_what_is_local_by_its_name(
     files = [{"name": "portal", "path": str(portal), "exclude": ["own.*"]}]
     html = make_app(**options(metadata), HSMX_CLUSTER_FILES=files).test_client().get(f"{PREFIX}/{page}").text
     assert list(map(unescape, re.findall('<code class="hsmx-breaking">([^<]*)</code>', html))) == [
-        'cluster.scope("licence", "shared")',
-        'cluster.scope("license_plates", "shared")',
+        "licence",
+        "license_plates",
         f"{portal}/<b>.key",
         f"{portal}/certificates",
     ]

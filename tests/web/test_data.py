@@ -238,9 +238,9 @@ def test_stale_data_is_reported_on_the_status_page(
 
 def test_status_shows_how_much_wal_is_retained_for_the_peer(client: Any, paired: RealAgent) -> None:
     paired.amend("status", data=data_status())
-    assert "<dt>WAL kept for gateway-b:</dt><dd>16 MB</dd>" in data_section(client)
+    assert "<dt>Changes kept for gateway-b:</dt><dd>16 MB</dd>" in data_section(client)
     set_data_status(paired, "passive", make_follower_status())
-    assert "WAL kept" not in data_section(client)
+    assert "Changes kept" not in data_section(client)
 
 
 def test_markup_in_the_data_status_is_escaped(client: Any, paired: RealAgent) -> None:

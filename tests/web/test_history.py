@@ -68,6 +68,31 @@ def test_status_page_gives_the_reason_for_the_last_failover_and_links_the_incide
         assert expected in incident
 
 
+def test_a_mark_for_several_incidents_leads_to_all_of_them(client: Any, pair: Pair) -> None:
+    pair.now += 200
+    pair.record("B", "stall", "warning", "A nearby stall")
+    pair.run(150)
+    pair.record("B", "stall", "warning", "A later stall")
+    page = client.get(f"{PREFIX}/").text
+    several, single = (client.get(unescape(link)).text for link in re.findall('class="hsmx-mark .*?href="(.*?)"', page))
+    texts = ("Reason: A is gone", "A nearby stall", "A later stall")
+    assert [text in several for text in texts] == [True, True, False]
+    assert [text in single for text in texts] == [False, False, True]
+    assert "⇄Failover!Warning" in strip_tags(page), "the legend names the marks"
+
+
+@pytest.mark.parametrize(("role", "title"), [("active", "A took over"), ("passive", "B became passive")])
+def test_a_handover_is_named_before_the_other_gateways_events_arrive(
+    client: Any, pair: Pair, role: str, title: str
+) -> None:
+    pair.world.b.heartbeat.role = "passive"
+    pair.record("B", "passive", "info", "Became passive: it went into maintenance")
+    pair.world.a.heartbeat.role = role
+    pair.now += 1
+    assert f"{title}. " in strip_tags(client.get(f"{PREFIX}/").text)
+    assert f">{title}</a>" in client.get(f"{PREFIX}/history").text
+
+
 def test_the_status_page_is_shown_if_the_agent_has_no_history(client: Any, paired: RealAgent) -> None:
     paired.dictate(history=RequestRefused("There is no verb 'history'."))
     response = client.get(f"{PREFIX}/")
@@ -87,11 +112,19 @@ def test_status_poll_does_not_resend_an_unchanged_history_timeline(client: Any, 
     assert client.get(strip, headers=known).status_code == 200
 
 
-def test_a_new_pairs_strip_shows_the_last_hour(client: Any, pair: Pair) -> None:
+def test_a_new_pairs_pages_show_the_last_hour(client: Any, pair: Pair) -> None:
+    def list_spans(*paths: str) -> list[str]:
+        return [re.findall('aria-current="true">([^<]*)', client.get(f"{PREFIX}/{path}").text)[0] for path in paths]
+
     pair.run(1)
-    assert 'aria-current="true">1 hour' in client.get(f"{PREFIX}/history/strip").text
+    assert list_spans("history/strip", "history", "history?span=day") == ["1 hour", "1 hour", "24 hours"]
+    curves = [
+        re.findall('class="hsmx-mean" d=".*', client.get(f"{PREFIX}/history{end}").text) for end in ("", "?span=hour")
+    ]
+    assert curves[0] == curves[1] != []
+    assert client.get(f"{PREFIX}/api/history").json["span"] == "day"
     pair.run(70)
-    assert 'aria-current="true">24 hours' in client.get(f"{PREFIX}/history/strip").text
+    assert list_spans("history/strip", "history") == ["24 hours", "24 hours"]
 
 
 def test_history_page_shows_incidents_and_graphs_with_their_numbers(client: Any, pair: Pair) -> None:
@@ -211,6 +244,7 @@ def test_commands_and_rest_api_return_the_history(
 def test_history_lists_a_period_without_an_active_gateway(run: Callable[..., Any], client: Any, pair: Pair) -> None:
     pair.now += 540
     pair.run(2)
+    assert 'history?span=hour#gaps"' in client.get(f"{PREFIX}/").text
     printed = run("history", "--span", "month").stdout
     for output in (strip_tags(client.get(f"{PREFIX}/history").text), printed):
         assert "No gateway was active for up to 10 min" in output

@@ -41,7 +41,7 @@ def check_free_space(data_directory: str) -> Iterator[Finding]:
             "database_disk",
             Sentence("Only %(mb)s MB are free on the database's disk.", mb=usage.free // 10**6),
             Sentence(
-                "Free some disk space: a full disk stops PostgreSQL. The WAL kept for an unreachable "
-                "gateway is on the same disk."
+                "Free some disk space: a full disk stops PostgreSQL. The changes kept for an unreachable "
+                "gateway are on the same disk."
             ),
         )

@@ -219,6 +219,28 @@ def test_a_corrupt_history_file_is_rebuilt(pair: Pair, keep: int) -> None:
     assert get_archive(pair, "B").newest("sample", pair.world.a.store.node_id)[1] == pair.now - 60
 
 
+@pytest.mark.parametrize("viewer", "AB")
+def test_no_gateway_is_drawn_before_it_has_joined(pair: Pair, viewer: str) -> None:
+    """The newcomer's lane shows neither the gateway that it replaces, nor its own downtime before the join."""
+    world = pair.world
+    pair.run(2)
+    world.b.service.leave()
+    world.b.store.close()
+    shutil.rmtree(world.root / "B")
+    world.start("B")
+    for _ in range(2):
+        pair.job("B", "sample")
+        pair.now += 600
+    world.b.service.join("10.9.0.1", world.a.service.pairing_code()["code"], ENDS_OF_B)
+    joined = timeline.iso(pair.now)
+    pair.hear("B")
+    pair.run(2)
+    lanes = {lane["name"]: lane["periods"] for lane in pair.ask(viewer, "history")["lanes"]}
+    assert [(period["since"], period["state"]) for period in lanes["B"][1:]] == [(joined, "passive")]
+    assert lanes["B"][0]["state"] == "unknown"
+    assert lanes["A"][1]["since"] <= timeline.iso(NOON), "the other lane is whole"
+
+
 def test_history_has_no_duplicate_events_after_a_cloned_gateway_joins_its_original(pair: Pair) -> None:
     world = pair.world
     pair.record("A", "stall", "warning", "Before the copy")
