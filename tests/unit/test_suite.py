@@ -93,5 +93,14 @@ def test_no_helper_is_imported_from_a_test_module() -> None:
     assert find(r"^\s*(from|import) [\w.]*\btest_\w+", ".") == []
 
 
-def test_no_unit_or_web_test_is_left_out_of_the_quick_run() -> None:
+def test_no_unit_or_web_test_is_left_out_of_continuous_integration() -> None:
     assert find(r"mark\.thorough|first_and_thorough\(", "unit", "web") == []
+
+
+def test_each_unit_and_web_file_keeps_a_quick_test() -> None:
+    """So the quick run has a test of each feature and page."""
+    texts = {file: (TESTS / file).read_text() for file in find(r"^@pytest\.mark\.slow", "unit", "web")}
+    assert [
+        file for file, text in texts.items() if text.count("\n@pytest.mark.slow") >= text.count("\ndef test_")
+    ] == []
+    assert find(r"^pytestmark.*\bslow", "unit", "web") == []

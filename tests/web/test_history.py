@@ -112,7 +112,9 @@ def test_status_poll_does_not_resend_an_unchanged_history_timeline(client: Any, 
     assert client.get(strip, headers=known).status_code == 200
 
 
-def test_a_new_pairs_pages_show_the_last_hour(client: Any, pair: Pair) -> None:
+def test_a_new_pairs_strip_shows_the_last_hour(client: Any, pair: Pair) -> None:
+    """So does its history page. REST keeps its default."""
+
     def list_spans(*paths: str) -> list[str]:
         return [re.findall('aria-current="true">([^<]*)', client.get(f"{PREFIX}/{path}").text)[0] for path in paths]
 
