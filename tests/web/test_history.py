@@ -116,7 +116,8 @@ def test_a_new_pairs_strip_shows_the_last_hour(client: Any, pair: Pair) -> None:
     """So does its history page. REST keeps its default."""
 
     def list_spans(*paths: str) -> list[str]:
-        return [re.findall('aria-current="true">([^<]*)', client.get(f"{PREFIX}/{path}").text)[0] for path in paths]
+        pages = "".join(client.get(f"{PREFIX}/{path}").text for path in paths)
+        return re.findall(r'span=\w+" aria-current="true">([^<]*)', pages)
 
     pair.run(1)
     assert list_spans("history/strip", "history", "history?span=day") == ["1 hour", "1 hour", "24 hours"]
