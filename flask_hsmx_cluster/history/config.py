@@ -24,8 +24,6 @@ SPANS = {
     "week": Span(7 * 86400, 1800),
     "month": Span(30 * 86400, 7200),
 }
-#: The maximum number of incident markers on the timeline, so that each marker stays large enough to tap.
-MAX_MARKS = 16
 #: Matches an incident id: the start of a gateway's node id (omitted for this gateway), a hyphen, and an event id.
 INCIDENT_ID = "^(([0-9a-f]{8}-)?[0-9]{1,19})?$"
 #: The parts that each gateway adds to the support file. Each part fits into one message between the agents.

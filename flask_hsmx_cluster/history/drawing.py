@@ -9,8 +9,7 @@ from typing import Literal, NamedTuple
 from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import format_time, local_time
 from . import text
-from .api import GraphPoint, Graphs, IncidentSummary, NoActiveGatewayPeriodJson, RolePeriodJson, Window
-from .config import MAX_MARKS
+from .api import GraphPoint, Graphs, NoActiveGatewayPeriodJson, RolePeriodJson, Window
 
 #: Minimum width of a bar, in percent, so that a one-minute outage stays visible.
 MIN_BAR_WIDTH = 0.25
@@ -78,10 +77,6 @@ class Axis:
     def bar(self, gap: NoActiveGatewayPeriodJson) -> Bar:
         """Return the timeline bar for a period without any active gateway."""
         return self._place_bar("gap", gap["since"], gap["until"])
-
-    def cursor(self, mark: IncidentSummary) -> int:
-        """Return the cursor at which the list of incidents begins with those that a mark covers."""
-        return int(1000 * (_to_timestamp(mark["at"]) + (self._until - self._since) / MAX_MARKS))
 
     def _place_bar(self, state: str, since: str, until: str | None) -> Bar:
         left = max(0.0, self.x(since))

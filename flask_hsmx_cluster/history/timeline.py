@@ -16,7 +16,6 @@ from ..core.decision import reasons
 from ..core.health.alarm_kinds import KINDS
 from .api import IncidentSummary, OutageJson, RolePeriodJson
 from .archive import ArchivedEvent, EventHeader, Sample
-from .config import MAX_MARKS
 from .facts import get_facts
 from .pair_outages import Outage
 
@@ -34,6 +33,8 @@ MAX_LOSS_DELAY_S = 10.0
 JOIN_MARGIN_S = 5.0
 MAX_CATCH_UP_S = 60.0
 _CATCHING_UP = re.compile("alarm_(peer|joining|degraded|path_.+|files_failed_.+)")
+#: The maximum number of incident markers on the timeline, so that each marker stays large enough to tap.
+MAX_MARKS = 16
 #: Above this number of periods, a gateway's timeline row omits those too short to be visible.
 MAX_PERIODS = 500
 _SEVERITY_RANKS = {"info": 0, "warning": 1, "critical": 2}
@@ -162,7 +163,7 @@ def _list_recorded_changes(record: Record, column: str, by_kind: Mapping[str, st
             else by_kind[event.kind],
         )
         for event in record.events
-        if event.kind in by_kind
+        if event.kind in by_kind and (column == "role" or _had_peer(record.edges, event.at))
     )
     for index, ((at, state), (then, later)) in enumerate(pairwise(exact)):
         if (state, later) == (
@@ -172,6 +173,12 @@ def _list_recorded_changes(record: Record, column: str, by_kind: Mapping[str, st
             exact[index] = at, "off"
     points = [point for point in (*exact, *sampled) if sampled[0][0] <= point[0] <= record.until]
     return [*sorted(points, key=itemgetter(0)), (record.until, "gap")]
+
+
+def _had_peer(edges: Sequence[Sample], at: float) -> bool:
+    """Return False if the last sample before a time shows the gateway alone. Its role then implies none for a peer."""
+    index = bisect_right(edges, at, key=_AT)
+    return index == 0 or bool(edges[index - 1].peer_role)
 
 
 def _is_step_down_without_handover(event: EventHeader, column: str) -> bool:

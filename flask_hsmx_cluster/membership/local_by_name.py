@@ -30,14 +30,16 @@ def find_local_by_name(read_scope: Callable[[], str], files: Files, *, with_code
     """Yield the tables, and then the files.
 
     :param read_scope: returns the scope as JSON, or "" if there is none.
-    :param with_code: give the line that shares each table, for a reader who can change the app.
+    :param with_code: give the line that shares each table, for a reader who can change the app. Any other reader
+        doesn't know the app's declarations, and gets the names of all local tables.
     """
     from ..files.preflight import list_files_local_by_name  # it needs modules that Windows lacks, and pages load there
 
     tables: tuple[TableScope, ...] = ()
     with suppress(ConfigError):  # the checks report a missing or wrong declaration
         tables = Scope.from_json(read_scope()).tables
-    names = [table.name for table in tables if table.kind == "local" and is_rule_why(table.why)]
+    local = [table for table in tables if table.kind == "local"]
+    names = [table.name for table in local if is_rule_why(table.why) or not with_code]
     if names and with_code:
         yield LocalByName(
             Sentence(

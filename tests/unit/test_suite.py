@@ -98,7 +98,6 @@ def test_no_unit_or_web_test_is_left_out_of_continuous_integration() -> None:
 
 
 def test_each_unit_and_web_file_keeps_a_quick_test() -> None:
-    """So the quick run has a test of each feature and page."""
     texts = {file: (TESTS / file).read_text() for file in find(r"^@pytest\.mark\.slow", "unit", "web")}
     assert [
         file for file, text in texts.items() if text.count("\n@pytest.mark.slow") >= text.count("\ndef test_")

@@ -165,6 +165,7 @@ def test_pages_that_form_a_cluster_list_what_is_local_by_its_name(
     files = [{"name": "portal", "path": str(portal), "exclude": ["own.*"]}]
     html = make_app(**options(metadata), HSMX_CLUSTER_FILES=files).test_client().get(f"{PREFIX}/{page}").text
     assert list(map(unescape, re.findall('<code class="hsmx-breaking">([^<]*)</code>', html))) == [
+        "backup_runs",
         "licence",
         "license_plates",
         f"{portal}/<b>.key",

@@ -56,6 +56,7 @@ def test_status_page_gives_the_reason_for_the_last_failover_and_links_the_incide
     assert "B took over. Outage: 164 ms." in strip_tags(page)
     assert "Reason: A is gone: silent on all paths for 131 ms." in strip_tags(page)
     assert all(f"hsmx-bar-{state}" in page for state in ("active", "passive", "off"))
+    assert "⇄Failover" in strip_tags(page), "the legend names the mark"
     [link] = re.findall(r'class="hsmx-mark [^"]*" href="([^"]+)"', page)
     incident = strip_tags(client.get(link).text)
     for expected in (
@@ -66,19 +67,6 @@ def test_status_page_gives_the_reason_for_the_last_failover_and_links_the_incide
         "The agent has started",
     ):
         assert expected in incident
-
-
-def test_a_mark_for_several_incidents_leads_to_all_of_them(client: Any, pair: Pair) -> None:
-    pair.now += 200
-    pair.record("B", "stall", "warning", "A nearby stall")
-    pair.run(150)
-    pair.record("B", "stall", "warning", "A later stall")
-    page = client.get(f"{PREFIX}/").text
-    several, single = (client.get(unescape(link)).text for link in re.findall('class="hsmx-mark .*?href="(.*?)"', page))
-    texts = ("Reason: A is gone", "A nearby stall", "A later stall")
-    assert [text in several for text in texts] == [True, True, False]
-    assert [text in single for text in texts] == [False, False, True]
-    assert "⇄Failover!Warning" in strip_tags(page), "the legend names the marks"
 
 
 @pytest.mark.parametrize(("role", "title"), [("active", "A took over"), ("passive", "B became passive")])

@@ -241,6 +241,16 @@ def test_no_gateway_is_drawn_before_it_has_joined(pair: Pair, viewer: str) -> No
     assert lanes["A"][1]["since"] <= timeline.iso(NOON), "the other lane is whole"
 
 
+def test_a_gateway_that_has_left_is_not_drawn_until_it_joins_again() -> None:
+    samples = [
+        Sample(at, at, "active", peer, None, 1) for at, peer in ((100, "passive"), (1000, ""), (5000, "passive"))
+    ]
+    rebooted = EventHeader(at=2000, node="a", id=1, kind="active", severity="info")
+    stayed = timeline.Record(samples, [rebooted], 6000)
+    changes = timeline.build_gateway_state_changes(timeline.Record([], [], 0), stayed, 6000)
+    assert changes == [(0, "unknown"), (100, "passive"), (1000, "unknown"), (5000, "passive")]
+
+
 def test_history_has_no_duplicate_events_after_a_cloned_gateway_joins_its_original(pair: Pair) -> None:
     world = pair.world
     pair.record("A", "stall", "warning", "Before the copy")
