@@ -57,6 +57,7 @@ def test_host_apps_permission_check_may_redirect_to_its_login_page(make_app: Any
 ACTIONS = ["/failover", "/maintenance", "/leave", "/pairing-code", "/conflict"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", [*ACTIONS, "/", "/create", "/join"])
 def test_every_action_needs_a_csrf_token(make_app: Any, request: pytest.FixtureRequest, path: str) -> None:
     agent = request.getfixturevalue("standalone" if path in ("/create", "/join") else "paired")
@@ -73,6 +74,7 @@ def test_a_form_is_accepted_with_its_csrf_token(make_app: Any, editable: RealAge
     assert ("failover", {}) in editable.calls
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("testing", [False, True])
 @pytest.mark.parametrize(
     ("headers", "taken"),
@@ -173,6 +175,7 @@ class _EndlessStream:
     readline = read
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", ["[" * 100_000, '{"duration_s": 1, "on": true}', '{"address": "\\ud800"}', "[1]", "7"])
 def test_pages_refuse_a_json_body(make_app: Any, obliging: RealAgent, body: str) -> None:
     app = make_app(WTF_CSRF_ENABLED=False)
@@ -187,6 +190,7 @@ def test_secrets_in_every_agent_reply_are_masked_for_view_only_users(app: Flask)
     assert [verb for verb in (*verbs, "swept", "verified") if not masks.has_secret_mask(verb)] == []
 
 
+@pytest.mark.slow
 def test_viewer_gets_no_reply_if_masking_its_secrets_fails(
     make_app: Any, paired: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -83,6 +83,7 @@ def test_rest_api_accepts_any_value_in_the_required_csrf_header(client: Any, edi
         assert answer.status_code == 200
 
 
+@pytest.mark.slow
 def test_cluster_lifecycle_works_through_rest(client: Any, invited: RealAgent) -> None:
     settings = {**make_cluster_settings(paired=False), "virtual_ips": [{"address": "10.0.0.101/24", "port": "lan0"}]}
     assert post(client, "create", settings=settings).json["revision"] == 1
@@ -137,6 +138,7 @@ def test_malformed_rest_request_bodies_are_refused(
 # ---- the shared data ----
 
 
+@pytest.mark.slow
 def test_rest_data_routes_return_the_replication_status_and_quarantined_changes(
     client: Any, with_database: RealAgent
 ) -> None:
@@ -174,6 +176,7 @@ def test_only_a_dead_peer_is_replaced(client: Any, paired: RealAgent) -> None:
     assert (answer["replaced"], answer["expires_in_s"], len(answer["code"])) == ("gateway-b", 600, len(CODE))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "path",
     ["/quarantine?node=c", "/quarantine/7", "/quarantine/export?node=c"],

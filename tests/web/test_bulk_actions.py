@@ -187,6 +187,7 @@ def test_bulk_confirmation_lists_only_a_few_changes(client: Any, with_database: 
     assert page.count('name="id"') == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "data",
     [

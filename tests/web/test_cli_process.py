@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 APP = """
 import atexit, logging, os, sys, tempfile
 from flask import Flask
@@ -40,6 +42,7 @@ def run(directory: Path, app: str, *args: str) -> subprocess.CompletedProcess[st
     )
 
 
+@pytest.mark.slow
 def test_the_apps_output_stays_out_of_the_result_and_its_files_are_closed(tmp_path: Path) -> None:
     done = run(tmp_path, APP, "status", "--json")
     assert json.loads(done.stdout).keys() == {"error"}
@@ -48,10 +51,12 @@ def test_the_apps_output_stays_out_of_the_result_and_its_files_are_closed(tmp_pa
     assert (tmp_path / "audit.log").read_text() == "started"
 
 
+@pytest.mark.slow
 def test_a_hosts_command_of_the_same_name_keeps_the_standard_output(tmp_path: Path) -> None:
     assert run(tmp_path, WITHOUT_EXTENSION, "status").stdout == "the host's\n"
 
 
+@pytest.mark.slow
 def test_watch_once_keeps_the_apps_output_out_of_its_result(tmp_path: Path) -> None:
     assert "noise of a log" in run(tmp_path, APP, "watch", "--once").stderr
 

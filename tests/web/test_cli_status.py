@@ -41,6 +41,7 @@ def test_status_command_prints_root_cause_alarms_first_and_resulting_alarms_belo
     ]
 
 
+@pytest.mark.slow
 def test_status_prints_the_components_as_a_table(app: Flask, sync_cut: RealAgent) -> None:
     printed = status(app)
     for row in (

@@ -5,6 +5,8 @@ from __future__ import annotations
 from html import unescape
 from typing import Any
 
+import pytest
+
 from flask_hsmx_cluster.errors import PeerUnavailable
 from flask_hsmx_cluster.membership.text import describe_replacement_effects
 from flask_hsmx_cluster.replication.quarantine.text import describe_comparison_progress
@@ -123,6 +125,7 @@ def test_table_names_and_keys_are_escaped(client: Any, paired: RealAgent) -> Non
 # ---- replacing ----
 
 
+@pytest.mark.slow
 def test_peer_replacement_is_offered_if_the_peer_is_silent(client: Any, peer_off: RealAgent) -> None:
     assert "Replace gateway-b …" in get_page(client, PREFIX + "/")
 

@@ -86,6 +86,7 @@ def test_replication_coverage_page_lists_each_table_and_field_with_a_reason(make
     assert "secret" not in text
 
 
+@pytest.mark.slow
 def test_coverage_report_includes_the_tables_that_the_running_agent_replicates(
     make_app: Any, standalone: RealAgent, metadata: MetaData
 ) -> None:
@@ -114,6 +115,7 @@ def test_configuration_selects_which_network_interfaces_are_not_replicated(make_
         make_app(HSMX_CLUSTER_LOCAL_INTERFACES="both")
 
 
+@pytest.mark.slow
 def test_the_settings_page_links_to_the_coverage_page(client: Any, paired: RealAgent) -> None:
     assert f'href="{PREFIX}/coverage"' in client.get(PREFIX + "/").text
     assert "This firmware declares no tables." in client.get(PREFIX + "/coverage").text

@@ -137,6 +137,7 @@ def set_data_status(agent: RealAgent, role: str, data: Any) -> None:
         agent.amend("status", peer={"role": "active"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", STATES)
 def test_each_replication_state_has_an_icon_and_a_description(client: Any, paired: RealAgent, state: str) -> None:
     role, data, kind, text = STATES[state]

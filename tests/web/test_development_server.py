@@ -44,6 +44,7 @@ def host(tmp_path: Path) -> Iterator[tuple[FlaskClient, SimulatedPair]]:
         yield app.test_client(), pair
 
 
+@pytest.mark.slow
 def test_a_hosts_own_app_is_served_by_each_gateway_and_follows_the_virtual_ip(host) -> None:
     client, pair = host
     for path, name in (("/", "gateway-a"), ("/gateway-a/", "gateway-a"), ("/gateway-b/", "gateway-b")):
@@ -85,6 +86,7 @@ def test_measured_times_are_left_out_and_limits_stay() -> None:
     assert text == "no heartbeat on any link for … ms; no confirmation within 500 ms"
 
 
+@pytest.mark.slow
 def test_each_listed_measurement_is_a_text_of_the_package() -> None:
     assert [start for start in MEASURING if not any(forms[0].startswith(start) for forms in texts())] == []
 
@@ -102,6 +104,7 @@ def sample(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FlaskClient]:
         db.engine.dispose()
 
 
+@pytest.mark.slow
 def test_each_page_of_the_sample_says_that_it_is_simulated(sample: FlaskClient) -> None:
     for path in (item.path for _group, items in NAVIGATION for item in items):
         page = sample.get("/gateway-b" + path)

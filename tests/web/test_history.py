@@ -100,6 +100,7 @@ def test_status_poll_does_not_resend_an_unchanged_history_timeline(client: Any, 
     assert client.get(strip, headers=known).status_code == 200
 
 
+@pytest.mark.slow
 def test_a_new_pairs_strip_shows_the_last_hour(client: Any, pair: Pair) -> None:
     """So does its history page. REST keeps its default."""
 

@@ -219,6 +219,7 @@ def test_a_corrupt_history_file_is_rebuilt(pair: Pair, keep: int) -> None:
     assert get_archive(pair, "B").newest("sample", pair.world.a.store.node_id)[1] == pair.now - 60
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("viewer", "AB")
 def test_no_gateway_is_drawn_before_it_has_joined(pair: Pair, viewer: str) -> None:
     """The newcomer's lane shows neither the gateway that it replaces, nor its own downtime before the join."""
@@ -271,6 +272,7 @@ def test_history_has_no_duplicate_events_after_a_cloned_gateway_joins_its_origin
         assert stalls == [world.a.store.node_id] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("same_cluster", [False, True])
 def test_a_gateway_that_joins_brings_no_events_of_another_cluster(pair: Pair, same_cluster: bool) -> None:
     world = pair.world
