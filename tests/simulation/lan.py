@@ -1,4 +1,7 @@
-"""The simulated guest network: frames, and guests with ARP caches."""
+"""The simulated guest network: frames, and guests with ARP caches.
+
+The judge's table of sites also puts this file into the simulators of released versions, from 0.8.0 on.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +21,7 @@ from flask_hsmx_cluster.core.linux.packet_socket import (
 )
 
 from .kernel import SERVICE_TAG, add_vlan_tag, received
+from .wiring import Place, Wiring
 
 if TYPE_CHECKING:
     from .machine import Machine
@@ -39,6 +43,8 @@ GUEST_INTERVAL_S = 1.0
 GUEST_BELIEVES_S = 5.0
 #: Lifetime of a guest's ARP entry, s.
 CACHE_S = 30.0
+#: Up to version 0.8.0, the agent does not tell an ARP reply from a request.
+KNOWS_REPLIES = "replies_to" in AddressClaim.__slots__
 
 
 def build_arp_probe(mac: bytes) -> bytes:
@@ -98,17 +104,40 @@ class SimulatedPort:
         self.inbox.clear()
 
 
-class Guest:
+@dataclass(eq=False)
+class Device:
+    """A host that answers ARP. One that does nothing else is a printer or an idle phone.
+
+    :param is_present: it has not left the network.
+    :param sleep_s: it saves power, and answers this much later.
+    """
+
+    mac: bytes
+    address: str
+    is_present: bool = True
+    sleep_s: float = 0.0
+    place: Place = Place.MIDDLE
+
+    def answers_questions(self) -> bool:
+        return self.is_present
+
+    def build_reply(self, asker: Machine) -> AddressClaim:
+        return AddressClaim(self.mac, self.address, *[asker.mac] * KNOWS_REPLIES)
+
+    def hear_announcement(self, sender: Machine, address: str) -> None:
+        """Ignore a gateway's gratuitous ARP, for lack of an ARP cache."""
+
+
+class Guest(Device):
     """A simulated client that uses the gateway and writes to its database.
 
     :param index: its number.
     """
 
     def __init__(self, world: World, index: int) -> None:
+        super().__init__(bytes((0xAA, 0, 0, 0, 0, index)), f"10.0.0.{10 + index}")
         self.world = world
         self.index = index
-        self.mac = bytes((0xAA, 0, 0, 0, 0, index))
-        self.address = f"10.0.0.{10 + index}"
         self.cache: bytes | None = None
         self.known_at = float("-inf")
         self.served_at = world.now
@@ -136,25 +165,15 @@ class Guest:
             if world.replication is not None:
                 world.replication.write(machine, self.index)
 
+    def answers_questions(self) -> bool:
+        return self.world.strangers
+
+    def hear_announcement(self, sender: Machine, address: str) -> None:
+        self.learn(sender.mac)
+
     def learn(self, mac: bytes) -> None:
         self.cache = mac
         self.known_at = self.world.now
-
-
-@dataclass
-class Device:
-    """A host that uses no gateway, such as a printer or an idle phone. It only answers ARP.
-
-    :param is_present: it has not left the network.
-    :param sleep_s: it saves power, and answers this much later.
-    :param beside: it shares a switch with this gateway. When that one's ``lan_up`` is off, it reaches only that one.
-    """
-
-    mac: bytes
-    address: str
-    is_present: bool = True
-    sleep_s: float = 0.0
-    beside: str = ""
 
 
 class Question(NamedTuple):
@@ -167,7 +186,7 @@ class Question(NamedTuple):
 
 
 class Lan:
-    """The guests' switch, and the hosts on it other than the gateways.
+    """The guests' switches, and the hosts on them other than the gateways.
 
     :param guests: the number of guests.
     """
@@ -175,6 +194,8 @@ class Lan:
     def __init__(self, world: World, guests: int = 2) -> None:
         self.world = world
         self.answered = set(world.machines)  #: the gateways that get answers from the reference address
+        self.wiring = Wiring()
+        self.mute: set[str] = set()  #: gateways whose port hears, and sends nothing
         self.deaf: set[str] = set()  #: gateways whose port sends, and hears nothing
         self.tagged_only: set[str] = set()  #: gateways whose port passes tagged frames, whatever ``lan_up`` says
         self.forged_until = float("-inf")  #: until this time a guest answers each ARP probe with the peer's MAC
@@ -213,7 +234,8 @@ class Lan:
         first = len(self.devices)
         for number in range(first, first + count):
             self.devices.append(Device(bytes((0xAC, 0, 0, 0, 0, number)), f"10.0.0.{130 + number}", **habits))
-            self.broadcast(AddressClaim(self.devices[-1].mac, self.devices[-1].address))
+            device = self.devices[-1]
+            self.broadcast(AddressClaim(device.mac, device.address), source=device.place)
         return self.devices[first:]
 
     def ask_host(self, asker: Machine, frame: bytes) -> None:
@@ -221,37 +243,48 @@ class Lan:
         world = self.world
         mac, source, target = frame[:6], socket.inet_ntoa(frame[28:32]), socket.inet_ntoa(frame[38:42])
         self.questions.append(Question(world.now, asker.name, source, target))
-        is_cut_off = not world.lan_up[asker.name]
-        reached = [each for each in self.devices if each.is_present and each.beside == asker.name and is_cut_off]
-        if self.can_receive(asker):
-            reached += [each for each in self.devices if each.is_present and world.lan_up.get(each.beside, True)]
-            reached += [Device(guest.mac, guest.address) for guest in self.guests if world.strangers]
-        elif is_cut_off and asker.name in self.in_other_vlan:
-            reached.append(Device(ELSEWHERE_MAC, self.in_other_vlan[asker.name]))
+        reached = [
+            host
+            for host in (*self.devices, *self.guests)
+            if (host.mac, host.address) == (mac, target) and host.answers_questions() and self.connects(asker, host)
+        ]
+        is_elsewhere = not world.lan_up[asker.name] and asker.name in self.in_other_vlan
+        if is_elsewhere and (mac, target) == (ELSEWHERE_MAC, self.in_other_vlan[asker.name]):
+            reached.append(Device(mac, target))
         for host in () if self.ignores_questions else reached:
-            if (host.mac, host.address) == (mac, target) and world.dice.random() < (1 - world.loss) ** 2:
-                world.at(2 * FRAME_S + host.sleep_s, asker.receive_frame, AddressClaim(mac, target, asker.mac))
+            if world.dice.random() < (1 - world.loss) ** 2:
+                world.at(2 * FRAME_S + host.sleep_s, asker.receive_frame, host.build_reply(asker))
 
-    def reaches_guests(self, machine: Machine) -> bool:
-        """Return whether frames pass between a gateway's port and the guests."""
+    def reaches_guests(self, machine: Machine, target: Place = Place.MIDDLE) -> bool:
+        """Return whether a gateway's frames arrive at a switch."""
+        name, wiring = machine.name, self.wiring
+        return self._is_port_up(machine) and name not in self.mute and wiring.passes(wiring.gateways[name], target)
+
+    def can_receive(self, machine: Machine, source: Place = Place.MIDDLE) -> bool:
+        """Return whether the frames of a switch arrive at a gateway's port."""
+        name, wiring = machine.name, self.wiring
+        return self._is_port_up(machine) and name not in self.deaf and wiring.passes(source, wiring.gateways[name])
+
+    def _is_port_up(self, machine: Machine) -> bool:
         return machine.powered and machine.carrier["lan0"] and self.world.lan_up[machine.name]
 
-    def can_receive(self, machine: Machine) -> bool:
-        """Return whether frames arrive at a gateway's port."""
-        return self.reaches_guests(machine) and machine.name not in self.deaf
+    def connects(self, machine: Machine, host: Device) -> bool:
+        """Return whether frames pass between a gateway and a host in both directions."""
+        return self.reaches_guests(machine, host.place) and self.can_receive(machine, host.place)
 
     def carries_to_peer(self, sender: Machine) -> bool:
         """Return whether frames of a gateway arrive at the other one."""
-        return not self.world.isolated and self.reaches_guests(sender) and self.can_receive(sender.peer)
+        switch = self.wiring.gateways[sender.name]
+        return not self.world.isolated and self.reaches_guests(sender, switch) and self.can_receive(sender.peer, switch)
 
     def connects_gateways(self) -> bool:
         """Return whether frames pass between the two gateways in both directions."""
         return all(self.carries_to_peer(machine) for machine in self.world.machines.values())
 
-    def broadcast(self, frame: Frame, to: Machine | None = None) -> None:
+    def broadcast(self, frame: Frame, to: Machine | None = None, source: Place = Place.MIDDLE) -> None:
         """Deliver a third host's frame to the gateways."""
         for machine in self.world.machines.values():
-            if to in (None, machine) and self.can_receive(machine):
+            if to in (None, machine) and self.can_receive(machine, source):
                 self.world.at(FRAME_S, machine.receive_frame, frame)
 
     def send_arp_probe(self, asker: Machine, address: str) -> None:
@@ -286,10 +319,9 @@ class Lan:
     def send_announcement(self, sender: Machine, address: str, to: bytes) -> None:
         """Announce an address to all hosts, or to one host."""
         world = self.world
-        if not self.reaches_guests(sender):
-            return
         for guest in self.guests:
-            if to in (BROADCAST, guest.mac) and world.dice.random() >= world.loss:
-                guest.learn(sender.mac)
+            is_reached = to in (BROADCAST, guest.mac) and self.reaches_guests(sender, guest.place)
+            if is_reached and world.dice.random() >= world.loss:
+                guest.hear_announcement(sender, address)
         if to == BROADCAST and self.connects_gateways() and world.dice.random() >= world.loss:
             world.at(FRAME_S, sender.peer.receive_frame, AddressClaim(sender.mac, address))

@@ -6,11 +6,8 @@ import argparse
 import importlib
 import itertools
 import os
-import shutil
 import signal
-import subprocess
 import sys
-import tempfile
 from collections.abc import Sequence
 from dataclasses import replace
 from fnmatch import fnmatch
@@ -19,14 +16,15 @@ from pathlib import Path
 
 from tests.bench.results import REPOSITORY, describe_commit
 
+from .former import run_in_former_tree
 from .report import format_scenario, format_table
 from .run import Result, list_violations, play_episode, play_episodes, read_results, summarise
 from .schedule import SCENARIOS, Episode, draw_episode, try_kinds
 from .table import list_cells
 
 _STAGES = {"simulated": ".simulated.stage", "lab": ".lab.stage"}
-#: What an earlier commit needs from this one, to be judged on its own simulator.
-_OWN_FILES = ("tests/tools/judge", "tests/simulation/traffic.py")
+#: The guests' traffic, which an earlier commit's simulator gets from this one.
+_TRAFFIC_FILES = ("tests/simulation/traffic.py",)
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -39,7 +37,8 @@ def main(arguments: Sequence[str]) -> int:
     ).resolve()
     if options.former and options.stage == "simulated":
         beside = [f"--beside={options.beside.resolve()}"] if options.beside else []
-        return _run_in_former_tree(options.former, [*arguments, "--former=", f"--out={options.out}", *beside])
+        arguments = [*arguments, "--former=", f"--out={options.out}", *beside]
+        return run_in_former_tree(options.former, __package__, arguments, _TRAFFIC_FILES)
     earlier = read_results(options.beside / "results.jsonl") if options.beside else []
     if options.beside and not (earlier and all("cell" in result for result in earlier)):
         sys.exit(f"{options.beside} has no results of the table. Name the directory of a run with --table.")
@@ -105,18 +104,6 @@ def _choose_cells(options: argparse.Namespace) -> dict[int, Episode]:
             sys.exit(f"No cell of this stage matches {pattern}. Cells have names such as {cells[0].cell}.")
         chosen |= matches
     return chosen
-
-
-def _run_in_former_tree(commit: str, arguments: list[str]) -> int:
-    """Judge a commit on its own simulator, which alone fits its internals."""
-    with tempfile.TemporaryDirectory(prefix="hsmx-former-") as directory:
-        archive = subprocess.run(["git", "archive", commit], cwd=REPOSITORY, check=True, stdout=subprocess.PIPE).stdout
-        subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
-        for name in _OWN_FILES:
-            copy = partial(shutil.copytree, dirs_exist_ok=True) if (REPOSITORY / name).is_dir() else shutil.copy
-            copy(REPOSITORY / name, Path(directory, name))
-        command = [sys.executable, "-m", __package__, *arguments]
-        return subprocess.run(command, cwd=directory, env={**os.environ, "PYTHONPATH": directory}).returncode
 
 
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:
