@@ -15,6 +15,8 @@ from .packets import ADVERTISEMENT, ARP_REPLY, ETH_ALL, ETH_ARP, ETH_HEARTBEAT, 
 #: The multicast MAC for Ethernet heartbeats, used until the peer's MAC is known and to detect clones.
 GROUP_MAC = bytes.fromhex("0348534d5801")
 _ALL_NODES_MAC = bytes.fromhex("333300000001")
+#: The virtual MACs of redundant IPv4 routers, by VRRP (RFC 9568, 7.3) or CARP, without their last byte.
+_VIRTUAL_ROUTER_PREFIX = bytes.fromhex("00005e0001")
 _SOL_PACKET = 263
 _PACKET_ADD_MEMBERSHIP = 1
 _PACKET_IGNORE_OUTGOING = 23
@@ -172,10 +174,14 @@ def parse_frame(data: bytes) -> Frame | None:
         sender_mac = data[22:28]
         sender_ip = data[28:32]
         is_reply = int.from_bytes(data[20:22]) == ARP_REPLY
-        if not any(sender_ip) or sender_mac != source:
+        # A switch's port security checks only the frame's source, so a guest could name another host's MAC inside.
+        # But a redundant router rightly names its virtual MAC, and sends from its own (RFC 9568, 8.1.2).
+        is_credible = sender_mac == source or sender_mac.startswith(_VIRTUAL_ROUTER_PREFIX)
+        if not (any(sender_ip) and is_credible):
             return OtherFrame(source, is_arp_probe=not (any(sender_ip) or is_reply))
-        return AddressClaim(source, socket.inet_ntoa(sender_ip), data[32:38] if is_reply else b"")
+        return AddressClaim(sender_mac, socket.inet_ntoa(sender_ip), data[32:38] if is_reply else b"")
     if ethertype == ETH_IPV6 and len(data) >= 78 and data[20] == 58:
+        # The MAC inside is not read, so a redundant router's advertisement counts whichever MAC it comes from.
         if data[54] == ADVERTISEMENT and data[21] == 255:  # a routed packet lacks its sender's MAC (RFC 4861)
             return AddressClaim(source, socket.inet_ntop(socket.AF_INET6, data[62:78]))
         return OtherFrame(source)
