@@ -179,8 +179,8 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         Fault.DEAD_LAN: (
             _("That cable is connected, but the active gateway cannot send (wrong VLAN, broken switch)"),
             _(
-                "Both gateways ask devices in that network. If only the passive one gets an answer, it gets a trial at "
-                "once. The time given is for a network in which no device answers."
+                "Both gateways ask devices in that network. If only the passive one gets an answer, it gets a trial "
+                "about 1 s later. The time given is for a network in which the answers decide nothing."
             ),
         ),
         Fault.DEAF_LAN: (

@@ -6,6 +6,7 @@ import pytest
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.bounds import Fault, Site, bound
+from flask_hsmx_cluster.core.decision.evidence import MAX_HOST_AGE_S
 from flask_hsmx_cluster.core.decision.model import Timing, Traffic
 from flask_hsmx_cluster.core.decision.suspicions import FIRST_GUEST_S
 from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, OtherFrame
@@ -13,6 +14,7 @@ from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, OtherFrame
 from .lan import Device
 from .routes import OWN_ADDRESSES
 from .scenarios import DEAD_LAN_S, max_per_second
+from .wiring import Place
 from .world import TIMING, World, active
 
 #: A measured dead port costs guests at most this long, s.
@@ -127,7 +129,7 @@ def test_peers_quick_answer_does_not_beat_an_own_host_that_sleeps() -> None:
     quick = Device(b"\2\0\0\0\1\1", "10.0.0.50")
     world.lan.devices.append(quick)
     world.lan.broadcast(AddressClaim(quick.mac, quick.address), world.machines["b"])
-    settle(world)
+    world.run(MAX_HOST_AGE_S)  # guests who have just vanished would get a trial
     world.isolated = True
     world.run(10)
     assert len(world.terms) == 1, world.log
@@ -184,6 +186,7 @@ def test_nothing_is_asked_while_heartbeats_cross_or_the_peer_is_gone() -> None:
 
 def test_lasting_isolation_gets_one_round_and_no_failover_or_rollback() -> None:
     world = form_at_night()
+    world.run(MAX_HOST_AGE_S)  # guests who have just vanished would get a trial
     world.isolated = True
     world.run(30)
     assert len(world.terms) == 1, world.log
@@ -268,12 +271,31 @@ def test_filtered_heartbeats_move_nothing_while_the_virtual_ip_answers() -> None
 
 
 def test_printer_behind_a_dead_trunk_does_not_keep_the_role_from_the_guests() -> None:
-    world = form_at_night(beside="a")
+    world = form_at_night(place=Place.LEFT)
+    world.lan.wiring.gateways["a"] = Place.LEFT
     world.strangers = True
-    silence(world, "a")
+    world.lan.wiring.silence(Place.LEFT_CABLE)
     world.run(DEAD_LAN_S)
     assert world.serving() == ["b"], world.log
     assert find_note(world, "a", "passive").evidence[-1] == "a device on lan0 answered this gateway"
+
+
+@pytest.mark.parametrize(("beside_a", "beside_b", "serves"), [(1, 2, "b"), (2, 2, "a"), (3, 1, "a"), (15, 17, "b")])
+def test_dead_trunk_leaves_the_role_where_half_of_the_recent_hosts_are(
+    beside_a: int, beside_b: int, serves: str
+) -> None:
+    world = World(1, strangers=False)
+    world.form()
+    world.lan.wiring.gateways = {"a": Place.LEFT, "b": Place.RIGHT}
+    world.lan.add_devices(beside_b, place=Place.RIGHT)
+    world.lan.add_devices(beside_a, place=Place.LEFT)
+    settle(world)
+    world.lan.wiring.silence(Place.LEFT_CABLE)
+    world.run(DEAD_LAN_S)
+    assert active(world) == [serves], world.log
+    world.run(25)
+    assert len(world.terms) == 1 + (serves == "b"), world.log
+    assert max_per_second([each.at for each in world.lan.questions if each.asker == "a"]) <= 33
 
 
 def test_answers_do_not_tell_an_older_peer_of_guests() -> None:

@@ -221,8 +221,8 @@ class Core(GatewayState):
                 self._on_arbiter_reply(timeout)
             if dismissal := self.arbiter.step():
                 self.active.on_dismissed(dismissal)
-        has_asked_in_vain = self.questions.step()
-        if has_asked_in_vain:  # at slow heartbeats, the next one would come after the guaranteed time
+        has_round_run_out = self.questions.step()
+        if has_round_run_out:  # at slow heartbeats, the next one would come after the guaranteed time
             self._update_suspected_faults()
             self.active.fail_over_for_fault()
         if self.heartbeat_due:

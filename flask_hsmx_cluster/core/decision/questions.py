@@ -1,8 +1,8 @@
 """Finds out whose port is dead when the gateways lose each other on a port that has its carrier.
 
 Both gateways see the same silence, so only a third host can tell them apart. Each gateway asks the hosts that it has
-heard there, by unicast ARP. One answer shows that its port works in both directions. Heartbeats tell the peer of it,
-and :mod:`.suspicions` draws the conclusions.
+heard there, by unicast ARP. One answer shows that its port works in both directions, but not that the guests are behind
+it. Heartbeats tell the peer of an answer, and :mod:`.suspicions` draws the conclusions.
 
 A silence gets one *round* of questions. Its result stands until heartbeats cross the port again. Only a gateway that
 gets the role renews an old answer.
@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from ..i18n.sentence import Sentence
 from . import reasons
 from .events import AskHost, OtherHostSeen, UplinksFound
-from .evidence import OBSERVATION_S, QUIET_S, REPROBE_DELAY_S, PortEvidence
+from .evidence import MAX_HOST_AGE_S, OBSERVATION_S, QUIET_S, REPROBE_DELAY_S, PortEvidence
 from .model import NEVER, Cause, CauseKind, PortReport, Timing
 from .state import GatewayState
 
@@ -55,6 +55,7 @@ class Host:
 
     mac: bytes
     address: str
+    heard_at: float
     probed_at: float = -NEVER  #: when it last tested whether an address is free
 
 
@@ -100,17 +101,31 @@ class Round:
     ends_at: float = -NEVER
     queue: deque[Host] = field(default_factory=deque)
     asked_at: dict[bytes, float] = field(default_factory=dict)  #: the last question to each host
+    recent: set[bytes] = field(default_factory=set)  #: the hosts that were heard in the minute before the silence
+    answered: set[bytes] = field(default_factory=set)
     is_open: bool = False
     has_asked: bool = False  #: a question has certainly been sent
-    is_answered: bool = False
     peer_answered_at: float = NEVER  #: since when the peer reports an answer
 
     def open(self, until: float) -> None:
         self.ends_at = until
         self.queue = deque((list(self.hosts.values()) * MAX_ATTEMPTS)[:MAX_HOSTS])
         self.asked_at = {}
+        self.recent = {mac for mac, host in self.hosts.items() if self.began_at - host.heard_at < MAX_HOST_AGE_S}
+        self.answered = set()
         self.is_open = bool(self.queue)
-        self.is_answered = False
+
+    def close(self) -> None:
+        self.is_open = False
+        self.recent.intersection_update(self.asked_at)  # with many ports, the time may not have sufficed for all
+
+    def has_only_answer(self) -> bool:
+        """Return whether this gateway has an answer, and the peer has none."""
+        return bool(self.answered) and self.peer_answered_at == NEVER
+
+    def reaches_half(self) -> bool:
+        """Return whether half of the recent hosts have answered. If there are none, any answer will do."""
+        return bool(self.answered) and 2 * len(self.recent & self.answered) >= len(self.recent)
 
     def is_current(self) -> bool:
         """Return whether it is still the same silence, on the same cable."""
@@ -155,21 +170,23 @@ class Questions:
         if event.is_probe:
             hosts.record_probe(event.mac, now)
         elif event.address and self._may_ask(event.port, event.address, event.is_guest):
-            hosts.record(Host(event.mac, event.address))
+            hosts.record(Host(event.mac, event.address, now))
         round_ = self._rounds.get(event.port)
         if not (round_ and event.is_reply and event.mac in round_.asked_at):
             return False
         if event.address != round_.hosts[event.mac].address or now > round_.ends_at + ANSWER_TIMEOUT_S:
             return False
-        round_.is_answered = round_.has_asked = True
-        round_.is_open = False
+        round_.answered.add(event.mac)
+        round_.has_asked = True
+        if round_.reaches_half():
+            round_.is_open = False
         return True
 
     def on_claim(self) -> None:
         """Ask again where the answer is old. The port may have died since, and the role must then go back."""
         state = self.state
         for round_ in self._rounds.values():
-            if round_.is_answered and state.now - round_.began_at > QUIET_S:
+            if round_.answered and state.now - round_.began_at > QUIET_S:
                 round_.open(state.now + max_round_s(state.plan.timing))
 
     def _may_ask(self, name: str, address: str, is_guest: bool = True) -> bool:
@@ -179,7 +196,7 @@ class Questions:
     # Timers ---------------------------------------------------------------------------------------------
 
     def step(self) -> bool:
-        """Begin and end rounds, and send the question that is due. Return whether a round has ended in vain."""
+        """Begin and end rounds, and send the question that is due. Return whether a round has run out of time."""
         state = self.state
         for name in [name for name, each in self._rounds.items() if not (each.is_current() and name in state.ports)]:
             del self._rounds[name]
@@ -188,14 +205,14 @@ class Questions:
             if round_ := self._rounds.get(port.port):
                 round_.peer_answered_at = min(round_.peer_answered_at, state.now) if report.host_answered else NEVER
                 if report.answered and state.now - round_.began_at > FILTERED_AFTER_S:
-                    round_.is_answered = False  # otherwise it would hide a later fault of this port
+                    round_.answered.clear()  # otherwise it would hide a later fault of this port
             elif self._has_lost_peer(port, report):
                 self._begin_round(port)
         if not self._rounds:
             return False
         ended = [each for each in self._rounds.values() if each.is_open and state.now >= each.ends_at]
         for round_ in ended:
-            round_.is_open = False
+            round_.close()
         due = [each for each in self._rounds.values() if state.now >= each.question_due_at()]
         if due and state.now >= self._next_question_at:
             self._ask(min(due, key=lambda each: max(each.asked_at.values(), default=-NEVER)))  # the ports take turns
@@ -244,20 +261,31 @@ class Questions:
         round_ = self._rounds.get(name)
         if round_ is None or (round_.port.answered_at or -NEVER) > round_.began_at:
             return False, False
-        return round_.has_asked, round_.is_answered
+        return round_.has_asked, bool(round_.answered)
 
     def has_asked_within(self, seconds: float) -> bool:
         """Return whether a question went out lately, on any port."""
         return self.state.now - self._next_question_at < seconds
 
     def rules_out_guess(self, name: str) -> bool:
-        """Return whether a host of this port has answered or still may, or the silence has just ended.
+        """Return whether the answers speak for this gateway or still may, or the port's silence has just ended."""
+        round_ = self._rounds.get(name)
+        if round_ is None:  # heartbeats cross a repaired port before the peer reports that it reaches the virtual IP
+            return self.state.now - self._silence_ended_at.get(name, -NEVER) < QUIET_S
+        if round_.is_open:
+            return True
+        if round_.answered:  # if the peer has an answer too, a trunk may have failed, with the guests behind it
+            return round_.has_only_answer() or round_.reaches_half()
+        return any(self._vouches_for(other, round_) for other in self._rounds.values())
 
-        Heartbeats cross a repaired port before the peer reports that it reaches the virtual IP again.
+    def _vouches_for(self, other: Round, unanswered: Round) -> bool:
+        """Return whether another port's answer counts for a port without one, because they may be VLANs on one cable.
+
+        If the peer has the answer on that port, each side has hosts. Only a guest who is heard here outweighs that.
         """
-        if round_ := self._rounds.get(name):
-            return round_.is_open or round_.is_answered
-        return self.state.now - self._silence_ended_at.get(name, -NEVER) < QUIET_S
+        fell_silent_together = abs(other.crossed_at - unanswered.crossed_at) < self.state.plan.timing.path_down_s
+        outweighs_peer = unanswered.peer_answered_at == NEVER or other.port.guest_at >= self.state.since
+        return other.has_only_answer() and fell_silent_together and outweighs_peer
 
     def find_dead_ports(self) -> dict[str, float]:
         """Return the ports on which the peer got an answer and this gateway none, each with the start of its round.
@@ -269,7 +297,7 @@ class Questions:
             name: each.began_at
             for name, each in self._rounds.items()
             if each.has_asked
-            and not each.is_answered
+            and not each.answered
             and state.since <= each.began_at <= state.now - ANSWER_TIMEOUT_S
             # A switch that has paused opens its ports a moment apart.
             and (state.peer_at or -NEVER) - each.peer_answered_at >= REPROBE_DELAY_S
@@ -294,7 +322,7 @@ class Questions:
         """Return the results of this gateway's questions, as evidence for an event."""
         return [
             Sentence("a device on %(port)s answered this gateway", port=name)
-            if each.is_answered
+            if each.answered
             else Sentence(
                 "no device on %(port)s answered this gateway (asked: %(count)s)", port=name, count=len(each.asked_at)
             )
