@@ -101,7 +101,7 @@ class Round:
     ends_at: float = -NEVER
     queue: deque[Host] = field(default_factory=deque)
     asked_at: dict[bytes, float] = field(default_factory=dict)  #: the last question to each host
-    recent: set[bytes] = field(default_factory=set)  #: the hosts that were heard in the minute before the silence
+    recent: set[bytes] = field(default_factory=set)  #: the hosts that were heard in the minute before the round
     answered: set[bytes] = field(default_factory=set)
     is_open: bool = False
     has_asked: bool = False  #: a question has certainly been sent
@@ -279,13 +279,16 @@ class Questions:
         return any(self._vouches_for(other, round_) for other in self._rounds.values())
 
     def _vouches_for(self, other: Round, unanswered: Round) -> bool:
-        """Return whether another port's answer counts for a port without one, because they may be VLANs on one cable.
-
-        If the peer has the answer on that port, each side has hosts. Only a guest who is heard here outweighs that.
-        """
-        fell_silent_together = abs(other.crossed_at - unanswered.crossed_at) < self.state.plan.timing.path_down_s
-        outweighs_peer = unanswered.peer_answered_at == NEVER or other.port.guest_at >= self.state.since
-        return other.has_only_answer() and fell_silent_together and outweighs_peer
+        """Return whether another port's answer counts for a port without one: they may be VLANs on one cable."""
+        state = self.state
+        if (
+            not other.has_only_answer()
+            or abs(other.crossed_at - unanswered.crossed_at) >= state.plan.timing.path_down_s
+        ):
+            return False
+        if unanswered.began_at < state.since:  # the guess would send the role back
+            return unanswered.peer_answered_at == NEVER or other.port.guest_at >= state.since
+        return len(other.recent & other.answered) >= max(len(unanswered.recent), 1)  # IPv6 guests are never asked
 
     def find_dead_ports(self) -> dict[str, float]:
         """Return the ports on which the peer got an answer and this gateway none, each with the start of its round.

@@ -182,7 +182,7 @@ class Suspicions:
         return is_quiet or last_sign_at < (port.peer_heard_at or -NEVER) + SAME_MOMENT_S
 
     def _guess(self, port: PortEvidence, report: PortReport, served_at: float) -> Suspicion | None:
-        """Judge a port by its guests' silence, because no host has answered there."""
+        """Judge a port by its guests' silence, because the hosts' answers decide nothing."""
         state = self.state
         quiet_s = state.now - max(served_at, port.guest_at)
         if port.port in self.reached:

@@ -14,14 +14,14 @@ from flask_hsmx_cluster.core.decision.questions import MAX_HOSTS, max_round_s
 from tests.tools.guarantees.cores import MAC, NOW, make_plan
 
 
-def make_busy_gateway(ports: int) -> Core:
+def make_busy_gateway(ports: int, last_port_hosts: int = 100) -> Core:
     """Return a gateway whose busy ports all fell silent a second ago."""
     core = Core(make_plan(ports=ports), Start(hold_s=0.0), NOW)
     core.peer = Heartbeat(MessageType.BEAT, Role.PASSIVE, ports=(PortReport(MAC, carrier=True),) * ports)
     for name, port in core.ports.items():
         port.carrier = True
         port.both_ways_at = port.peer_heard_at = NOW
-        for number in range(100):
+        for number in range(last_port_hosts if name == core.plan.ports[-1] else 100):
             core.handle(events.OtherHostSeen(name, bytes((2, 0, 0, 0, 1, number)), address=f"10.0.0.{number}"), NOW)
         core.questions.on_heartbeat(name)
     core.now = core.peer_at = NOW + 1
@@ -68,9 +68,14 @@ def test_isolated_gateway_whose_hosts_all_answer_does_not_guess(ports: int) -> N
     assert all(map(core.questions.rules_out_guess, core.ports))
 
 
-@pytest.mark.parametrize(("earlier_s", "is_ruled_out"), [(0.0, True), (0.2, True), (30.0, False)])
-def test_only_answer_counts_for_the_ports_that_fell_silent_with_it(earlier_s: float, is_ruled_out: bool) -> None:
-    core = make_busy_gateway(2)
+@pytest.mark.parametrize(
+    ("earlier_s", "missing", "is_ruled_out"),
+    [(0.0, 1, True), (0.2, 16, True), (0.0, 17, False), (0.0, 0, False), (30.0, 1, False)],
+)
+def test_only_answer_counts_for_a_port_with_fewer_hosts_that_fell_silent_with_it(
+    earlier_s: float, missing: int, is_ruled_out: bool
+) -> None:
+    core = make_busy_gateway(2, last_port_hosts=missing)
     answering, other = core.ports.values()
     answering.both_ways_at = NOW - earlier_s
     ask(core, lambda port: port == answering.port)

@@ -19,6 +19,7 @@ class Habit(StrEnum):
     BROADCASTING = auto()  #: each opens a connection every second, and broadcasts as often
     SURFING = auto()  #: the same without broadcasts, unless the gateway stops answering
     LONG_CACHES = auto()  #: the same, but their ARP entries never age
+    UNHEARD = auto()  #: the same, and they came before B's last start
     CALL = auto()  #: one flow of UDP, which is a new connection once on each gateway
     OLD_CALL = auto()  #: one that is a new connection on neither
     STOPPED = auto()  #: one who has just stopped surfing, and still answers ARP
@@ -43,7 +44,7 @@ class Vlans(StrEnum):
 class Idle(NamedTuple):
     """Printers on the gateways' switches, or hypervisors' addresses on their own bridges.
 
-    :param beside: the gateways that have one.
+    :param beside: the gateway beside each of them.
     :param is_recent: they asked a time server just before the fault, rather than more than a minute before.
     """
 
@@ -109,7 +110,7 @@ LAYOUTS = {
     "virtual_machines": Layout(_APART, (Place.MIDDLE,), _HYPERVISORS),
 }
 _IDLE_HOSTS = {
-    Vlans.ONE_VLAN: [Idle(), *itertools.starmap(Idle, itertools.product(("a", "b", "ab"), (True, False)))],
+    Vlans.ONE_VLAN: [Idle(), *map(Idle, ("a", "b", "ab")), *(Idle(beside, True) for beside in ("a", "b", "ab", "bb"))],
     Vlans.EMPTY_VLAN: [Idle(), Idle("ab")],
     Vlans.VACATED_VLAN: [Idle()],
     Vlans.IDLE_VLAN: [Idle("a"), Idle("b")],

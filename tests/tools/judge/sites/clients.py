@@ -27,6 +27,7 @@ class Client(Device):
         super().__init__(bytes((0xAA, 0, 0, 0, 0, number)), f"{PREFIXES[port]}{10 + number}", is_present=False)
         self.world, self.habit, self.port = world, habit, port
         self.is_sending = False
+        self._ages = habit not in (Habit.LONG_CACHES, Habit.UNHEARD)
         self.gateway: Machine | None = None  #: the one in its ARP entry
         self.served_at: dict[Machine, float] = {}  #: when each gateway last answered a new connection
         self._trusted_until = -NEVER
@@ -42,6 +43,8 @@ class Client(Device):
 
     def wake(self) -> None:
         self.is_present = self.is_sending = True
+        if self.habit is Habit.UNHEARD:
+            self._request([self.world.machines["a"]])
         self._act()
 
     def stop(self, sleep_s: float = 0.0) -> None:
@@ -57,7 +60,7 @@ class Client(Device):
     def hear_announcement(self, sender: Machine, address: str) -> None:
         if address == VIRTUAL_IPS[self.port] and self.gateway not in (None, sender):
             self.gateway, self._doubts_since = sender, NEVER
-            self._trusted_until = NEVER if self.habit is Habit.LONG_CACHES else -NEVER
+            self._trusted_until = -NEVER if self._ages else NEVER
 
     def _act(self) -> None:
         if not self.is_sending:
@@ -96,7 +99,7 @@ class Client(Device):
 
     def _trust(self) -> None:
         self._doubts_since = NEVER
-        self._trusted_until = NEVER if self.habit is Habit.LONG_CACHES else self._draw_expiry()
+        self._trusted_until = self._draw_expiry() if self._ages else NEVER
 
     def _answer_kernel(self, gateway: Machine) -> None:
         """Answer the ARP request with which a gateway's kernel makes or confirms its entry for this host."""
