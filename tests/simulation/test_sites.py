@@ -22,9 +22,13 @@ SITES = [
     "*/empty_vlan/no_idle_host/old_call/*",
     "*/vacated_vlan/no_idle_host/old_call/*",
     "*/idle_vlan/*/old_call/*/lasting",
+    "*/idle_vlan/*/unheard/*/lasting",
 ]
-#: The cells that still fail. In each, a single call meets an idle host on the other side of a dead trunk or cable.
+#: The cells that still fail, as they do with version 0.9.0. In each, a dead trunk or cable parts an idle host from the
+#: guests. Those are a single call, or guests whom the spare doesn't know.
 MISSES = (
+    "trunk_guests_at_b/one_vlan/*_host_at_a/unheard/trunk*/lasting",
+    "virtual_machines/one_vlan/*_host_at_a/unheard/cable_a/lasting",
     "trunk_guests_at_b/one_vlan/recent_host_at_a/*call/trunk/lasting",
     "virtual_machines/one_vlan/recent_host_at_a/*call/cable_a/lasting",
     "trunk_guests_at_b/empty_vlan/old_host_at_ab/old_call/trunk/lasting",

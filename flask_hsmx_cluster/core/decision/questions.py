@@ -288,7 +288,7 @@ class Questions:
             return False
         if unanswered.began_at < state.since:  # the guess would send the role back
             return unanswered.peer_answered_at == NEVER or other.port.guest_at >= state.since
-        return len(other.recent & other.answered) >= max(len(unanswered.recent), 1)  # IPv6 guests are never asked
+        return 0 < len(unanswered.recent) <= len(other.recent & other.answered)  # IPv6 guests can't be counted
 
     def find_dead_ports(self) -> dict[str, float]:
         """Return the ports on which the peer got an answer and this gateway none, each with the start of its round.

@@ -77,6 +77,7 @@ def test_only_answer_counts_for_a_port_with_fewer_hosts_that_fell_silent_with_it
 ) -> None:
     core = make_busy_gateway(2, last_port_hosts=missing)
     answering, other = core.ports.values()
-    answering.both_ways_at = NOW - earlier_s
+    answering.both_ways_at = answering.carrier_since = NOW - earlier_s
     ask(core, lambda port: port == answering.port)
+    assert core.questions.rules_out_guess(answering.port)
     assert core.questions.rules_out_guess(other.port) == is_ruled_out
