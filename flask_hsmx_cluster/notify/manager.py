@@ -65,6 +65,17 @@ COVERED_EVENTS = (
     "was_replaced",
     "terms_used_up",
 )
+#: Work on a gateway causes these events, and none threatens guests or data while the other gateway serves.
+_EVENTS_OF_WORK = (
+    "arbiter",
+    "firewall_restored",
+    "mended",
+    "mend_failed",
+    "own_addresses_failed",
+    "restart_refused",
+    "service_failed",
+    "verify_failed",
+)
 #: Both gateways raise these alarms, but version 0.3 has given them an id for each gateway.
 _NOTIFIED_BY_GATEWAY = ("takeover_failed", "arbiter_differs")
 #: Limit on the alarms in one report.
@@ -130,7 +141,7 @@ def collect_events(rows: Iterable[EventJson], gateway: str) -> list[Notice]:
             f"event_{gateway}_{row['id']}",
             clean(row["kind"]),
             gateway,
-            "warning" if row["kind"] == "active" else row["severity"],
+            _rate_event(row),
             clean(row["text"]),
             at=clean(row["at"]),
             user=clean(row.get("user") or ""),
@@ -138,6 +149,14 @@ def collect_events(rows: Iterable[EventJson], gateway: str) -> list[Notice]:
         for row in rows
         if _is_worth_notifying(row)
     ]
+
+
+def _rate_event(event: EventJson) -> str:
+    """Return an event's severity for the targets. A failover is a warning, unless maintenance has requested it."""
+    if event["kind"] != "active":
+        return event["severity"]
+    is_for_maintenance = event.get("facts", {}).get("reason") == "maintenance"
+    return "info" if is_for_maintenance else "warning"
 
 
 def _is_worth_notifying(event: EventJson) -> bool:
@@ -151,6 +170,16 @@ def _comes_with_restart(event: EventJson) -> bool:
     """Return whether an event only says that a new agent has resumed its term, maybe before its workers ran."""
     is_resumed = event.get("facts", {}).get("reason") == reasons.RESUMED.code
     return is_resumed or event["kind"] in ("data_late", "services_late")
+
+
+def _comes_with_maintenance(event: EventJson, status: Summary) -> bool:
+    """Return whether work on the passive gateway, which is in maintenance, explains an event."""
+    if (peer := status["peer"]) is None:
+        return False
+    if status["node"]["role"] == "active":
+        return event["kind"] == "peer_stopped" and peer["maintenance"]
+    is_worked_on = status["node"]["maintenance_left_s"] is not None and peer["role"] == "active"
+    return is_worked_on and event["kind"] in _EVENTS_OF_WORK
 
 
 def find_failover_readiness_alarm(status: Summary) -> Alarm | None:
@@ -301,6 +330,7 @@ class NotifyManager(AgentPart, Manager):
             fresh = [row for row in reversed(rows) if row["id"] > (state_file.last_event_id or 0)]
             if status["node"].get("recent_restart"):  # an agent that resumes after a crash is still news
                 fresh = [row for row in fresh if not _comes_with_restart(row)]
+            fresh = [row for row in fresh if not _comes_with_maintenance(row, status)]
             self._events = [*self._events, *collect_events(fresh, self._config.node_name)][-MAX_EVENTS:]
         state_file.last_event_id = newest
 
