@@ -29,7 +29,7 @@ from .api import HookStatus
 from .config import RUNNER_FD, Argv, Hook
 from .interface import Participant, Stage, Transition
 from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_programs
-from .worker_api import HOOKS, FirmwareSetup, HooksReport
+from .worker_api import APP_NOT_LOADED, HOOKS, FirmwareSetup, HooksReport
 
 log = logging.getLogger(__name__)
 #: The first and the maximum delay before the hook runner is restarted, in seconds. Each failure doubles the delay.
@@ -39,7 +39,6 @@ MAX_RESTART_DELAY_S = 160.0
 REPLY_GRACE_S = 0.2
 _UNREADABLE = FailureLog(log, "The hook runner's replies are readable again", logging.WARNING)
 _SEE_LOG = Sentence("See the output of `flask cluster hooks` in the agent's log: journalctl -u hsmx-cluster-agent")
-_NOT_LOADED = Sentence("The app is not loaded, so its hooks and checks do not run.")
 #: A hook's failure is shown until the hook succeeds again, but for at most this many seconds.
 MAX_FAILURE_AGE_S = 24 * 3600.0
 
@@ -331,14 +330,14 @@ class Hooks(Participant):
             return Proof("hooks", subject, False, self._obstacle, observed_at)
         if any(not hook.command for hook in self._hooks):
             if not self._runner.ready:
-                return Proof("hooks", subject, False, _NOT_LOADED, observed_at)
+                return Proof("hooks", subject, False, APP_NOT_LOADED, observed_at)
             observed_at = self._runner.responsive_at
         return Proof("hooks", subject, True, Sentence("The hooks can be called on the passive gateway."), observed_at)
 
     def _build_alarms(self, now: float) -> Iterator[Alarm]:
         if self._runner.is_needed and not self._runner.ready:
             remedy = Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE_LOG)
-            yield Alarm("hooks_app", "critical", _NOT_LOADED, remedy)
+            yield Alarm("hooks_app", "critical", APP_NOT_LOADED, remedy)
         if self._obstacle:
             yield Alarm("hooks_command", "warning", self._obstacle, startable.REMEDY)
         for hook in list(self._hooks):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from functools import partial
 from typing import cast
 
@@ -296,7 +297,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         proofs = (Proof(**proof) for status in report["participants"].values() for proof in status.get("proofs", ()))
         return [
             Proof("services", subject, True, text, report.get("ticked_at"), MAX_TICK_AGE_S),
-            *(proof for proof in proofs if proof.holds or proof.key not in untestable),
+            *(_excuse_for_release(proof) for proof in proofs if proof.holds or proof.key not in untestable),
         ]
 
     def _build_stalled_worker_alarms(self) -> Iterator[Alarm]:
@@ -342,3 +343,9 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
 def _build_empty_report() -> WorkerReport:
     return WorkerReport(stage="", ticked_at=None, participants={})
+
+
+def _excuse_for_release(proof: Proof) -> Proof:
+    """Mark the results of health checks, of guest checks and of loading the app, which may need a migration first."""
+    is_about_app = proof.key.startswith(("check_", "guests_")) or proof.text == worker_api.APP_NOT_LOADED
+    return replace(proof, is_excused_for_release=is_about_app)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Annotated, Generic, NotRequired, TypedDict, TypeVar
 
 from ..core.health.status import AlarmJson
+from ..core.i18n.sentence import Sentence
 from ..core.linux.nftables import validate_address, validate_port
 from ..core.rpc.request import WorkerRequest
 from ..core.values import OMIT_DEFAULT, Address, Json
@@ -25,6 +26,7 @@ from .api import (
 from .config import Argv, Check, GuestCheck, Hook, Service
 
 Report = TypeVar("Report")
+APP_NOT_LOADED = Sentence("The app is not loaded, so its hooks and checks do not run.")
 
 
 class WorkerSetup(TypedDict):

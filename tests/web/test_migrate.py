@@ -7,7 +7,8 @@ import pwd
 import shlex
 import shutil
 import sys
-from itertools import count
+from collections.abc import Iterator
+from itertools import count, repeat
 from pathlib import Path
 from typing import Any
 
@@ -36,6 +37,7 @@ class Agent:
         self.mode = "lead"
         self.changed = True
         self.refusals: dict[str, ClusterError] = {}
+        self.obstacles: Iterator[str] = iter(())
         self.calls: list[str] = []
         self.node: Json = {"role": "passive", "maintenance_left_s": None}
 
@@ -43,6 +45,8 @@ class Agent:
         name = arguments.get("step", verb)
         if name in self.refusals:
             raise self.refusals[name]
+        if name == "migration_obstacle":
+            return {"text": next(self.obstacles, "")}
         if name == "status":
             return {"node": dict(self.node), "data": {"follows": True, "following": {"under_way": False}}}
         if name == "maintenance":
@@ -104,6 +108,30 @@ def test_migration_runs_in_the_apps_directory_unless_the_caller_is_in_a_release(
     assert migrate(app, '[ "$(pwd)" = /usr ]').exit_code == 0
     (tmp_path / "migrations").mkdir()
     assert migrate(app, f'[ "$(pwd)" = {tmp_path} ]').exit_code == 0
+
+
+def test_migration_begins_once_the_pair_is_ready(app: Flask, steps: Agent, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cli, "READY_INTERVAL_S", 0)
+    steps.obstacles = iter(["The files are behind."] * 3)
+    result = migrate(app, "true")
+    assert (result.exit_code, result.output.count("Waiting: The files are behind.")) == (0, 1)
+    assert "failover" in steps.calls
+
+
+def test_migration_is_refused_before_any_step_if_the_pair_stays_unready(
+    app: Flask, steps: Agent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cli, "READY_TIMEOUT_S", -1)
+    steps.obstacles = repeat("The files are behind.")
+    result = migrate(app, "true")
+    assert (result.exit_code, steps.calls) == (1, [])
+    assert "would not work now. The files are behind." in result.output
+    assert "force" not in result.output
+
+
+def test_migration_runs_with_an_agent_that_cannot_tell_obstacles(app: Flask, steps: Agent) -> None:
+    steps.refusals["migration_obstacle"] = RequestRefused("The agent does not know this request.")
+    assert migrate(app, "true").exit_code == 0
 
 
 def test_missing_program_pauses_no_writes(app: Flask, steps: Agent) -> None:

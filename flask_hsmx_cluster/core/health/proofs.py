@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from ..i18n.sentence import Sentence
-from ..values import between, write
+from ..values import OMIT_DEFAULT, between, write
 from .status import ProofState, ProofStatus, ReadinessStatus
 
 #: Default maximum age of a valid check result, in seconds.
@@ -28,6 +28,8 @@ class Proof:
         ready".
     :param observed_at: when the check ran, in seconds on the boot clock. None if it has not run yet.
     :param max_age_s: the result is no longer trusted after this many seconds.
+    :param is_excused_for_release: a firmware that is being installed here may explain a failure, so ``migrate`` begins
+        all the same. Workers must not set it, because an older agent refuses the key.
     """
 
     key: str
@@ -36,6 +38,7 @@ class Proof:
     text: str = ""
     observed_at: float | None = None
     max_age_s: float = MAX_AGE_S
+    is_excused_for_release: Annotated[bool, OMIT_DEFAULT] = False
 
     def evaluate(self, gateway: str, now: float) -> Evidence:
         """Return the state of this check at the given time on the boot clock."""

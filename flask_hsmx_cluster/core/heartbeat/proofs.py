@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from ..decision import tables
 from ..decision.core import Core
-from ..decision.model import Heartbeat, Phase, Role
+from ..decision.model import CauseKind, Heartbeat, Phase, Role
 from ..health.proofs import Proof
 from ..i18n.sentence import Sentence, join_sentences
 
@@ -40,7 +40,8 @@ def list_pair_readiness_checks(core: Core, now: float) -> Iterator[Proof]:
 
     obstacles = list(_find_role_problems_blocking_failover(core, beat))
     text = join_sentences(obstacles) if obstacles else Sentence("One gateway is active, and the other may take over.")
-    yield Proof(ROLES, Sentence("Roles"), not obstacles, text, heard_at)
+    is_own_maintenance = core.maintenance and not beat.maintenance and len(obstacles) == 1
+    yield Proof(ROLES, Sentence("Roles"), not obstacles, text, heard_at, is_excused_for_release=is_own_maintenance)
 
     yield _build_health_readiness_check(core, beat, heard_at)
     if beat.causes | core.health.causes <= core.guest_ports.list_common_faults():  # another fault explains the silence
@@ -50,7 +51,9 @@ def list_pair_readiness_checks(core: Core, now: float) -> Iterator[Proof]:
 
 
 def _find_role_problems_blocking_failover(core: Core, beat: Heartbeat) -> Iterator[str]:
-    if beat.maintenance or core.maintenance:
+    if beat.maintenance and core.maintenance:
+        yield Sentence("Both gateways are in maintenance.")
+    elif beat.maintenance or core.maintenance:
         yield Sentence("One gateway is in maintenance.")
     if beat.listening or core.phase is Phase.LISTENING:
         yield Sentence("One gateway is still in its start-up delay.")
@@ -70,7 +73,8 @@ def _build_health_readiness_check(core: Core, beat: Heartbeat, heard_at: float) 
         text = Sentence("%(peer)s is not healthy: %(faults)s.", peer=core.plan.peer_name, faults=faults)
     else:
         text = Sentence("This gateway is not healthy: %(faults)s.", faults=faults)
-    return Proof(HEALTH, Sentence("Health"), not causes, text, heard_at)
+    is_about_app = all(cause.kind is CauseKind.SERVICE for cause in causes)
+    return Proof(HEALTH, Sentence("Health"), not causes, text, heard_at, is_excused_for_release=is_about_app)
 
 
 def _check_heartbeats_on_guest_networks(core: Core, now: float) -> Iterator[Proof]:

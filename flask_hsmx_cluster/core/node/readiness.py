@@ -198,9 +198,7 @@ class ReadinessManager(AgentPart, Manager):
         """
         began_at = boot_time_s()
         while True:
-            self.fetch_peer_readiness_checks()
-            if self._failure:
-                self._answer = None  # a failover needs a fresh report
+            self._fetch_fresh_report()
             readiness = self.evaluate(self._heartbeat.snapshot())
             unproven = {line.key for line in readiness.evidence if line.is_obstacle}
             if not unproven:
@@ -209,6 +207,26 @@ class ReadinessManager(AgentPart, Manager):
             if boot_time_s() - began_at >= timeout_s:
                 raise _build_not_ready_error(readiness)
             time.sleep(UNREADY_REFRESH_AGE_S)
+
+    def list_obstacles_to_release(self) -> list[str]:
+        """On the passive gateway, return why a failover would not work even after a new firmware has started here."""
+        self._fetch_fresh_report()
+        snapshot = self._heartbeat.snapshot()
+        own = (proof for manager in self._managers for proof in manager.proofs())
+        excused = {("", proof.key) for proof in snapshot["pair_proofs"] if proof.is_excused_for_release}
+        excused |= {(self._config.node_name, proof.key) for proof in own if proof.is_excused_for_release}
+        obstacles = [
+            line
+            for line in self.evaluate(snapshot).evidence
+            if line.is_obstacle and (line.gateway, line.key) not in excused
+        ]
+        return Readiness([line for line in obstacles if line.key == PEER] or obstacles).reasons()
+
+    def _fetch_fresh_report(self) -> None:
+        """Fetch the peer's report. If that fails, forget the last one, because a failover needs a fresh one."""
+        self.fetch_peer_readiness_checks()
+        if self._failure:
+            self._answer = None
 
     def require_reachable_peer(self) -> None:
         """Refuse a failover, even a forced one, unless the peer's heartbeats arrive.

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from ...core.node.agent import Agent
+from ...core.node.readiness import ReadinessManager
 from ..manager import ReplicationManager
 from ..process import ReplicatorProcess
 from .manager import MigrationManager
 from .newly_shared import NewlySharedTables
+from .preflight import MigrationPreflight
 from .readiness import TableReadiness
 
 
@@ -14,4 +16,5 @@ def register(agent: Agent) -> None:
     if worker := agent.find(ReplicatorProcess):
         migrations = agent.add(MigrationManager(agent, worker))
         agent.add(TableReadiness(agent, agent.get(ReplicationManager), migrations, worker))
+        agent.add(MigrationPreflight(agent, agent.get(ReadinessManager), worker))
         agent.add(NewlySharedTables(agent, worker))

@@ -48,6 +48,16 @@ class RunMigrationStep(ControlRequest[StepResult], name="migration", changes=Tru
     in_place: bool = False  # for ``begin``: the active gateway may migrate while it serves
 
 
+class Obstacle(TypedDict):
+    """``text`` is empty if there is none."""
+
+    text: str
+
+
+class FindMigrationObstacle(ControlRequest[Obstacle], name="migration_obstacle", timeout_s=90):
+    """Ask what would prevent the failover with which ``flask cluster migrate`` ends on the first gateway."""
+
+
 class ReportRestore(ControlRequest[None], name="restoring"):
     """Tell the agent that a backup is still being restored. Like a migration, that can block the web app."""
 

@@ -31,9 +31,12 @@ from ...core.node.api import FailOver, GetStatus, SetMaintenance
 from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
 from ..api import STATUS, CopyOrRejoinStatus
 from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
-from .api import RunMigrationStep, Step, StepResult
+from .api import FindMigrationObstacle, RunMigrationStep, Step, StepResult
 from .cli_directory import PopenArguments, choose_directory
 
+#: How long the command waits for the pair to be ready before it begins, in seconds.
+READY_TIMEOUT_S: Final = 60.0
+READY_INTERVAL_S: Final = 2.0
 #: How long a refused failover is retried, in seconds. The restarted web app may need a while.
 FAILOVER_TIMEOUT_S: Final = 60.0
 #: How long the command waits for the resync, in seconds. The resync goes on without it.
@@ -103,6 +106,7 @@ class Migration:
         self, program: Sequence[str], account: PopenArguments, restarts: Sequence[Sequence[str]]
     ) -> StepResult | None:
         """Migrate, start the new firmware, and fail over or resync. Return None if no database is shared."""
+        _wait_until_ready()
         plan = send(RunMigrationStep(step="begin", ticket=self._ticket, in_place=self._in_place))
         if not plan["mode"]:  # There is no cluster, or no shared database.
             self._run(program, **account)
@@ -284,6 +288,32 @@ def _treat_termination_as_interrupt() -> Iterator[None]:
     finally:
         for number, handler in former.items():
             signal.signal(number, handler)
+
+
+def _wait_until_ready() -> None:
+    """Wait until the failover at the end would work, if there will be one.
+
+    :raises RequestRefused: it still would not.
+    """
+    deadline = boot_time_s() + READY_TIMEOUT_S
+    reported = ""
+    while obstacle := _find_obstacle():
+        if boot_time_s() > deadline:
+            raise RequestRefused(
+                f"The migration ends with a failover, which would not work now. {obstacle}",
+                "Nothing was changed. Mend the cause, and run the command again.",
+            )
+        if obstacle != reported:
+            echo(f"Waiting: {obstacle}", err=True)
+        reported = obstacle
+        time.sleep(READY_INTERVAL_S)
+
+
+def _find_obstacle() -> str:
+    try:
+        return send(FindMigrationObstacle())["text"]
+    except RequestRefused:  # the agent has no database, or is older than this command
+        return ""
 
 
 def _wait_for_resync() -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
@@ -144,6 +144,17 @@ class Migrator:
 
     @handles(worker_api.PlanMigration)
     def plan_migration(self, request: worker_api.PlanMigration) -> worker_api.MigrationModeReply:
+        mode, obstacles = self._plan_migration(request.follows)
+        _raise_first_finding(obstacles)
+        return {"mode": mode}
+
+    @handles(worker_api.PreviewMigration)
+    def preview_migration(self, request: worker_api.PreviewMigration) -> worker_api.MigrationPreview:
+        mode, obstacles = self._plan_migration(request.follows)
+        return {"mode": mode, "obstacles": [finding.text for finding in obstacles]}
+
+    def _plan_migration(self, follows: bool) -> tuple[Mode, list[Finding]]:
+        """Return the passive gateway's mode, and what keeps it from leading for now."""
         self.require_no_running_migration()
         own = self._databases.connection()
         own_state = self._read_local_migration_state()
@@ -158,16 +169,15 @@ class Migrator:
         if peer_state.running:
             raise _build_already_running_error(peer_name)
         is_behind = own_state.revision in peer_state.taken
-        if request.follows and (peer_state.skipped or not is_behind):
-            _raise_first_finding(self._find_failover_obstacles())
-            return {"mode": "lead"}
+        if follows and (peer_state.skipped or not is_behind):
+            return "lead", self._find_failover_obstacles()
         if peer_state.skipped:
             _raise_first_finding(
                 [migration_state.build_skipped_step_finding(peer_name, peer_state.skipped[0], active=True)]
             )
         if own_state.revision == peer_state.revision and not own_state.migrated and not peer_state.migrated:
-            raise _build_missing_rows_error(name, peer_name)
-        return {"mode": "follow"}
+            return "lead", [_build_missing_rows_finding(name, peer_name)]
+        return "follow", []
 
     @handles(worker_api.BeginMigration)
     def begin_migration(self, request: worker_api.BeginMigration) -> None:
@@ -301,7 +311,8 @@ class Migrator:
     def _require_peer_caught_up(self) -> None:
         reply = self._confirm_writes(ConfirmWrites(patience_s=CATCH_UP_TIMEOUT_S))
         if not reply["confirmed"] or not reply["writable"]:
-            raise _build_missing_rows_error(self._databases.setup.peer_name, self._databases.setup.name)
+            setup = self._databases.setup
+            _raise_first_finding([_build_missing_rows_finding(setup.peer_name, setup.name)])
 
     @handles(worker_api.ExtendWritePause)
     def renew_pause(self) -> None:
@@ -430,8 +441,9 @@ def _build_lock_error(pid: str, who: str) -> RequestRefused:
     )
 
 
-def _build_missing_rows_error(passive: str, active: str) -> RequestRefused:
-    return RequestRefused(
+def _build_missing_rows_finding(passive: str, active: str) -> Finding:
+    return Finding(
+        "table_copying",
         Sentence("%(name)s does not have every row of %(peer)s yet.", name=passive, peer=active),
         Sentence("Nothing was changed. Try again when the database is replicated."),
     )

@@ -128,7 +128,8 @@ class TableReadiness(AgentPart, Manager):
     def proofs(self) -> Iterator[Proof]:
         if self.is_migrating():
             text = self._describe_misfit()
-            yield Proof("database_models", Sentence("Tables of the firmware"), False, text, boot_time_s())
+            subject = Sentence("Tables of the firmware")
+            yield Proof("database_models", subject, False, text, boot_time_s(), is_excused_for_release=True)
         if self._confirmed not in (None, self._get_digest()):
             text = self._obstacle or Sentence("The shared tables were changed, and are being checked.")
             yield Proof("database_tables", Sentence("Changed tables"), False, text, boot_time_s())

@@ -31,6 +31,17 @@ class PlanMigration(WorkerRequest[MigrationModeReply], name="migration_plan"):
     follows: bool  #: Whether this gateway is replicating from the active gateway.
 
 
+class MigrationPreview(TypedDict):
+    mode: Mode
+    obstacles: list[str]  #: why :class:`PlanMigration` would refuse for now
+
+
+class PreviewMigration(WorkerRequest[MigrationPreview], name="migration_preview"):
+    """Like :class:`PlanMigration`, but what may pass by itself is returned instead of raised."""
+
+    follows: bool
+
+
 class BeginMigration(MigrationTicketArguments, WorkerRequest[None], name="migration_begin"):
     """Begin a migration: database sessions that present its ticket may write to shared tables."""
 

@@ -95,6 +95,16 @@ def test_failed_peer_check_gives_a_translatable_reason(unready_pair):
     assert reason.values["fault"].key == STALE_FILES.key
 
 
+def test_release_excuses_only_marked_checks_of_the_gateway_that_installs_it(world):
+    own = Proof("check_portal", "Portal", False, "It fails.", boot_time_s(), 3600, is_excused_for_release=True)
+    list_obstacles = world.b.agent.get(readiness.ReadinessManager).list_obstacles_to_release
+    FakeFeature(world.b).given = [own]
+    assert list_obstacles() == []
+    FakeFeature(world.a).given = [own]
+    FakeFeature(world.b).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
+    assert list_obstacles() == [f"B: {STALE_FILES}", "A: It fails."]
+
+
 DECLARED = {
     "Directory portal": {"files": json.dumps({"trees": [{"name": "portal", "path": "/srv/portal"}]})},
     "Service DHCP": {"services": ServicesConfig(services=(Service("DHCP", run=("/bin/true",)),)).to_json()},
