@@ -25,13 +25,17 @@ thorough = pytest.mark.thorough
 
 def form_with_plates(form: Form, *releases: Scope) -> MigratingPair:
     gateways, _history = form()
+    add_plates(gateways, *releases)
+    return gateways
+
+
+def add_plates(gateways: MigratingPair, *releases: Scope) -> None:
     for gateway in (gateways.b, gateways.a):
         gateway.sql("CREATE TABLE plate (name text PRIMARY KEY, owner text)")
     for scope in releases:
         for gateway in (gateways.b, gateways.a):
             gateway.install(scope)
         assert gateways.settle() == ""
-    return gateways
 
 
 def find_refusal(gateways: MigratingPair, passive_firmware: str = "hotel-1.10") -> str:
@@ -74,8 +78,45 @@ def test_newly_shared_table_is_copied_from_the_active_gateway_and_the_spares_row
         assert gateways.settle() == ""
     assert b.sql("TABLE plate ORDER BY 1") == [("B-1", "Ada.."), ("B-2", "Grace")]
     assert read_archived_plates(b) >= {("B-1", "spare"), ("B-3", "spare")}
-    assert find_refusal(gateways) == ""
+    assert (find_refusal(gateways), read_quarantine(b)) == ("", [])
     gateways.fail_over()
+
+
+def read_quarantine(gateway: Gateway) -> list[tuple[str, str]]:
+    query = "SELECT operation, new_row ->> 'name' FROM hsmx_cluster.quarantine ORDER BY 2"
+    return gateway.sql(query, user="postgres")
+
+
+@pytest.mark.parametrize("order", ["ba", pytest.param("ab", marks=thorough)])
+@pytest.mark.parametrize("releases", [(LOCAL,), (SHARED, LOCAL)], ids=["first", "again"])
+def test_spare_with_more_rows_quarantines_what_it_loses(form: Form, releases: tuple[Scope, ...], order: str) -> None:
+    gateways = form_with_plates(form, *releases)
+    gateways.a.sql("INSERT INTO plate VALUES ('B-1', 'Ada'), ('B-2', 'default')")
+    gateways.b.sql("INSERT INTO plate VALUES ('B-1', 'Ada'), ('B-2', 'Grace'), ('B-3', 'Edsger')")
+    for name in order:
+        getattr(gateways, name).install(SHARED)
+        assert gateways.settle() == ""
+    assert read_quarantine(gateways.b) == [("insert", "B-2"), ("insert", "B-3")]
+
+
+@pytest.mark.parametrize("releases", [(LOCAL,), pytest.param((SHARED, LOCAL), marks=thorough)], ids=["first", "again"])
+@pytest.mark.parametrize("cause", ["migrate", *(pytest.param(each, marks=thorough) for each in ("failover", "crash"))])
+def test_rows_are_quarantined_if_the_role_moves_away_from_them(
+    form: Form, releases: tuple[Scope, ...], cause: str
+) -> None:
+    gateways, history = form('op.execute("ALTER TABLE guest ADD colour text")')
+    add_plates(gateways, *releases)
+    a, b = gateways.a, gateways.b
+    a.sql("INSERT INTO plate VALUES ('B-1', 'Ada'), ('B-2', 'Grace')")
+    b.install(SHARED)
+    if cause == "migrate":
+        b.migrate(history)
+        a.migrate(history, at=lambda phase: a.install(SHARED) if phase == "migrated" else None)
+    else:
+        gateways.fail_over() if cause == "failover" else gateways.power_cycle(a)
+        a.install(SHARED)
+    assert gateways.settle() == ""
+    assert (a.sql("TABLE plate"), read_quarantine(a)) == ([], [("insert", "B-1"), ("insert", "B-2")])
 
 
 @thorough
@@ -104,6 +145,19 @@ def test_failover_is_refused_only_while_the_spare_lacks_rows_of_a_newly_shared_t
     b.install(SHARED)
     a.sql("DELETE FROM plate")
     assert find_refusal(gateways) == "", "there is nothing to lose"
+
+
+def test_failover_is_allowed_if_the_spare_has_the_same_rows_or_more(form: Form) -> None:
+    gateways = form_with_plates(form, LOCAL)
+    a, b = gateways.a, gateways.b
+    a.sql("INSERT INTO plate VALUES ('B-1', 'Ada')")
+    b.sql("INSERT INTO plate VALUES ('B-1', 'Ada'), ('B-2', 'Grace')")
+    b.install(SHARED)
+    assert find_refusal(gateways) == ""
+    a.sql("INSERT INTO plate VALUES ('B-2', 'Grace')")
+    assert find_refusal(gateways) == ""
+    a.sql("UPDATE plate SET owner = 'Edsger' WHERE name = 'B-2'")
+    assert "`flask cluster agent restart`" in find_refusal(gateways), "as many rows, but others"
 
 
 @thorough

@@ -34,18 +34,17 @@ from ..postgres.connections import Connection, fetch_first_value, table
 from ..postgres.names import PUBLICATIONS, SUBSCRIPTION
 from ..prepare import row_counts
 from ..resync.verify import ComparedDatabases
-from ..scope.scope import Scope, TableScope
 from ..storage import archived_copies, migration_state
-from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_TIMEOUT_S, SESSION_NAME
+from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_TIMEOUT_S, SESSION_NAME, Mode
 from ..storage.migration_state import MigrationState
 from ..storage.migration_triggers import SESSION_LOCK
 from ..storage.quarantine_store import Slot, Source, quarantine_writes
 from ..streams import subscriptions, synced_tables
 from ..streams.slots import drop_all_slots, is_slot_lost
 from ..worker_api import ConfirmWrites, WriteConfirmation
-from . import set_aside, worker_api
+from . import set_aside, table_rows, worker_api
 from .api import Outcome
-from .peer_api import NewlyShared, TableRows
+from .peer_api import NewlyShared
 from .views import VIEWS_SESSION, ViewRefresher
 
 log = logging.getLogger(__name__)
@@ -208,6 +207,7 @@ class Migrator:
         if unreplicated:
             with own.transaction():
                 archived_copies.archive_tables(own, unreplicated, archived_copies.make_timestamp(own))
+                synced_tables.record_unreplicated_tables(own, unreplicated)  # the rejoin may have to quarantine them
         was_only_passive = subscriptions.was_only_passive(own)
         subscriptions.pause(own)
         if was_only_passive or migration_state.differs_only_by_migration(own):
@@ -357,18 +357,15 @@ class Migrator:
         if self.running:  # a migration ends with a failover of its own
             return {"tables": []}
         own = self._databases.connection()
-        names = synced_tables.list_newly_shared_tables(own)
-        rows = _count_rows(own, names)
-        return {"tables": [TableRows(schema=schema, table=name, rows=rows[schema, name]) for schema, name in names]}
+        return {"tables": list(table_rows.summarise(own, synced_tables.list_newly_shared_tables(own)).values())}
 
     @handles(worker_api.SelectUnsent)
     def select_unsent(self, request: worker_api.SelectUnsent) -> worker_api.TableNames:
         scope = self._databases.setup.scope
         shared = set(scope.shared_table_names())
-        theirs = {(each["schema"], each["table"]): each["rows"] for each in request.tables}
-        ours = _count_rows(self._databases.connection(), [name for name in theirs if name not in shared])
-        # A table that this firmware does not know may be new, with the rows that its migration wrote on each gateway.
-        unsent = (name for name, rows in ours.items() if rows > (0 if scope.find(*name) else theirs[name]))
+        theirs = {(each["schema"], each["table"]): each for each in request.tables}
+        ours = table_rows.summarise(self._databases.connection(), [name for name in theirs if name not in shared])
+        unsent = (name for name in ours if table_rows.outweighs(ours[name], theirs[name], bool(scope.find(*name))))
         return {"tables": [".".join(name) for name in unsent]}
 
     @handles(worker_api.FindMisfits)
@@ -411,13 +408,6 @@ class Migrator:
             raise RequestRefused(
                 Sentence("The cluster has given up this migration."), Sentence("Run `hsmx-cluster migrate` again.")
             )
-
-
-def _count_rows(connection: Connection, names: Sequence[Name]) -> dict[Name, int]:
-    """Return the number of rows in each table. One that does not exist has none."""
-    scope = Scope(tuple(TableScope(*name, "shared") for name in names))
-    counts = row_counts.count_rows(connection, scope) if names else {}
-    return {name: counts.get(".".join(name), 0) for name in names}
 
 
 def _has_rows(connection: Connection, name: Name) -> bool:

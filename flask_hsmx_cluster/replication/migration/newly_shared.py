@@ -1,4 +1,4 @@
-"""Refuses an operator's failover to a gateway whose firmware newly shares a table that has rows on this one.
+"""Refuses an operator's failover to a gateway whose firmware newly shares a table that has more rows on this one.
 
 A table is copied only once both gateways share it, and always from the active one. After a failover, that would be the
 spare with its empty table. Such a firmware must reach the active gateway without a failover.
@@ -44,12 +44,13 @@ class NewlySharedTables(AgentPart, Manager):
             raise RequestRefused(
                 Sentence(
                     "%(peer)s newly shares these tables, but lacks their rows: %(tables)s. Install the firmware on "
-                    "%(name)s without maintenance or a failover.",
+                    "%(name)s without maintenance or a failover. Then restart its app, and run "
+                    "`flask cluster agent restart` there.",
                     peer=peer.name,
                     tables=listed(unsent),
                     name=self._config.node_name,
                 ),
-                Sentence("Then restart its app and its agent. The rows are copied from there."),
+                Sentence("Restarting the agent with systemctl would move the role."),
             )
 
     def _is_rollback(self) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, TypedDict
+from typing import Annotated, Final, NotRequired, TypedDict
 
 from ...core.rpc.request import PeerRequest
 from ...core.values import Count, max_length, printable
@@ -33,6 +33,7 @@ class TableRows(TypedDict):
     schema: Annotated[str, printable(63)]
     table: Annotated[str, printable(63)]
     rows: Count
+    digest: NotRequired[Annotated[str, printable(40)]]  #: of the rows of a small table
 
 
 class NewlyShared(TypedDict):

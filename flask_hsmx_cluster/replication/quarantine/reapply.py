@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import cached_property
 
 import psycopg
 
@@ -20,6 +21,7 @@ from ..postgres import owner_rights
 from ..postgres.catalog import Name, TableSpec, describe_tables
 from ..postgres.connections import translate_errors
 from ..scope.scope import Scope
+from ..streams.sequences import SharedSequences
 from .conflicts import Conflict, OverwriteConsent, is_transient
 from .plan import ReapplyPlan, get_target_table, make_conflict
 from .receipts import AppliedChangeReceipts
@@ -148,10 +150,20 @@ class Reapplier:
                             replay.add(target, write)
                         written += [(change.batch, change.id) for change in changes]
                     replay.run()
+                    self._advance_sequences(every)
                 consent.confirm()
             self._receipts.add(written)
         self._applied = applied
         return outcomes
+
+    @cached_property
+    def _sequences(self) -> SharedSequences:
+        return SharedSequences(self._active, self._scope)
+
+    def _advance_sequences(self, changes: Sequence[tuple[TargetTable, Change]]) -> None:
+        for target in {target for target, _ in changes}:
+            rows = [change.new_row for each, change in changes if each is target and change.new_row]
+            self._sequences.advance_past(self._active, target.declared, target.table.key, rows)
 
     def _load_change_chunks(self, group: Sequence[Transaction]) -> Iterator[list[tuple[Transaction, list[Change]]]]:
         """Yield a group's changes in chunks that fit into memory. Only a single large transaction is split."""

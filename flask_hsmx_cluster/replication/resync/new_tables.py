@@ -5,18 +5,25 @@ Logical replication carries no DDL, so the periodic checks (:mod:`..checks.check
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from uuid import uuid4
+
 from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ..postgres import owner_rights
 from ..postgres.catalog import SharedTable, describe_local_copies_of_peer_tables, read_shared_tables
-from ..postgres.connections import Connection, translate_errors
+from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
 from ..postgres.row_sql import SharedRowsSql
 from ..prepare import access
 from ..scope.scope import Scope
 from ..storage import archived_copies
+from ..storage.quarantine_store import Source
+from ..storage.schema import read_node_id
 from ..streams import subscriptions, synced_tables
+from .row_resync import RowReplacement
+from .verify import count_rows
 
 
 def resync_recreated_tables(connection: Connection, peer: Connection) -> list[str]:
@@ -39,7 +46,7 @@ def resync_recreated_tables(connection: Connection, peer: Connection) -> list[st
 def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope) -> list[str]:
     """Subscribe to newly shared tables, which PostgreSQL ignores until the subscription is refreshed.
 
-    Their local rows are archived first, as in the initial copy.
+    Their local rows are archived first, as in the initial copy. If the copy has fewer, they are also quarantined.
 
     :return: descriptions of the actions taken.
     """
@@ -55,8 +62,10 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
         ):
             continue  # this gateway is leaving: every table looks new to a subscription that was dropped
         with translate_errors(Sentence("Replication of newly shared tables cannot be started")):
-            for table in describe_local_copies_of_peer_tables(connection, new).values():
-                archive_and_clear_table(connection, table)
+            with connection.transaction():
+                quarantine_fuller_tables(connection, peer, new)
+                for table in describe_local_copies_of_peer_tables(connection, new).values():
+                    archive_and_clear_table(connection, table)
             synced_tables.take_unreplicated_tables(connection, new)
             access.grant_apply_privileges(connection)
             connection.execute(
@@ -76,6 +85,37 @@ def _is_table_shared(scope: Scope, wanted: SharedTable) -> bool:
         return True  # a newer version of this extension publishes an additional table
     table_scope = scope.find(wanted.schema, wanted.name)
     return table_scope is not None and table_scope.kind != "local"
+
+
+def quarantine_fuller_tables(own: Connection, peer: Connection, tables: Iterable[SharedTable]) -> None:
+    """Quarantine what a table that was local will lose, if the peer's copy has fewer rows.
+
+    The hotel's rows are on the gateway that served when they were written, and that may be this one. An archive raises
+    no alarm, so nobody would look for them.
+    """
+    fuller = [table for table in tables if table.schema != SCHEMA and _has_more_rows(own, peer, table)]
+    if not fuller:
+        return
+    with owner_rights.transaction(own) as owners:
+        replacement = RowReplacement(owners, peer, fuller)
+        for table in fuller:
+            replacement.add((table.schema, table.name), None, ours=True)
+        replacement.fetch()
+        batch = uuid4()
+        term = fetch_first_value(own, "SELECT term FROM hsmx_cluster.node")
+        replacement.quarantine_differences(batch, Source(read_node_id(own), term))
+        # Each gateway has given out its own keys. As an update, a row would overwrite an unrelated one unasked.
+        own.execute(
+            "UPDATE hsmx_cluster.quarantine SET operation = 'insert', old_row = NULL "
+            "WHERE batch = %s AND operation = 'update'",
+            (batch,),
+        )
+
+
+def _has_more_rows(own: Connection, peer: Connection, table: SharedTable) -> bool:
+    [local] = describe_local_copies_of_peer_tables(own, [table]).values()
+    here = count_rows(own, SharedRowsSql(table, local))
+    return here > 0 and here > count_rows(peer, SharedRowsSql(table))
 
 
 def archive_and_clear_table(connection: Connection, table: SharedTable) -> None:

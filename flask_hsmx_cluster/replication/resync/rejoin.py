@@ -34,6 +34,7 @@ from ..storage.quarantine_store import Slot, Source, quarantine_writes
 from ..storage.resync_report import report_resync
 from ..storage.schema import is_writable
 from ..streams import slots, subscriptions, synced_tables
+from .new_tables import quarantine_fuller_tables
 from .rejoin_facts import read_facts, read_streams
 from .rejoin_plan import EVERYTHING, DivergedStream, StreamPlan, list_reasons, plan_stream
 from .stream_resync import StreamResync
@@ -205,11 +206,11 @@ class _Rejoin:
                 Sentence("The active gateway does not share the table %(lacking)s.", lacking=".".join(min(lacking))),
                 Sentence("Install the same firmware on both gateways."),
             )
-        # In these two cases, the rows that are replaced do not go to quarantine.
+        # In these two cases, the resync does not quarantine the rows that it replaces.
         if only_migrated:
-            self._archive_unreplicated_tables(tables.values())
+            self._archive_unreplicated_tables(name, tables.values())
         elif subscriptions.was_only_passive(self._own):
-            self._archive_unreplicated_tables(tables[each] for each in dirty)
+            self._archive_unreplicated_tables(name, (tables[each] for each in dirty))
         resync = StreamResync(
             self._gateways, self._scope, self._source, self._progress, plan, never_synced, name in self._stalled
         )
@@ -219,10 +220,16 @@ class _Rejoin:
         synced_tables.record_synced_tables(self._own, tables.values())
         subscriptions.alter(self._own, name, "ENABLE")
 
-    def _archive_unreplicated_tables(self, tables: Iterable[SharedTable]) -> None:
+    def _archive_unreplicated_tables(self, stream: str, tables: Iterable[SharedTable]) -> None:
         """Keep the rows that were written here while their table was local or unlogged. No slot has them."""
+        by_name = {(table.schema, table.name): table for table in tables}
+        subscribed = subscriptions.read_subscribed_tables(self._own, stream)
+        was_active = not subscriptions.was_only_passive(self._own)
         with self._own.transaction():
-            if names := synced_tables.take_unreplicated_tables(self._own, tables):
+            if names := synced_tables.take_unreplicated_tables(self._own, by_name.values()):
+                # The resync leaves the others to .new_tables.
+                replaced = (by_name[name] for name in names if subscribed.get(name, was_active))
+                quarantine_fuller_tables(self._own, self._peer, replaced)
                 archived_copies.archive_tables(self._own, names, archived_copies.make_timestamp(self._own))
 
     def _list_never_synced_tables(self, tables: Iterable[SharedTable]) -> frozenset[Name]:

@@ -357,6 +357,12 @@ def read_next_chunk(
     return KeyRange(after, tuple(last) if count == size else None), Digest(count, int(total))
 
 
+def count_rows(connection: Connection, rows: SharedRowsSql) -> int:
+    """Return the number of a table's shared rows."""
+    [(count,)] = _fetch(connection, rows, sql.SQL("SELECT count(*) FROM {} AS t").format(rows.source), ["int8"])
+    return int(count)
+
+
 def read_range_digest(connection: Connection, rows: SharedRowsSql, part: KeyRange) -> Digest:
     """Return the digest of a range."""
     query = sql.SQL("SELECT count(*), coalesce(sum({}), 0) FROM {} AS t WHERE {}").format(

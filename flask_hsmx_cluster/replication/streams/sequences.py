@@ -11,6 +11,7 @@ import contextlib
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 from itertools import chain
 from typing import Final
 
@@ -18,12 +19,13 @@ from psycopg import InternalError, ProgrammingError, sql
 from psycopg.errors import LockNotAvailable
 from psycopg.rows import TupleRow
 
+from ...errors import Values
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable
 from ..postgres.connections import Connection, nonblocking_transaction
 from ..postgres.names import SCHEMA, SEQUENCE_TRIGGER
 from ..postgres.row_sql import join_with_commas
-from ..scope.scope import Scope
+from ..scope.scope import Scope, TableScope
 
 #: How many sequence numbers are skipped at a failover, so that those of lost or quarantined rows are not reused.
 SAFETY_MARGIN: Final = 1000
@@ -81,6 +83,11 @@ _REPORTED: Final = rb"""
 SELECT split_part(name, E'\n', 1), last_value FROM hsmx_cluster.sequence_position ORDER BY name COLLATE "C"
 """
 _MOVE: Final = b"SELECT count(setval(oid, value)) FROM unnest(%s::oid[], %s::int8[]) AS moved (oid, value)"
+#: The app may have drawn numbers since the position was read.
+_MOVE_FORWARD: Final = b"""
+SELECT setval(oid, value) FROM (VALUES (%s::oid, %s::int8)) AS moved (oid, value)
+WHERE coalesce((value::numeric - pg_sequence_last_value(oid)) * %s > 0, true)
+"""
 _TRIGGERS: Final = b"SELECT tgrelid, tgrelid::regclass::text, tgargs FROM pg_trigger WHERE tgname = %s"
 #: Selects the source code of the functions that triggers and defaults call, to find the sequences that they use.
 _CALLED: Final = rb"""
@@ -200,6 +207,19 @@ class _Sequence:
         """
         return sql.SQL(_POSITION).format(sql.Identifier(*self.name), step=self.numbering.step)
 
+    def list_numbers(self, table: TableScope, key: Sequence[str], rows: Sequence[Values]) -> Iterator[int]:
+        """Yield this sequence's numbers in a table's rows. One that only a model names is taken to feed the key."""
+        if self.columns:
+            names = [each.name for each in self.columns if each.table == (table.schema, table.table) and each.most]
+        else:
+            is_declared = not {self.label, self.name[1]}.isdisjoint(table.sequences)
+            names = list(key) if is_declared and len(key) == 1 else []
+        numbering = self.numbering
+        for text in (row.get(name) for row in rows for name in names):
+            with contextlib.suppress(ArithmeticError):  # a key that is no number
+                if text and numbering.least <= (number := Decimal(text)) <= numbering.most and number != numbering.end:
+                    yield int(number)
+
     def build_last_used_sql(self, column: _SequenceColumn) -> sql.Composed:
         """Return SQL for the last number of this sequence that a column contains.
 
@@ -275,6 +295,24 @@ class SharedSequences:
             return self._advance_with_fallback(connection)
         except (ProgrammingError, InternalError):  # a sequence was dropped since the lookup, or privileges have changed
             return SharedSequences(connection, self._scope)._advance_with_fallback(connection)
+
+    def advance_past(
+        self, connection: Connection, table: TableScope, key: Sequence[str], rows: Sequence[Values]
+    ) -> None:
+        """On the active gateway: advance the sequences that would give out a number of these rows again.
+
+        The peer may have numbered them while their table was local.
+        """
+        for sequence in self._all:
+            numbering = sequence.numbering
+            used = list(sequence.list_numbers(table, key, rows))
+            if numbering.cycles or not used:
+                continue
+            last = (max if numbering.step > 0 else min)(used)
+            own = _read_position(connection, sequence)
+            is_behind = own is None or (last - own) * numbering.step > 0
+            if is_behind and (target := numbering.target(own, last, ())) is not None:
+                connection.execute(_MOVE_FORWARD, (sequence.oid, target, numbering.step))
 
     def changes(self, connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
         """Yield the statements that add or drop the trigger which records sequence positions.
@@ -382,6 +420,15 @@ class SharedSequences:
         return _PositionQuery(
             sql.SQL("SELECT {}").format(join_with_commas(arrays)).as_bytes(connection), tuple(sequences)
         )
+
+
+def _read_position(connection: Connection, sequence: _Sequence) -> int | None:
+    """Return the last number that a sequence has issued. It is read with its owner's rights, if that is possible."""
+    array = _last_values_sql([sequence])
+    for role in owner_rights.group_by_reading_role(connection, [sequence.oid]):
+        array = owner_rights.build_integer_array_sql(connection, role, [sequence.position()])
+    position: int | None = connection.execute(sql.SQL("SELECT {}").format(array)).fetchall()[0][0][0]
+    return position
 
 
 def _last_values_sql(sequences: Iterable[_Sequence]) -> sql.Composed:

@@ -63,6 +63,9 @@ INSERT INTO hsmx_cluster.unreplicated SELECT c.oid FROM pg_class c JOIN pg_names
 WHERE (nspname, relname) IN (SELECT * FROM unnest(%s::text[], %s::text[])) AND c.oid IN ({_COMPLETE})
 ON CONFLICT DO NOTHING
 """
+_RECORD_NAMED_UNREPLICATED = b"""
+INSERT INTO hsmx_cluster.unreplicated SELECT format('%%I.%%I', %s::text, %s::text)::regclass::oid ON CONFLICT DO NOTHING
+"""
 #: The entry of a table that is still local here stays, because the app may go on writing to it.
 _TAKE_UNREPLICATED = f"""
 WITH now AS ({_CURRENT_OIDS}), taken AS (
@@ -153,6 +156,12 @@ def list_newly_shared_tables(own: Connection) -> list[Name]:
 
 def forget_newly_shared_tables(active: Connection) -> None:
     active.execute("DELETE FROM hsmx_cluster.newly_shared")
+
+
+def record_unreplicated_tables(own: Connection, names: Iterable[Name]) -> None:
+    """Record that only this gateway may have some rows of these tables."""
+    for name in names:
+        own.execute(_RECORD_NAMED_UNREPLICATED, name)
 
 
 def take_unreplicated_tables(own: Connection, published: Iterable[SharedTable]) -> list[Name]:
