@@ -73,8 +73,7 @@ class Player:
         for step in self._episode.steps:
             self._play_faults(step)
             if not self._recover():
-                if self._episode.cell:
-                    self._record.broken["not whole"] = ", ".join(sorted(self._pair.list_critical_alarms()))
+                self._record.broken["not whole"] = ", ".join(sorted(self._pair.list_critical_alarms()))
                 return
             self._pair.selling = True
             self._wait(step.rest_s)
