@@ -17,7 +17,8 @@ from .disk import acl
 
 _RIGHTS = {"r": os.R_OK, "w": os.W_OK, "x": os.X_OK}
 ACCESS_REMEDY = Sentence(
-    "Give the agent's user read and write access, and add the directory to ReadWritePaths of the agent's systemd unit."
+    "Give the agent's user read and write access. "
+    "Then run `flask cluster agent install` and `flask cluster agent restart`."
 )
 
 

@@ -13,6 +13,7 @@ from tests.machines.machine import clear
 from tests.machines.page import Page, with_values
 from tests.machines.pair import VIRTUAL_IP, Gateway, Pair
 from tests.machines.site import PROVIDER, REPOSITORY, Site
+from tests.support.waiting import within
 
 pytestmark = pytest.mark.thorough
 
@@ -23,15 +24,24 @@ SERVE_ALONE = f"""
 ip address flush dev eth0; ip address add 10.0.0.100/24 dev eth0
 ip address flush dev eth3; ip address add 203.0.113.4/29 dev eth3; ip route replace default via {PROVIDER}
 """
-#: Release 2 of the firmware adds a table and a column.
+#: Release 2 of the firmware adds a table, a column and a shared directory.
 RELEASE = """
 import flask_migrate
+
+VERSION = "hotel-{version}.0"
 
 def extend(app, db):
     flask_migrate.Migrate(app, db, directory=__path__[0])
     if {version} == 2:
         db.Table("room", db.Column("id", db.Integer, primary_key=True))
         db.metadata.tables["voucher"].append_column(db.Column("colour", db.Text))
+        app.config["HSMX_CLUSTER_FILES"] = [dict(name="receipts", path="/srv/firmware/receipts")]
+"""
+RECEIPTS = "/srv/firmware/receipts"
+PREPARE_RECEIPTS = f"""set -e
+apt-get install -y rsync openssh-server openssh-client acl
+install -d -o firmware -g hsmx-cluster -m 2775 {RECEIPTS}
+setfacl -R -m u:firmware:rwX,u:hsmx-cluster:rwX,d:u:firmware:rwX,d:u:hsmx-cluster:rwX {RECEIPTS}
 """
 ENVIRONMENT = """
 from alembic import context
@@ -108,6 +118,7 @@ def hotel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
             gateway.run(
                 f"set -e; cd /opt/firmware; pip install /root/{wheels[0].name}\n"
                 "sed -i '/^cluster = /i import release; release.extend(app, db)' firmware.py\n"
+                "sed -i 's/\"hotel-1.0\"/release.VERSION/' firmware.py\n"
                 "runuser -u firmware -- flask db upgrade; systemctl restart firmware",
                 timeout=TIMEOUT_S,
             )
@@ -145,6 +156,8 @@ def test_the_former_firmware_returns_with_the_rows_of_the_newer_one(hotel: Pair)
     [upgrade] = hotel.upgrading.blocks("A firmware with migrations")
     values, downgrade = hotel.upgrading.blocks("Going back to a former firmware")
     scripts = {"two": upgrade.text, "one": with_values(values, {"REVISION": "one"}) + downgrade.text}
+    for gateway in hotel.gateways.values():
+        gateway.run(PREPARE_RECEIPTS, timeout=TIMEOUT_S)
     for revision, script in scripts.items():
         hotel.wait_until_whole()
         for gateway in (hotel.passive, hotel.active):
@@ -152,6 +165,9 @@ def test_the_former_firmware_returns_with_the_rows_of_the_newer_one(hotel: Pair)
         hotel.wait_until_whole()
         assert {query(gateway, "TABLE alembic_version") for gateway in hotel.gateways.values()} == {revision}
         sell(hotel.active, f"under-{revision}")
+        if revision == "two":
+            hotel.active.run(f"runuser -u firmware -- touch {RECEIPTS}/1")
+            assert within(20, lambda: hotel.passive.run(f"ls {RECEIPTS}").stdout == "1\n")
     assert not hotel.missing({"of-a", "under-two", "under-one"})
     assert_guests_are_served(hotel)
 
