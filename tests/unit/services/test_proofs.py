@@ -15,6 +15,7 @@ from flask_hsmx_cluster.services.health_checks import Checks
 from flask_hsmx_cluster.services.hooks import Hooks, Runner
 from flask_hsmx_cluster.services.interface import Participant, Transition
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
+from flask_hsmx_cluster.services.worker_api import APP_NOT_LOADED
 from tests.support.waiting import within
 from tests.unit.gateways import World
 
@@ -145,3 +146,19 @@ def test_cluster_without_services_has_no_readiness_check_for_services(
     monkeypatch.setattr(manager._cluster, "role", lambda: "passive")
     manager.set_up(notify_heartbeat=False)
     assert manager.proofs() == []
+
+
+def test_release_excuses_checks_and_an_unloaded_app_but_no_missing_program(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    declared = ServicesConfig(services=(Service("x", run=("/bin/true",)),))
+    manager, worker = create_manager(world, services=declared.to_json(), conntrack="")
+    excused = [("check_licence", "It fails."), ("guests_portal", "It fails."), ("hooks", APP_NOT_LOADED)]
+    others = [("service_x", "It is not installed."), ("hooks", "Its program is missing.")]
+    proofs = [{"key": key, "subject": key, "text": text} for key, text in excused + others]
+    reply = {"stage": "after_passive", "ticked_at": boot_time_s(), "participants": {"any": {"proofs": proofs}}}
+    monkeypatch.setattr(worker, "send", lambda *_verb, **_arguments: reply)
+    monkeypatch.setattr(manager._cluster, "role", lambda: "passive")
+    manager.set_up(notify_heartbeat=False)
+    manager.poll()
+    assert [(proof.key, proof.text) for proof in manager.proofs() if proof.is_excused_for_release] == excused
