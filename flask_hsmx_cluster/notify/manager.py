@@ -70,10 +70,8 @@ _EVENTS_OF_WORK = (
     "arbiter",
     "firewall_restored",
     "mended",
-    "mend_failed",
     "own_addresses_failed",
     "restart_refused",
-    "service_failed",
     "verify_failed",
 )
 #: Both gateways raise these alarms, but version 0.3 has given them an id for each gateway.

@@ -346,6 +346,7 @@ def _build_empty_report() -> WorkerReport:
 
 
 def _excuse_for_release(proof: Proof) -> Proof:
-    """Mark the results of health checks, of guest checks and of loading the app, which may need a migration first."""
+    """Mark what a release may explain. Checks and the app may need its migration, and it may drop a service or hook."""
     is_about_app = proof.key.startswith(("check_", "guests_")) or proof.text == worker_api.APP_NOT_LOADED
-    return replace(proof, is_excused_for_release=is_about_app)
+    is_declared = proof.key.startswith(("service_", "hooks"))
+    return replace(proof, is_excused_for_release=is_about_app, is_excused_by_restart=is_declared)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from unittest.mock import Mock
 
+from flask_hsmx_cluster.replication.migration.api import FindMigrationObstacle
 from flask_hsmx_cluster.replication.migration.preflight import MigrationPreflight
 
 from .migrating import Form, form
@@ -15,8 +16,8 @@ BEHIND = "The files are behind."
 
 
 def find_obstacle(gateway: Gateway) -> str:
-    readiness = Mock(list_obstacles_to_release=lambda: [BEHIND])
-    return MigrationPreflight(Mock(cluster=gateway), readiness, gateway).find_obstacle()["text"]
+    readiness = Mock(list_obstacles_to_release=lambda _restarts_agent: [BEHIND])
+    return MigrationPreflight(Mock(cluster=gateway), readiness, gateway).find_obstacle(FindMigrationObstacle())["text"]
 
 
 def test_only_the_first_gateway_of_a_release_has_obstacles(form: Form) -> None:

@@ -111,10 +111,13 @@ def test_rows_are_quarantined_if_the_role_moves_away_from_them(
     b.install(SHARED)
     if cause == "migrate":
         b.migrate(history)
-        a.migrate(history, at=lambda phase: a.install(SHARED) if phase == "migrated" else None)
+        a.migrate(history)
+        gateways.follow()  # the block restarts the agent only after the resync
+    elif cause == "failover":
+        gateways.fail_over()
     else:
-        gateways.fail_over() if cause == "failover" else gateways.power_cycle(a)
-        a.install(SHARED)
+        gateways.power_cycle(a)
+    a.install(SHARED)
     assert gateways.settle() == ""
     assert (a.sql("TABLE plate"), read_quarantine(a)) == ([], [("insert", "B-1"), ("insert", "B-2")])
 

@@ -30,6 +30,8 @@ class Proof:
     :param max_age_s: the result is no longer trusted after this many seconds.
     :param is_excused_for_release: a firmware that is being installed here may explain a failure, so ``migrate`` begins
         all the same. Workers must not set it, because an older agent refuses the key.
+    :param is_excused_by_restart: the same, but only if ``migrate`` restarts the agent, which may then no longer declare
+        the component.
     """
 
     key: str
@@ -39,6 +41,7 @@ class Proof:
     observed_at: float | None = None
     max_age_s: float = MAX_AGE_S
     is_excused_for_release: Annotated[bool, OMIT_DEFAULT] = False
+    is_excused_by_restart: Annotated[bool, OMIT_DEFAULT] = False
 
     def evaluate(self, gateway: str, now: float) -> Evidence:
         """Return the state of this check at the given time on the boot clock."""

@@ -208,13 +208,17 @@ class ReadinessManager(AgentPart, Manager):
                 raise _build_not_ready_error(readiness)
             time.sleep(UNREADY_REFRESH_AGE_S)
 
-    def list_obstacles_to_release(self) -> list[str]:
+    def list_obstacles_to_release(self, restarts_agent: bool = False) -> list[str]:
         """On the passive gateway, return why a failover would not work even after a new firmware has started here."""
         self._fetch_fresh_report()
         snapshot = self._heartbeat.snapshot()
         own = (proof for manager in self._managers for proof in manager.proofs())
         excused = {("", proof.key) for proof in snapshot["pair_proofs"] if proof.is_excused_for_release}
-        excused |= {(self._config.node_name, proof.key) for proof in own if proof.is_excused_for_release}
+        excused |= {
+            (self._config.node_name, proof.key)
+            for proof in own
+            if proof.is_excused_for_release or (restarts_agent and proof.is_excused_by_restart)
+        }
         obstacles = [
             line
             for line in self.evaluate(snapshot).evidence

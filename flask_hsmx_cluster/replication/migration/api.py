@@ -57,6 +57,8 @@ class Obstacle(TypedDict):
 class FindMigrationObstacle(ControlRequest[Obstacle], name="migration_obstacle", timeout_s=90):
     """Ask what would prevent the failover with which ``flask cluster migrate`` ends on the first gateway."""
 
+    restarts_agent: bool = False  # before the failover, so that other declarations may hold by then
+
 
 class ReportRestore(ControlRequest[None], name="restoring"):
     """Tell the agent that a backup is still being restored. Like a migration, that can block the web app."""

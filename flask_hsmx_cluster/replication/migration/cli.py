@@ -106,7 +106,8 @@ class Migration:
         self, program: Sequence[str], account: PopenArguments, restarts: Sequence[Sequence[str]]
     ) -> StepResult | None:
         """Migrate, start the new firmware, and fail over or resync. Return None if no database is shared."""
-        _wait_until_ready()
+        restarts_agent = any("agent restart" in " ".join(restart) for restart in restarts)
+        _wait_until_ready(FindMigrationObstacle(restarts_agent=restarts_agent))
         plan = send(RunMigrationStep(step="begin", ticket=self._ticket, in_place=self._in_place))
         if not plan["mode"]:  # There is no cluster, or no shared database.
             self._run(program, **account)
@@ -290,14 +291,14 @@ def _treat_termination_as_interrupt() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def _wait_until_ready() -> None:
+def _wait_until_ready(question: FindMigrationObstacle) -> None:
     """Wait until the failover at the end would work, if there will be one.
 
     :raises RequestRefused: it still would not.
     """
     deadline = boot_time_s() + READY_TIMEOUT_S
     reported = ""
-    while obstacle := _find_obstacle():
+    while obstacle := _find_obstacle(question):
         if boot_time_s() > deadline:
             raise RequestRefused(
                 f"The migration ends with a failover, which would not work now. {obstacle}",
@@ -309,9 +310,9 @@ def _wait_until_ready() -> None:
         time.sleep(READY_INTERVAL_S)
 
 
-def _find_obstacle() -> str:
+def _find_obstacle(question: FindMigrationObstacle) -> str:
     try:
-        return send(FindMigrationObstacle())["text"]
+        return send(question)["text"]
     except RequestRefused:  # the agent has no database, or is older than this command
         return ""
 

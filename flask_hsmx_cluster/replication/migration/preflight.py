@@ -23,10 +23,10 @@ class MigrationPreflight(AgentPart, Manager):
         self._worker = worker
 
     @handles(FindMigrationObstacle)
-    def find_obstacle(self) -> Obstacle:
-        return {"text": join_sentences(self._list_obstacles())}
+    def find_obstacle(self, request: FindMigrationObstacle) -> Obstacle:
+        return {"text": join_sentences(self._list_obstacles(request.restarts_agent))}
 
-    def _list_obstacles(self) -> list[str]:
+    def _list_obstacles(self, restarts_agent: bool) -> list[str]:
         if self._cluster.peer() is None or not self._worker.shared or self._cluster.role() == "active":
             return []
         try:
@@ -37,4 +37,4 @@ class MigrationPreflight(AgentPart, Manager):
             return [error.message]
         if plan["mode"] != "lead":
             return []
-        return plan["obstacles"][:1] or self._readiness.list_obstacles_to_release()
+        return plan["obstacles"][:1] or self._readiness.list_obstacles_to_release(restarts_agent)

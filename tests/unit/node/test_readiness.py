@@ -105,6 +105,14 @@ def test_release_excuses_only_marked_checks_of_the_gateway_that_installs_it(worl
     assert list_obstacles() == [f"B: {STALE_FILES}", "A: It fails."]
 
 
+def test_service_is_excused_only_if_the_release_restarts_the_agent(world):
+    FakeFeature(world.b).given = [
+        Proof("service_x", "X", False, "It fails.", boot_time_s(), is_excused_by_restart=True)
+    ]
+    list_obstacles = world.b.agent.get(readiness.ReadinessManager).list_obstacles_to_release
+    assert (list_obstacles(restarts_agent=False), list_obstacles(restarts_agent=True)) == (["B: It fails."], [])
+
+
 DECLARED = {
     "Directory portal": {"files": json.dumps({"trees": [{"name": "portal", "path": "/srv/portal"}]})},
     "Service DHCP": {"services": ServicesConfig(services=(Service("DHCP", run=("/bin/true",)),)).to_json()},

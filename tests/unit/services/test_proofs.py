@@ -162,3 +162,4 @@ def test_release_excuses_checks_and_an_unloaded_app_but_no_missing_program(
     manager.set_up(notify_heartbeat=False)
     manager.poll()
     assert [(proof.key, proof.text) for proof in manager.proofs() if proof.is_excused_for_release] == excused
+    assert {proof.key for proof in manager.proofs() if proof.is_excused_by_restart} == {"service_x", "hooks"}
