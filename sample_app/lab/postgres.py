@@ -35,7 +35,6 @@ _STOP = {"smart": signal.SIGTERM, "fast": signal.SIGINT, "immediate": signal.SIG
 READY = {
     "wal_level": "logical",
     "wal_retrieve_retry_interval": "100ms",
-    "wal_sender_timeout": "3s",
     "wal_receiver_timeout": "10min",
     "wal_receiver_status_interval": "1s",
     "max_replication_slots": "20",

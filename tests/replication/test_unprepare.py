@@ -87,12 +87,14 @@ def test_unprepare_cleans_up_a_server_that_version_0_1_prepared(server: Postgres
         commands.prepare(server.dsn, None, (), path)
     (server.data / "hsmx_cluster_settings.json").unlink()
     with server.connect() as connection:
+        connection.execute("ALTER SYSTEM SET wal_sender_timeout = '3s'")
         connection.execute("COMMENT ON ROLE hsmx_cluster_agent IS NULL")
     commands.unprepare(server.dsn, None, path, force=False)
     server.stop()
     server.start()
     after = _read_prepared_state(server)
     assert before["settings"] - after["settings"] == {("max_wal_senders", "5")}
+    assert after["settings"] <= before["settings"]
     assert after["files"] == before["files"]
 
 
@@ -102,6 +104,8 @@ def test_unprepare_leaves_nothing_behind(
     before = _read_prepared_state(server)
     path = tmp_path / "database.json"
     commands.prepare(server.dsn, None, LINKS, path)
+    with server.connect() as connection:
+        prepare.change_settings(connection, {"wal_sender_timeout": "3s"})  # as versions up to 0.9 did
     server.stop()
     server.start()
     replicator = Replicator()
