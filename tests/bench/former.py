@@ -15,9 +15,9 @@ def install(lab: Lab) -> None:
         gateway.environment["PYTHONPATH"] = str(source.with_name(f"former-{gateway.name}"))
         Installation(gateway).begin(source)
         gateway.raises_priority = "autogroup" in "".join(unit.read_text() for unit in source.rglob("*.service"))
-        if server := gateway.postgres:  # this version has prepared it, but 0.1.0 and 0.2.0 demand other settings
+        if server := gateway.postgres:  # this version has prepared it, but older ones demand other settings
             with (server.data / "postgresql.auto.conf").open("a") as conf:
-                conf.write("track_commit_timestamp = on\n")
+                conf.write("track_commit_timestamp = on\nwal_sender_timeout = 3s\n")
                 for setting, name in (("ssl_cert_file", "server.crt"), ("ssl_key_file", "server.key")):
                     (server.data / f"hsmx_cluster_{name}").hardlink_to(server.data / name)
                     conf.write(f"{setting} = 'hsmx_cluster_{name}'\n")
