@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 from urllib.parse import urlsplit
 
-from flask import Blueprint, Flask, Response, appcontext_pushed, current_app
+from flask import Blueprint, Flask, Response, current_app
 from sqlalchemy import Engine, MetaData
 from werkzeug.routing import BuildError
 
@@ -86,8 +86,8 @@ class HSMXCluster:
     One object may serve several apps; per-app state is kept in ``app.extensions``.
 
     :param app: call :meth:`init_app` on this app at once.
-    :param db: a Flask-SQLAlchemy object, an SQLAlchemy engine, or None: the host has no database. The agent learns its
-        URL from it; the web app does not use it.
+    :param db: a Flask-SQLAlchemy object, an SQLAlchemy engine, or None: the host has no database. It gives the agent
+        the database's URL. After a refused write, its session is rolled back.
     :param permission: called with ``"view"`` or ``"administer"`` for every page and API request; returns True if the
         present user may. It may also ``abort()``, for example with a redirect to a login page.
     :param allow_unprotected: explicitly allow anybody who reaches the pages to use them.
@@ -232,7 +232,6 @@ class HSMXCluster:
         app.cli.add_command(build_cluster_command(app))
         self._gateways[app_state.config.control_socket] = app.extensions
         hide_cluster_tables_from_alembic()
-        appcontext_pushed.connect(hide_cluster_tables_from_alembic, app)
 
     def scope(self, table: str, declaration: Declaration) -> None:
         """Declare how a table is replicated. This is an alternative to ``info={"cluster": ...}`` on the table.

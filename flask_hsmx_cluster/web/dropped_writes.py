@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import logging
 import re
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
@@ -17,11 +16,12 @@ from enum import Enum, auto
 from functools import cache, partial, wraps
 from typing import TYPE_CHECKING, Any
 
-from flask import Flask, appcontext_pushed, current_app, has_request_context, request, request_tearing_down
+from flask import Flask, current_app, has_request_context, request, request_tearing_down
 from sqlalchemy import Connection, Engine, event, inspect
 from sqlalchemy.engine.interfaces import DBAPICursor
 from sqlalchemy.exc import DBAPIError, InvalidRequestError, SQLAlchemyError
 
+from ..core.late_imports import after_import
 from ..replication.may_write import may_write
 from ..replication.scope.host_app import host_database
 from . import write_statements as statements
@@ -74,22 +74,18 @@ _writer = ContextVar[Writer | None]("writer", default=Writer.REQUEST_HOOK)
 def register(app: Flask) -> None:
     """Drop the host's refused writes during requests for the cluster's views."""
     request_tearing_down.connect(drop_unflushed_changes, app)
-    appcontext_pushed.connect(_watch_orm, app)
     if not event.contains(Engine, "commit", _drop_transaction):
         event.listen(Engine, "commit", _drop_transaction)
         for name in ("do_execute", "do_executemany", "do_execute_no_params"):
             event.listen(Engine, name, _drop_statement)
+        # Importing the ORM would cost a web worker megabytes, and the host may not use it.
+        after_import("sqlalchemy.orm", _watch_flushes)
 
 
-def _watch_orm(_app: Flask) -> None:
-    """Importing the ORM would cost a web worker megabytes, and the host may not use it."""
-    if orm := sys.modules.get("sqlalchemy.orm"):
-        _watch_flushes(orm.Session)
+def _watch_flushes() -> None:
+    from sqlalchemy.orm import Session
 
-
-@cache
-def _watch_flushes(session_class: type[Session]) -> None:
-    event.listen(session_class, "before_flush", _drop_changes)
+    event.listen(Session, "before_flush", _drop_changes)
 
 
 @cache
@@ -97,7 +93,8 @@ def patch_psycopg() -> None:
     from psycopg import Cursor
 
     for name in ("execute", "executemany"):
-        setattr(Cursor, name, _wrap_execute(getattr(Cursor, name), is_many=name == "executemany"))
+        if not hasattr(method := getattr(Cursor, name), "hsmx_drops_writes"):  # two threads may get here together
+            setattr(Cursor, name, _wrap_execute(method, is_many=name == "executemany"))
 
 
 def is_psycopg_patched() -> bool:
@@ -131,6 +128,7 @@ def _wrap_execute(execute: Callable[..., Any], is_many: bool) -> Callable[..., A
             request.environ.setdefault(_RELIED_ON, set()).add(connection)
         return result
 
+    vars(run)["hsmx_drops_writes"] = True
     return run
 
 

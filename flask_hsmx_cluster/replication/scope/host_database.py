@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import functools
 import re
-import sys
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -15,6 +14,7 @@ from flask import current_app
 from sqlalchemy import URL, Engine, MetaData
 
 from ...core.database_address import SOCKET_DIRECTORY, DatabaseAddress, parse_database_url
+from ...core.late_imports import after_import
 from ...errors import ConfigError
 
 _OUR_SCHEMAS = re.compile(r"hsmx_cluster(_aside(_[0-9]+)?)?")
@@ -81,16 +81,12 @@ def _find_only_declarative_base(db: Any) -> MetaData | None:
     return candidates.pop() if len(candidates) == 1 else None
 
 
-def hide_cluster_tables_from_alembic(*_sender: object) -> None:
-    """Keep Alembic's autogenerate from dropping the cluster's tables.
-
-    Does nothing unless Alembic is already imported.
-    """
-    if "alembic.autogenerate" in sys.modules:
-        _register_alembic_comparator()
-
-
 @functools.cache
+def hide_cluster_tables_from_alembic() -> None:
+    """Keep Alembic's autogenerate from dropping the cluster's tables, if the host ever imports it."""
+    after_import("alembic.autogenerate", _register_alembic_comparator)
+
+
 def _register_alembic_comparator() -> None:
     from alembic.autogenerate import comparators
 
