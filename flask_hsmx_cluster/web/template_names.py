@@ -8,6 +8,7 @@ from flask import current_app
 
 from ..core.health import text as health_text
 from ..core.i18n import formats
+from ..core.i18n.commands import render_commands_as_html
 from ..core.i18n.translate import TEMPLATE_NAMES
 from ..core.web.state import state
 from ..membership import text as membership_text
@@ -21,7 +22,7 @@ WORDS = SimpleNamespace(
     size=formats.format_size,
     join=formats.join_with_and,
     visible=formats.escape_controls,
-    with_code=formats.render_backticks_as_html_code,
+    with_code=render_commands_as_html,
     bare=formats.strip_prefix_length,
     role=health_text.describe_role,
     active=health_text.get_active_gateway,

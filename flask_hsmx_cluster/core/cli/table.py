@@ -11,11 +11,14 @@ from typing import NamedTuple
 import click
 
 from ..health.text import SIGNS, Kind
+from ..i18n.commands import COMMAND
 from ..i18n.formats import escape_controls
 from . import stdout
 
 #: The minimum width, in characters, to which a text is wrapped.
 MIN_WIDTH = 30
+#: Stands for a space at which no line may end. No text has it, because control characters are escaped.
+_GLUE = "\0"
 _COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 
 
@@ -50,7 +53,10 @@ def _wrap_text(text: str, indent: int) -> list[str]:
     if not stdout.get_stream().isatty():
         return [text]
     width = max(MIN_WIDTH, shutil.get_terminal_size().columns - indent)
-    return textwrap.wrap(text, width, break_long_words=False, break_on_hyphens=False) or [""]
+    # A command counts as one word, because a line break would spoil it for pasting.
+    words = COMMAND.sub(lambda command: command[0].replace(" ", _GLUE), text)
+    lines = textwrap.wrap(words, width, break_long_words=False, break_on_hyphens=False)
+    return [line.replace(_GLUE, " ") for line in lines] or [""]
 
 
 def _style_text(text: str, colour: str | None, bold: bool) -> str:

@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from markupsafe import Markup, escape
-
 from .simulated import is_simulated
 from .translate import gettext as _
 from .translate import ngettext, number
@@ -71,11 +69,6 @@ def join_with_and(items: Sequence[str]) -> str:
 def escape_controls(text: str) -> str:
     r"""Return untrusted text with control characters escaped, as in ``\u001b``."""
     return _UNSAFE.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
-
-
-def render_backticks_as_html_code(text: str) -> Markup:
-    """Return a text as HTML, with the commands between its backticks as code."""
-    return Markup(re.sub("`([^`]+)`", r"<code>\1</code>", str(escape(text))))
 
 
 def strip_prefix_length(address: str) -> str:
