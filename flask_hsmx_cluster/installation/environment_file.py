@@ -9,10 +9,10 @@ from __future__ import annotations
 import glob
 import re
 from collections import ChainMap
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from ..errors import ConfigError, cause_of
+from ..errors import ConfigError, Finding, cause_of
 from . import unit
 
 _QUOTED = r"""'([^']*)'[ \t]*|"((?:\\.|[^"\\])*)"[ \t]*"""
@@ -34,6 +34,8 @@ _SHELL_ASSIGNMENT = re.compile(rf"\s*(\w+=(?:{_SHELL_WORD})?);?(?:\s+#.*|\s*)", 
 _SHELL_LOGIC = re.compile(r"^(?:\.|source|eval|unset)\s|\bexport\s|&&|\|\||(?:^|;)\s*(?:then|do|esac|\})(?!\w)")
 _EXPORT_ALL = re.compile(r"^[ \t]*set +(?:-\w*a|-o allexport)", re.MULTILINE)
 _EXPORT = re.compile(r"^[ \t]*(?:\w+=.*; *)?export[ \t]", re.MULTILINE)
+#: A variable behind the byte order mark of UTF-8, or that of UTF-16, which is read as two invalid bytes.
+_BEHIND_MARK = re.compile(r"(?:\ufeff|\ufffd{2})[ \t]*(?:export[ \t]+)?([A-Za-z_]\w*)[ \t]*=", re.ASCII)
 #: The ``PATH`` with which systemd starts a service.
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -83,6 +85,18 @@ def read(files: Iterable[str]) -> dict[str, str]:
     return variables
 
 
+def check_byte_order_marks(files: Iterable[str]) -> Iterator[Finding]:
+    """Warn of a hidden first variable. It stays hidden here too, or the agent would differ from the app."""
+    for path in dict.fromkeys(list_paths(files)):
+        if hidden := _BEHIND_MARK.match(_read_text(path)):
+            yield Finding(
+                "environment_file",
+                f"{path} begins with a byte order mark, which hides its variable {hidden[1]}, from systemd too.",
+                "Save the file as UTF-8 without that mark, and restart the web app. It then gets this variable.",
+                blocking=False,
+            )
+
+
 def render(variables: Mapping[str, str]) -> str:
     """Return the text of a file with these variables."""
     escaped = {name: re.sub(r'["\\`$]', r"\\\g<0>", value) for name, value in sorted(variables.items())}
@@ -114,7 +128,8 @@ def _read_script(path: Path) -> dict[str, str]:
     for match in _STATEMENT.finditer(text):
         if _SHELL_LOGIC.search((match["command"] or "").partition(" #")[0]):
             line = text.count("\n", 0, match.start()) + 1
-            raise _needs_shell(f"the effect of line {line}", path)
+            mark = ", which begins with a byte order mark," if _BEHIND_MARK.match(match[0]) else ""
+            raise _needs_shell(f"the effect of line {line}{mark}", path)
         words = match["exported"] or match["before"] or ""
         if match["name"] in for_shell:
             if not (assignment := _SHELL_ASSIGNMENT.fullmatch(match[0])):

@@ -223,6 +223,23 @@ def test_the_plan_begins_with_what_the_check_finds_and_no_step_mends(gateway: Fa
     assert_refused(gateway, CREATE, "rsync is not installed.")
 
 
+@pytest.mark.parametrize(
+    ("text", "encoding", "warns"),
+    [
+        ("A=1\nB=2", "utf-8-sig", True),
+        ("A=1\nB=2", "utf-16", True),
+        ("# A=1\nB=2", "utf-8-sig", False),
+        ("A=1\nB=2", "utf-8", False),
+    ],
+)
+def test_a_variable_behind_a_byte_order_mark_is_warned_of(
+    gateway: FakeMachine, tmp_path: Path, text: str, encoding: str, warns: bool
+) -> None:
+    (file := tmp_path / "variables").write_text(text, encoding)
+    result = require_success(gateway.setup(f"{CREATE} --dry-run --environment-file {file}"))
+    assert (f"{file} begins with a byte order mark, which hides its variable A," in result.output) == warns
+
+
 def test_the_packages_own_conntrackd_is_disabled(gateway: FakeMachine) -> None:
     gateway.conntrackd = "enabled"
     assert "Stop and disable conntrackd.service" in require_success(gateway.setup(f"{CREATE} --yes")).output
