@@ -1,6 +1,9 @@
-"""The commands ``flask cluster files ...``, which send the requests of :mod:`.api` to the agent."""
+"""The commands ``flask cluster files ...``, most of which send a request of :mod:`.api` to the agent."""
 
 from __future__ import annotations
+
+import os
+from pathlib import Path
 
 import click
 
@@ -9,12 +12,16 @@ from ..core.cli.base import (
     Output,
     echo,
     group,
+    refuse_development_pair,
     send,
     subcommand,
 )
 from ..core.health.status import Status
 from ..core.node.api import GetStatus
+from ..core.web.state import state
+from ..errors import RequestRefused
 from . import api, text
+from .config import read_files_config
 
 
 @group("files", HelpSection.DATA, order=20, short_help="Show and control file replication.")
@@ -50,7 +57,7 @@ def _print_status(status: Status) -> None:
 def allow_deletions(name: str) -> Output:
     """Approve pending file deletions.
 
-    Run it on the passive gateway.
+    Run it on the gateway that has the alarm.
     """
     reply = send(api.AllowDeletions(tree=name))
     return Output(reply, f"Deletions approved: {reply['allowed']:,}.")
@@ -63,3 +70,41 @@ def sync_now() -> Output:
     Run it on the passive gateway.
     """
     return Output(send(api.SyncFiles()), "All files are being compared now.")
+
+
+@subcommand(files_group)
+@click.argument("directory")
+@click.option(
+    "--restore-readers",
+    is_flag=True,
+    help="Also let the users and groups of the default ACL read the entries that are closed to them.",
+)
+def _open(directory: str, restore_readers: bool) -> Output:
+    """Open a shared directory to the agent.
+
+    Run this as root, with the directory's real path. It changes no owner, opens no excluded name, and follows no link.
+    """
+    from .opening import Opening, find_tree  # imported late: Windows cannot load it
+
+    refuse_development_pair()
+    if os.geteuid() != 0:
+        raise RequestRefused("Only root may do this.", "Run it as root, for example with sudo.")
+    config = state().agent_config()
+    path = os.path.abspath(directory)
+    tree = find_tree(read_files_config(config.files), path)
+    try:
+        opening = Opening(Path(config.state_dir), restore_readers)
+    except FileNotFoundError:
+        raise RequestRefused("The agent is not installed.", "Run `flask cluster agent install` first.") from None
+    opening.run(Path(path), tree.exclude)
+    opened, left = list(map(str, opening.opened)), {str(each): why for each, why in opening.left.items()}
+    return Output({"opened": opened, "left": left}, lambda _reply: _print_opening(opened, left), failed=bool(left))
+
+
+def _print_opening(opened: list[str], left: dict[str, str]) -> None:
+    for path in opened:
+        echo(f"Opened {path}")
+    for path, why in left.items():
+        echo(f"Cannot open {path}: {why}.", err=True)
+    if not opened and not left:
+        echo("Nothing is closed.")

@@ -255,7 +255,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         if not waiting:
             raise RequestRefused(
                 Sentence("No deletions are pending for %(tree)s on this gateway.", tree=f"{tree!r:.40}"),
-                Sentence("Approve deletions on the passive gateway."),
+                Sentence("Approve deletions on the gateway that has the alarm."),
             )
         self._worker.send(AllowDeletions(tree=tree, deletions=waiting))
         text = Sentence("Deletions approved in directory %(tree)s: %(waiting)s", waiting=f"{waiting:,}", tree=tree)

@@ -10,12 +10,13 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Iterable, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 from urllib.parse import unquote_to_bytes
 
 from .config import Files, Tree, compile_exclusions
 from .disk import acl
+from .disk.entries import Entry, open_directory, open_entry
 
 
 def share_private_files(files: Files, paths: Mapping[str, Iterable[str]], state_dir: Path) -> None:
@@ -37,36 +38,30 @@ def share_private_files(files: Files, paths: Mapping[str, Iterable[str]], state_
 def _share(tree: Tree, names: list[bytes], agent: os.stat_result) -> None:
     """Give the agent access to one entry, whose path has the components ``names``.
 
-    The agent can create links in the tree, so none is followed. The entry is changed through its descriptor, because
-    its name may lead elsewhere by then.
+    The agent can create links in the tree, so none is followed.
     """
-    with ExitStack() as opened:
-        entry = os.open(tree.path, os.O_PATH | os.O_DIRECTORY)
-        opened.callback(os.close, entry)
-        for name in names:
-            entry = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=entry)
-            opened.callback(os.close, entry)
-        status = os.fstat(entry)
-        is_single_file = stat.S_ISREG(status.st_mode) and status.st_nlink == 1
-        if status.st_uid == os.geteuid() and (stat.S_ISDIR(status.st_mode) or is_single_file):
-            _grant(f"/proc/self/fd/{entry}", agent, is_root=not names)
+    with open_directory(tree.path) as root, open_entry(root, names) as entry:
+        is_single_file = stat.S_ISREG(entry.status.st_mode) and entry.status.st_nlink == 1
+        if entry.status.st_uid == os.geteuid() and (entry.is_directory or is_single_file):
+            _grant(entry, agent, entry.list_readers(root))
 
 
-def _grant(path: str, agent: os.stat_result, is_root: bool) -> None:
-    """Let the agent read a file, or read and write a directory. Nobody else gains a right."""
-    status = os.stat(path)
-    rights = 0o7 if stat.S_ISDIR(status.st_mode) else 0o4
+def _grant(entry: Entry, agent: os.stat_result, readers: acl.Acl) -> None:
+    """Let the agent read a file, or read and write a directory. Of all others, only ``readers`` gain a right."""
+    path, rights = entry.path, entry.needed_rights
     entries = acl.read(path)
-    # A private entry's group is about to get an ACL entry without rights. That would lock a web server in this group
-    # out, even after the app has made the file public. The tree's own directory keeps its group, or systemd would
-    # remove all ACLs below a StateDirectory=.
-    if not status.st_mode & 0o077 and not (is_root and entries):
+    # A private entry's group is about to get an ACL entry without rights, unless it is a reader. That would lock a web
+    # server in this group out, even after the app has made the file public. The tree's own directory keeps its group,
+    # or systemd would remove all ACLs below a StateDirectory=.
+    keeps_group = entries and (entry.parent is None or (acl.GROUP, entry.status.st_gid) in readers)
+    if not entry.status.st_mode & 0o077 and not keeps_group:
         with suppress(PermissionError):  # the app is not in the agent's group
             os.chown(path, -1, agent.st_gid)
+    status = os.stat(path)
     if entries:
-        if (granted := acl.grant(entries, acl.USER, agent.st_uid, rights)) != entries:
+        if (granted := acl.grant(entries, status, (acl.USER, agent.st_uid), rights, readers)) != entries:
             acl.write(path, granted)
-    elif (status := os.stat(path)).st_gid == agent.st_gid:
-        os.chmod(path, stat.S_IMODE(status.st_mode) | rights << 3)
+    elif status.st_gid == agent.st_gid:
+        os.chmod(path, stat.S_IMODE(status.st_mode) | rights << 6 | rights << 3)
     else:  # It was moved here, as from /tmp. The web server may rely on its group.
-        acl.write(path, acl.grant(acl.from_mode(status.st_mode), acl.GROUP, agent.st_gid, rights))
+        acl.write(path, acl.grant(acl.from_mode(status.st_mode), status, (acl.GROUP, agent.st_gid), rights, {}))

@@ -50,7 +50,7 @@ WITHOUT_APP = (
     *("status", "check", "support", "events", "history", "incident", "graphs", "services", "promise", "preflight"),
     *("create", "pairing-code", "join", "leave", "replace", "failover", "take-over", "maintenance", "settings"),
     *("verify", "migrate", "agent restart", "agent repair", "agent uninstall"),
-    *("database prepare", "database unprepare", "database status", "database quarantine"),
+    *("database prepare", "database unprepare", "database status", "database quarantine", "files open"),
 )
 #: This variable is set when ``flask cluster`` re-executes as ``hsmx-cluster`` because the app hangs.
 APP_HANGS = "HSMX_APP_HANGS"

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from pathlib import Path
 
 from ...core.i18n.sentence import Sentence
 from ..access import ACCESS_REMEDY, build_access_remedy
@@ -198,7 +197,7 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
 
 def _choose_remedy_for_partial_pass(path: str, summary: Summary, peer: TreeDetails) -> str:
     if summary.unwritable:
-        return build_access_remedy(Path(path, summary.unwritable[0]))
+        return build_access_remedy(path, summary.unwritable[0])
     if peer.unreadable:
         return Sentence("The other gateway cannot read some of its files. Its alarm says how to open them.")
     return ACCESS_REMEDY

@@ -90,7 +90,7 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
                 name=tree.name,
                 first=tree.path if unreadable == "." else unreadable,
             ),
-            build_access_remedy(Path(tree.path, unreadable)),
+            build_access_remedy(tree.path, unreadable),
             subject=tree.name,
         )
     if role == "passive" and unwritable and state["state"] != "failed":
@@ -101,7 +101,7 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
                 "Changes cannot be copied into %(path)s, because the agent's user may not write there.",
                 path=Path(tree.path, unwritable),
             ),
-            build_access_remedy(Path(tree.path, unwritable)),
+            build_access_remedy(tree.path, unwritable),
             subject=tree.name,
         )
     # Files that are never copied exist only where they were written: on the active gateway, or the former active one.

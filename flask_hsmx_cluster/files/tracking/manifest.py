@@ -24,7 +24,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from ...core.linux import file_io
-from ..access import is_closed_directory
+from ..access import is_closed_directory, is_unwritable_directory
 from ..config import (
     MAX_LINKS,
     Tree,
@@ -108,7 +108,7 @@ class Manifest:
         waiting = [b""]
         while waiting:  # A loop is used instead of recursion, so that directories may be nested to any depth.
             above = waiting.pop()
-            if not os.access(self._full_path(above), os.W_OK | os.X_OK) and os.path.isdir(self._full_path(above)):
+            if is_unwritable_directory(self._full_path(above)):
                 self._unwritable.add(above or b".")
             for name, status in self._list_directory(above):
                 path = above + b"/" + name if above else name

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import os
-import pwd
 import shlex
-import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from flask_hsmx_cluster.core.health.alarms import Alarm
+from flask_hsmx_cluster.core.i18n.commands import COMMAND
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.files.access import ACCESS_REMEDY, build_access_remedy
 from flask_hsmx_cluster.files.config import Tree
@@ -20,8 +18,6 @@ from flask_hsmx_cluster.files.control.tree_alarms import build_tree_alarms
 from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.tracking.tracker import Tracker
 from flask_hsmx_cluster.files.worker_api import PullResult, Summary, WorkerReport
-
-USER = pwd.getpwuid(os.geteuid()).pw_name
 
 
 @pytest.fixture
@@ -63,22 +59,32 @@ def test_directory_that_the_app_does_not_open_in_time_is_named_with_its_command(
     assert not list_alarms(portal, summary, 0, partly)
     [alarm] = list_alarms(portal, summary, UNWRITABLE_TIMEOUT_S + 1, partly)
     advice, _, command = alarm.remedy.partition("run as root: ")
-    assert shlex.split(command) == ["setfacl", "-m", f"u:{USER}:rwx", f"{portal}/it's; closed"]
+    assert shlex.split(command)[-3:] == ["files", "open", str(portal)]
     assert "tmpfiles.d or StateDirectoryMode=" in advice
 
 
-@pytest.mark.skipif(not shutil.which("setfacl"), reason="not installed: acl")
-def test_command_gives_nobody_else_a_right(portal: Path, closed: dict[str, int]) -> None:
-    folder = portal / "private"
-    folder.mkdir()
-    subprocess.run(["setfacl", "-m", "u:991:rwx,g:33:rx,g::rwx,d:u:991:rwx", folder], check=True)
-    folder.chmod(0o750)
-    closed["private"] = os.W_OK
-    subprocess.run(shlex.split(build_access_remedy(folder).partition("run as root: ")[2]), check=True)
-    entries = subprocess.run(["getfacl", "-cpn", folder], check=True, capture_output=True, text=True).stdout.split()
-    assert {f"user:{os.geteuid()}:rwx", "mask::rwx", "user:991:r-x", "group::r-x", "default:user:991:rwx"} <= set(
-        entries
-    )
+def test_command_needs_neither_path_nor_app_and_names_the_real_directory(
+    portal: Path, closed: dict[str, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (real := portal.with_name("it's  `real`")).mkdir()
+    (link := portal / "link").symlink_to(real)
+    monkeypatch.setenv("HSMX_CLUSTER_STATE_DIR", "/srv/my state")
+    remedy = build_access_remedy(str(link), "made?printable")
+    variable, program, *arguments = shlex.split(remedy.partition("run as root: ")[2])
+    assert (variable, arguments[-1]) == ("HSMX_CLUSTER_STATE_DIR=/srv/my state", str(real))
+    assert Path(program).is_absolute()
+    assert Path(program).exists()
+    assert [match[0] for match in COMMAND.finditer(remedy)] == [remedy.partition("run as root: ")[2]]
+
+
+def test_directory_that_its_owner_cannot_write_is_for_the_app_to_open(
+    portal: Path, closed: dict[str, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Version 0.9 has left read-only folders like this: open to the agent, but not to rsync."""
+    (portal / "manual").mkdir()
+    (portal / "manual").chmod(0o575)
+    monkeypatch.setattr(os, "geteuid", lambda: 60001)
+    assert scan(portal).unreadable_paths == ("manual",)
 
 
 def test_closed_directory_above_the_shared_one_is_named_with_its_command(
@@ -95,7 +101,7 @@ def test_closed_directory_above_the_shared_one_is_named_with_its_command(
     monkeypatch.setattr(os, "stat", refuse)
     [alarm] = list_alarms(portal, scan(portal), 0)
     assert f"may not enter {portal.parent}," in alarm.text
-    assert alarm.remedy.endswith(f"setfacl -m u:{USER}:x {portal.parent}")
+    assert alarm.remedy.endswith(f"files open {portal}")
 
 
 def test_read_only_mount_is_not_for_the_app_to_open(
@@ -103,7 +109,7 @@ def test_read_only_mount_is_not_for_the_app_to_open(
 ) -> None:
     closed["portal"] = os.W_OK
     monkeypatch.setattr(os, "statvfs", lambda _path: os.statvfs_result((0,) * 8 + (os.ST_RDONLY, 0)))
-    assert (scan(portal).unreadable_paths, build_access_remedy(portal)) == ((), ACCESS_REMEDY)
+    assert (scan(portal).unreadable_paths, build_access_remedy(str(portal))) == ((), ACCESS_REMEDY)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can make another user's directory")

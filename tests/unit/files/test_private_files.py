@@ -91,37 +91,81 @@ def read_acl(path: Path) -> set[str]:
     return set(subprocess.run(command, check=True, capture_output=True, text=True).stdout.split())
 
 
+READERS = "user:60002:r-x group::r-x group:60003:r-x"
+
+
 @needs_acl
-@pytest.mark.parametrize("path", [".", "2027-01"])
 @pytest.mark.parametrize(
-    ("mode", "unchanged"),
+    ("mode", "others"),
     [
-        (0o755, "user::rwx user:60002:r-x group::r-x group:60003:r-x other::r-x"),
-        (0o750, "user::rwx user:60002:r-x group::r-x group:60003:r-x other::---"),
-        (0o555, "user::r-x user:60002:r-x group::r-x group:60003:r-x other::r-x"),
-        (0o311, "user::-wx user:60002:--x group::--x group:60003:--x other::--x"),
-        (0o700, "user::rwx group::--- other::---"),
-        (0o705, "user::rwx group::--- other::r-x"),
+        (0o755, f"{READERS} other::r-x"),
+        (0o750, f"{READERS} other::---"),
+        (0o555, f"{READERS} other::r-x"),
+        (0o311, "user:60002:--x group::--x group:60003:--x other::--x"),
+        (0o700, "group::--- other::---"),
+        (0o705, "group::--- other::r-x"),
     ],
 )
-def test_closed_directory_is_opened_to_the_agent_alone(portal: Path, path: str, mode: int, unchanged: str) -> None:
+def test_closed_shared_directory_is_opened_to_the_agent_and_its_owner_alone(
+    portal: Path, mode: int, others: str
+) -> None:
     set_up_access(portal)
-    (portal / path).mkdir(exist_ok=True)
-    (portal / path).chmod(mode)
-    share_with_agent(portal, path, exclude=(".*",))
-    assert read_acl(portal / path) == {f"user:{AGENT}:rwx", "mask::rwx", *unchanged.split()}
+    portal.chmod(mode)
+    share_with_agent(portal, ".", exclude=(".*",))
+    assert read_acl(portal) == {"user::rwx", f"user:{AGENT}:rwx", "mask::rwx", *others.split()}
 
 
 @needs_acl
-def test_private_file_is_not_opened_to_the_other_entries_of_its_acl(portal: Path) -> None:
+@pytest.mark.parametrize("mode", [0o755, 0o750, 0o555, 0o311, 0o700, 0o705])
+def test_readers_of_an_opened_folder_lose_only_the_right_to_write(portal: Path, mode: int) -> None:
     set_up_access(portal)
-    (portal / "scan").touch(0o600)
+    (portal / "2027-01").mkdir()
+    (portal / "2027-01").chmod(mode)
+    share_with_agent(portal, "2027-01")
+    entries = {entry for entry in read_acl(portal / "2027-01") if not entry.startswith("other")}
+    assert entries == {"user::rwx", f"user:{AGENT}:rwx", "mask::rwx", *READERS.split()}
+    assert (portal / "2027-01").stat().st_mode & 0o007 == mode & 0o007
+
+
+@needs_acl
+def test_upload_that_gets_its_mode_later_is_as_if_it_had_never_been_opened(portal: Path) -> None:
+    set_up_access(portal)
+    for name in ("slow", "fast"):
+        (portal / name).touch(0o600)
+    share_with_agent(portal, "slow")
+    assert "mask::r--" in read_acl(portal / "slow")
+    for name in ("slow", "fast"):
+        (portal / name).chmod(0o640)
+    assert read_acl(portal / "slow") == read_acl(portal / "fast")
+
+
+@needs_acl
+def test_private_file_is_not_opened_to_anybody_whom_the_default_acl_lacks(portal: Path) -> None:
+    subprocess.run(["setfacl", "-m", f"d:u:{AGENT}:rwx,d:u:60002:r,d:g::-", portal], check=True)
+    (portal / "scan").touch()
+    subprocess.run(["setfacl", "-m", "u:60004:r,g::r", portal / "scan"], check=True)
+    (portal / "scan").chmod(0o600)
     share_with_agent(portal, "scan")
-    assert read_acl(portal / "scan") == {"user::rw-", f"user:{AGENT}:r--", "group::---", "mask::r--", "other::---"}
+    others = {"user:60002:r--", "group::---", "other::---"}
+    assert read_acl(portal / "scan") == {"user::rw-", f"user:{AGENT}:rwx", "mask::r--", *others}
 
 
-def test_directory_of_the_agents_group_is_opened_by_its_mode(portal: Path) -> None:
-    (portal / "month").mkdir(0o755)
+@needs_acl
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a directory any group")
+def test_private_file_keeps_the_directorys_group_by_which_a_web_server_reads(portal: Path) -> None:
+    os.chown(portal, -1, 60005)
+    portal.chmod(0o2750)
+    subprocess.run(["setfacl", "-m", f"d:u:{AGENT}:rwx", portal], check=True)
+    (portal / "photo").touch(0o600)
+    state_dir = SimpleNamespace(stat=lambda: SimpleNamespace(st_uid=AGENT, st_gid=AGENT))
+    share_private_files(Files((Tree("portal", str(portal)),)), {"portal": ["photo"]}, state_dir)
+    assert (portal / "photo").stat().st_gid == 60005
+    assert {"group::r-x", "mask::r--"} <= read_acl(portal / "photo")
+
+
+@pytest.mark.parametrize("mode", [0o755, 0o555])
+def test_directory_of_the_agents_group_is_opened_by_its_mode(portal: Path, mode: int) -> None:
+    (portal / "month").mkdir(mode)
     share(portal, "month")
     assert (portal / "month").stat().st_mode & 0o777 == 0o775
 
@@ -135,8 +179,9 @@ def test_directory_that_becomes_a_link_meanwhile_opens_nothing_else(
     fstat = os.fstat
 
     def swap(descriptor: int) -> os.stat_result:
-        (portal / "month").rename(portal / "moved")
-        (portal / "month").symlink_to(secret)
+        if os.path.samestat(fstat(descriptor), (portal / "month").lstat()):
+            (portal / "month").rename(portal / "moved")
+            (portal / "month").symlink_to(secret)
         return fstat(descriptor)
 
     with monkeypatch.context() as patched:

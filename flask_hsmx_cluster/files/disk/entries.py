@@ -1,0 +1,69 @@
+"""Holds an entry of a shared directory by its descriptor, for code that changes its permissions.
+
+Another user can rename the entry meanwhile, or put a link in its place. A descriptor stays with what was checked.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+
+from . import acl
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A file, a directory, or a link itself.
+
+    :param parent: the entry through which it was found, if any.
+    """
+
+    descriptor: int
+    status: os.stat_result
+    parent: Entry | None = None
+
+    @property
+    def path(self) -> str:
+        """A path that always leads to this entry."""
+        return f"/proc/self/fd/{self.descriptor}"
+
+    @property
+    def is_directory(self) -> bool:
+        return stat.S_ISDIR(self.status.st_mode)
+
+    @property
+    def needed_rights(self) -> int:
+        """What the agent needs. It replaces a file by renaming, so it writes only to directories."""
+        return acl.ALL if self.is_directory else acl.READ
+
+    def list_readers(self, root: Entry) -> acl.Acl:
+        """Return who can read this entry's copy on the other gateway: the users and groups of the default ACL.
+
+        The shared directory itself, ``root``, has no copy. So its mode keeps everybody out.
+        """
+        return acl.read_defaults(self.parent.path, root.status.st_gid) if self.parent and self is not root else {}
+
+
+@contextmanager
+def open_directory(path: str) -> Iterator[Entry]:
+    """Open a directory by a path that is trusted, because its links are followed."""
+    descriptor = os.open(path, os.O_PATH | os.O_DIRECTORY)
+    try:
+        yield Entry(descriptor, os.fstat(descriptor))
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
+def open_entry(start: Entry, names: Sequence[bytes]) -> Iterator[Entry]:
+    """Open a path below a directory one name at a time, without following a link."""
+    entry = start
+    with ExitStack() as opened:
+        for name in names:
+            descriptor = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=entry.descriptor)
+            opened.callback(os.close, descriptor)
+            entry = Entry(descriptor, os.fstat(descriptor), entry)
+        yield entry

@@ -1,0 +1,190 @@
+"""``files open`` opens what is closed to the agent in a shared directory, and nothing else."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import SimpleNamespace
+
+import pytest
+
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.files import opening
+from flask_hsmx_cluster.files.config import Files, Tree
+from flask_hsmx_cluster.files.disk import acl
+from flask_hsmx_cluster.files.opening import Opening, find_tree
+
+AGENT, SERVER, STRANGER = 60001, 60002, 60003
+pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("setfacl"), reason="needs root and acl")
+
+
+@pytest.fixture
+def portal() -> Iterator[Path]:
+    """A shared directory as ``setup`` leaves it. pytest's own directories are closed to other users."""
+    with TemporaryDirectory() as base:
+        Path(base).chmod(0o755)
+        (portal := Path(base).resolve() / "app" / "portal").mkdir(parents=True)
+        entries = f"u:{AGENT}:rwx,d:u:{AGENT}:rwx,d:g:{SERVER}:rx"
+        subprocess.run(["setfacl", "-m", entries, portal], check=True)
+        yield portal
+
+
+def run(portal: Path, *, restores_readers: bool = False, later_s: int = 1) -> Opening:
+    """Run the command, a second after the files were made."""
+    state_dir = SimpleNamespace(stat=lambda: SimpleNamespace(st_uid=AGENT, st_gid=AGENT))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(opening, "time", SimpleNamespace(time_ns=lambda: time.time_ns() + later_s * 10**9))
+        work = Opening(state_dir, restores_readers)
+        work.run(portal, ("*.tmp",))
+    return work
+
+
+def may(user: int, right: str, path: Path) -> bool:
+    """Ask the kernel."""
+    return not subprocess.run(["test", f"-{right}", path], user=user, group=user, extra_groups=[]).returncode
+
+
+def make(path: Path, mode: int = 0o600) -> Path:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.touch()
+    path.chmod(mode)
+    return path
+
+
+def read_stamps(*paths: Path) -> list[tuple[int, int]]:
+    return [(path.lstat().st_ctime_ns, path.lstat().st_mode) for path in paths]
+
+
+def test_one_run_opens_a_whole_theme_and_the_way_to_it(portal: Path) -> None:
+    page = make(portal / "theme/lang/odd \n\udce9")
+    (moved := portal.parent / "moved").mkdir()
+    make(moved / "page")
+    moved = moved.rename(portal / "moved")
+    for folder, mode in ((page.parent, 0o700), (portal / "theme", 0o555), (portal, 0o755), (portal.parent, 0o700)):
+        folder.chmod(mode)
+    work = run(portal)
+    assert not work.left
+    assert all(may(AGENT, "w", folder) for folder in (portal, portal / "theme", page.parent, moved))
+    assert all(may(AGENT, "r", file) for file in (page, moved / "page"))
+    assert not may(AGENT, "r", portal.parent)
+    assert (portal / "theme").stat().st_mode & 0o700 == 0o700
+    assert {(path.stat().st_uid, path.stat().st_gid) for path in work.opened} == {(0, 0)}
+    assert not run(portal).opened
+
+
+def test_only_the_default_acls_readers_gain_a_right(portal: Path) -> None:
+    scan = make(portal / "scan")
+    (portal / "theme").mkdir(0o755)
+    run(portal)
+    assert may(SERVER, "r", scan)
+    assert not may(STRANGER, "r", scan)
+    assert not any(may(user, "w", path) for user in (SERVER, STRANGER) for path in (scan, portal / "theme"))
+
+
+def test_open_entries_and_what_is_not_shared_stay_untouched(portal: Path) -> None:
+    secret = make(portal.parent / "outside/secret")
+    secret.parent.chmod(0o700)
+    (portal / "link").symlink_to(secret)
+    (portal / "up").symlink_to(secret.parent)
+    os.mkfifo(portal / "pipe", 0o600)
+    by_group = make(portal.parent / "by_group", 0o640).rename(portal / "by_group")
+    os.chown(by_group, -1, AGENT)
+    excluded = [make(portal / name) for name in ("site.KEY", "draft.tmp", "ssl/x", "old.tmp/x")]
+    (portal / "ssl").chmod(0o700)
+    others = [make(portal / "logo", 0o644), by_group, secret, secret.parent, portal / "pipe", portal / "ssl", portal]
+    before = read_stamps(*excluded, *others)
+    work = run(portal)
+    assert (work.opened, work.left) == ([], {})
+    assert read_stamps(*excluded, *others) == before
+
+
+@pytest.mark.parametrize(("other", "is_opened"), [("theme/twin", True), ("../secret", False), ("site.key", False)])
+def test_file_with_hard_links_is_opened_only_if_all_its_names_are_shared(
+    portal: Path, other: str, is_opened: bool
+) -> None:
+    (portal / "hard").hardlink_to(make(portal / other))
+    work = run(portal)
+    assert may(AGENT, "r", portal / "hard") == is_opened
+    assert list(work.left) == ([] if is_opened else [portal / "hard"])
+
+
+def test_hard_links_that_change_during_the_run_are_not_counted(portal: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(opening, "_CTIME_LAG_NS", 3600 * 10**9)
+    (portal / "hard").hardlink_to(make(portal / "twin"))
+    assert len(run(portal, later_s=0).left) == 2
+    assert not may(AGENT, "r", portal / "hard")
+
+
+@pytest.mark.parametrize("replacement", [None, "file"])
+def test_hard_link_that_is_removed_once_it_is_held_opens_nothing(
+    portal: Path, monkeypatch: pytest.MonkeyPatch, replacement: str | None
+) -> None:
+    secret = make(portal.parent / "secret")
+    (hard := portal / "hard").hardlink_to(secret)
+    fstat = os.fstat
+
+    def remove_first(descriptor: int) -> os.stat_result:
+        if os.path.samestat(fstat(descriptor), secret.stat()):
+            hard.unlink()
+            if replacement:
+                hard.touch()
+        return fstat(descriptor)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "fstat", remove_first)
+        assert not run(portal).opened
+    assert not may(AGENT, "r", secret)
+
+
+def test_folder_that_becomes_a_link_meanwhile_opens_nothing_else(portal: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    secret = make(portal.parent / "outside/secret")
+    secret.parent.chmod(0o700)
+    (portal / "theme").mkdir(0o700)
+    before = read_stamps(secret, secret.parent)
+    write = acl.write
+
+    def swap_first(path: str, entries: acl.Acl) -> None:
+        (portal / "theme").rename(portal / "moved")
+        (portal / "theme").symlink_to(secret.parent)
+        write(path, entries)
+
+    monkeypatch.setattr(acl, "write", swap_first)
+    run(portal)
+    assert read_stamps(secret, secret.parent) == before
+    assert may(AGENT, "w", portal / "moved")
+
+
+@pytest.mark.parametrize("linked", ["app", "app/portal"])
+def test_link_in_the_given_path_is_not_followed(portal: Path, linked: str) -> None:
+    make(portal / "scan")
+    link = portal.parents[1] / linked
+    link.symlink_to(link.rename(link.with_name("elsewhere")))
+    work = run(portal)
+    assert not work.opened
+    assert str(portal.resolve()) in work.left[link]
+
+
+def test_only_a_shared_directory_can_be_named(portal: Path) -> None:
+    (link := portal.with_name("link")).symlink_to(portal)
+    files = Files((Tree("portal", str(link), ("*.tmp",)),))
+    assert find_tree(files, str(portal)).exclude == ("*.tmp",)
+    with pytest.raises(RequestRefused, match="is not a shared directory"):
+        find_tree(files, str(portal.parent))
+
+
+def test_readers_get_back_what_version_0_9_has_cut(portal: Path) -> None:
+    photo, key, intact = make(portal / "month/photo"), make(portal / "site.key"), make(portal / "intact", 0o640)
+    for path, rights in ((photo, "r"), (key, "r"), (photo.parent, "rwx")):
+        subprocess.run(["setfacl", "--set", f"u::rwx,u:{AGENT}:{rights},g::-,o::-", path], check=True)
+    before = read_stamps(key, intact)
+    assert not run(portal).opened
+    assert set(run(portal, restores_readers=True).opened) == {photo, photo.parent}
+    assert may(SERVER, "r", photo)
+    assert not may(SERVER, "w", photo.parent)
+    assert not may(STRANGER, "r", photo)
+    assert read_stamps(key, intact) == before
