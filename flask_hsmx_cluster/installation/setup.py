@@ -152,7 +152,8 @@ class Setup:
 
     def _compare_with_running_app(self) -> Iterator[Finding]:
         was_told = bool(self._options.site.environment_files or unit.list_environment_files())
-        yield from environment_file.check_byte_order_marks(self._options.web.files)
+        files = (*self._options.web.files, *self._options.site.environment_files)
+        yield from environment_file.check_byte_order_marks(files)
         yield from comparison.check_circumstances(self._options.web, self._agent_config, was_told)
         if not self._config.unshared_database:
             yield from comparison.check_replication(self._options.web, self._agent_config)
