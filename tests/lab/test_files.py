@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -259,6 +260,29 @@ def test_permission_changes_are_synced_to_files_that_the_local_web_app_created_e
     copy = tree(lab.a) / "page0.html"
     wait_until(lambda: copy.stat().st_mode & 0o7777 == 0o770, lambda: why(lab))
     wait_alike(lab)
+
+
+def test_one_paste_opens_the_closed_and_read_only_folders_of_a_theme_that_root_has_unpacked(lab: Lab) -> None:
+    wait_for_roles(lab, lab.b)
+    for gateway in lab.gateways:  # the passive gateway has the theme from its own time as the active one
+        (tree(gateway) / "summer/lang").mkdir(parents=True)
+    page = tree(lab.b) / "summer/lang/page"
+    page.touch(0o600)
+    page.write_text("fr")
+    for gateway in lab.gateways:
+        (tree(gateway) / "summer/lang").chmod(0o700)
+        (tree(gateway) / "summer").chmod(0o555)
+
+    def list_commands(gateway: Gateway) -> set[str]:
+        return {alarm["remedy"].partition("run as root: ")[2] for alarm in gateway.call("status")["alarms"]} - {""}
+
+    for gateway in (lab.b, lab.a):
+        wait_until(partial(list_commands, gateway), lambda: why(lab), 60)
+        [command] = list_commands(gateway)
+        subprocess.run(["sh", "-c", command], check=True)
+    wait_until(lambda: (tree(lab.a) / "summer/lang/page").exists(), lambda: why(lab), 60)
+    wait_alike(lab)
+    wait_until(lambda: not any(map(list_commands, lab.gateways)), lambda: why(lab))
 
 
 def test_file_sync_continues_after_the_directory_is_replaced_by_a_symlink(lab: Lab) -> None:
