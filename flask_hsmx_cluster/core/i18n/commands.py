@@ -18,6 +18,7 @@ COMMAND = re.compile(rf"`(?P<code>[^`]+)`|(?:{_PROGRAM}|{_PATH_OR_VARIABLE})(?:{
 
 def render_commands_as_html(text: str) -> Markup:
     """Return a text as HTML, with what it has between backticks as code. Every command keeps its spaces."""
+    text = str(text)  # a template may pass a key that an older peer's reply lacks
     html, end = Markup(), 0
     for match in COMMAND.finditer(text):
         element = Markup("<code>{}</code>" if match["code"] else '<span class="hsmx-command">{}</span>')
