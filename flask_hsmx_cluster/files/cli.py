@@ -77,7 +77,8 @@ def sync_now() -> Output:
 @click.option(
     "--restore-readers",
     is_flag=True,
-    help="Also let the users and groups of the default ACL read the entries that are closed to them.",
+    help="Also let the users and groups of the default ACL read what is closed to them. "
+    "Use it while both gateways have the same files.",
 )
 def _open(directory: str, restore_readers: bool) -> Output:
     """Open a shared directory to the agent.
@@ -93,10 +94,10 @@ def _open(directory: str, restore_readers: bool) -> Output:
     path = os.path.abspath(directory)
     tree = find_tree(read_files_config(config.files), path)
     try:
-        opening = Opening(Path(config.state_dir), restore_readers)
+        opening = Opening(tree, Path(config.state_dir), restore_readers)
     except FileNotFoundError:
         raise RequestRefused("The agent is not installed.", "Run `flask cluster agent install` first.") from None
-    opening.run(Path(path), tree.exclude)
+    opening.run(Path(path))
     opened, left = list(map(str, opening.opened)), {str(each): why for each, why in opening.left.items()}
     return Output({"opened": opened, "left": left}, lambda _reply: _print_opening(opened, left), failed=bool(left))
 

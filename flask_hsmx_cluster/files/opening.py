@@ -14,7 +14,8 @@ import stat
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
+from functools import cache
 from pathlib import Path
 
 from ..errors import RequestRefused, cause_of_errno
@@ -25,7 +26,7 @@ from .disk.walk import walk
 
 #: A file's ``ctime`` comes from a coarse clock, which lags by less than this.
 _CTIME_LAG_NS = 100_000_000
-_HARD_LINK = "it has another name (a hard link) that is not shared. Replace it with a copy, or exclude it"
+_HARD_LINK = "it has a hard link that is excluded, or outside this directory. Replace it with a copy, or exclude it"
 
 
 def find_tree(files: Files, path: str) -> Tree:
@@ -47,12 +48,11 @@ class Opening:
     :param restores_readers: also let the users and groups of the default ACLs read what is closed to them.
     """
 
-    def __init__(self, state_dir: Path, restores_readers: bool = False) -> None:
+    def __init__(self, tree: Tree, state_dir: Path, restores_readers: bool = False) -> None:
+        self._tree = tree
         agent = state_dir.stat()
         self._uid = agent.st_uid
-        self._gids = [agent.st_gid]
-        with suppress(KeyError):  # the user has no account
-            self._gids = os.getgrouplist(pwd.getpwuid(agent.st_uid).pw_name, agent.st_gid)
+        self._gids = [agent.st_gid, *_list_groups(agent.st_uid)]
         self._restores_readers = restores_readers
         self._began_ns = time.time_ns()
         # The names that were found of each file with hard links, by the file's device, inode and ctime.
@@ -61,11 +61,10 @@ class Opening:
         self.opened: list[Path] = []
         self.left: dict[Path, str] = {}
 
-    def run(self, directory: Path, exclude: tuple[str, ...]) -> None:
-        """Open a directory, what it holds, and the way to it.
+    def run(self, directory: Path) -> None:
+        """Open the directory, what it holds, and the way to it.
 
-        :param directory: an absolute path without ``..``.
-        :param exclude: the directory's own excluded names.
+        :param directory: its absolute path as the operator has given it, without ``..``.
         """
         with ExitStack() as held:
             root = held.enter_context(open_directory("/"))
@@ -82,25 +81,25 @@ class Opening:
                     return
             self._open(directory, root, [])
             # The listing may be misled by a link. It only supplies names, which are then opened without following any.
-            for relative, _listed in walk(root.path, compile_exclusions(exclude).fullmatch):
+            for relative, _listed in walk(root.path, compile_exclusions(self._tree.exclude).fullmatch):
                 self._open(directory / os.fsdecode(relative), root, relative.split(b"/"))
 
     def _open(self, path: Path, root: Entry, names: list[bytes]) -> None:
         with self._record_failure(path), open_entry(root, names) as entry:
-            if entry.is_directory or stat.S_ISREG(entry.status.st_mode):
+            is_copied = stat.S_ISREG(entry.status.st_mode) and entry.status.st_size <= self._tree.file_mb * 1024 * 1024
+            if entry.is_directory or is_copied:
                 self._open_to_agent(path, entry, entry.needed_rights, entry.list_readers(root), self._restores_readers)
 
     def _open_to_agent(self, path: Path, entry: Entry, rights: int, readers: acl.Acl, restore: bool = False) -> None:
         status = entry.status
-        if not (before := acl.read(entry.path)):  # it was moved here, so nobody has an entry to keep
-            before, readers = acl.from_mode(status.st_mode), {}
+        before = acl.read(entry.path) or acl.from_mode(status.st_mode, readers)
         after = before
         # rsync needs a directory's owner to have all rights, even if that is another user.
         is_locked = rights == acl.ALL and status.st_mode & stat.S_IRWXU != stat.S_IRWXU
         if is_locked or not acl.allows(before, status, self._uid, self._gids, rights):
             after = acl.grant(before, status, (acl.USER, self._uid), rights, readers)
         for (tag, named), allowed in readers.items() if restore else ():
-            uid, gids = (named, []) if tag == acl.USER else (None, [named])
+            uid, gids = (named, _list_groups(named)) if tag == acl.USER else (None, [named])
             if not acl.allows(after, status, uid, gids, wanted := allowed & rights & ~acl.WRITE):
                 after = acl.grant(after, status, (tag, named), wanted, readers)
         if after != before and (entry.is_directory or self._has_only_shared_names(path, entry)):
@@ -141,6 +140,15 @@ class Opening:
             pass  # the app is running
         except OSError as error:
             self.left[path] = cause_of_errno(error.errno or 0)
+
+
+@cache
+def _list_groups(uid: int) -> list[int]:
+    try:
+        account = pwd.getpwuid(uid)
+    except KeyError:
+        return []
+    return os.getgrouplist(account.pw_name, account.pw_gid)
 
 
 def _explain_other_type(entry: Entry, directory: Path) -> str:

@@ -53,15 +53,16 @@ def _grant(entry: Entry, agent: os.stat_result, readers: acl.Acl) -> None:
     # A private entry's group is about to get an ACL entry without rights, unless it is a reader. That would lock a web
     # server in this group out, even after the app has made the file public. The tree's own directory keeps its group,
     # or systemd would remove all ACLs below a StateDirectory=.
-    keeps_group = entries and (entry.parent is None or (acl.GROUP, entry.status.st_gid) in readers)
+    keeps_group = (acl.GROUP, entry.status.st_gid) in readers if entry.parent else bool(entries)
     if not entry.status.st_mode & 0o077 and not keeps_group:
         with suppress(PermissionError):  # the app is not in the agent's group
             os.chown(path, -1, agent.st_gid)
     status = os.stat(path)
-    if entries:
+    if entries or readers:
+        entries = entries or acl.from_mode(status.st_mode, readers)
         if (granted := acl.grant(entries, status, (acl.USER, agent.st_uid), rights, readers)) != entries:
             acl.write(path, granted)
     elif status.st_gid == agent.st_gid:
-        os.chmod(path, stat.S_IMODE(status.st_mode) | rights << 6 | rights << 3)
+        os.chmod(path, stat.S_IMODE(status.st_mode) | rights << 3 | (stat.S_IRWXU if entry.is_directory else 0))
     else:  # It was moved here, as from /tmp. The web server may rely on its group.
-        acl.write(path, acl.grant(acl.from_mode(status.st_mode), status, (acl.GROUP, agent.st_gid), rights, {}))
+        acl.write(path, acl.grant(acl.from_mode(status.st_mode, {}), status, (acl.GROUP, agent.st_gid), rights, {}))

@@ -131,9 +131,11 @@ class Setup:
         if not unit.SYSTEMD.is_dir():
             raise RequestRefused("Setup needs systemd.", "Start `flask cluster agent` yourself, then create or join.")
         check = Step("Check", ["Check the installation."], self._check)
+        files = (*self._options.web.files, *self._options.site.environment_files)
+        self.findings = list(environment_file.check_byte_order_marks(files))
         if machine.is_member(self._config):
             return [*self._plan_for_member(), check]
-        self.findings = list(self._compare_with_running_app())
+        self.findings += self._compare_with_running_app()
         _stop_if_blocked(self.findings, "Setup does not see the app as it runs. Nothing was changed.")
         self.findings += self._check_beforehand()
         link_plans = self._plan_links()
@@ -152,8 +154,6 @@ class Setup:
 
     def _compare_with_running_app(self) -> Iterator[Finding]:
         was_told = bool(self._options.site.environment_files or unit.list_environment_files())
-        files = (*self._options.web.files, *self._options.site.environment_files)
-        yield from environment_file.check_byte_order_marks(files)
         yield from comparison.check_circumstances(self._options.web, self._agent_config, was_told)
         if not self._config.unshared_database:
             yield from comparison.check_replication(self._options.web, self._agent_config)

@@ -132,6 +132,14 @@ def test_unprepare_leaves_nothing_behind(
     assert commands.unprepare(server.dsn, None, path, force=False) == prepare.UnprepareResult((), (), False)
 
 
+def test_unprepare_keeps_the_sender_timeout_that_the_site_has_set_since(server: PostgresServer) -> None:
+    with server.connect() as connection:
+        prepare.change_settings(connection, {"wal_sender_timeout": "3s"})  # as versions up to 0.9 did
+        connection.execute("ALTER SYSTEM SET wal_sender_timeout = '5min'")
+        prepare.unprepare(connection)
+    assert ("wal_sender_timeout", "5min") in _read_prepared_state(server)["settings"]
+
+
 def _upgrade_files(server: PostgresServer) -> None:
     """Change the data directory's files as pg_upgradecluster does, and restart."""
     server.stop()

@@ -6,6 +6,7 @@ import re
 from types import SimpleNamespace
 
 import pytest
+from markupsafe import Markup
 
 from flask_hsmx_cluster.core.cli import stdout
 from flask_hsmx_cluster.core.cli.table import print_line
@@ -47,6 +48,7 @@ def test_page_has_the_command_in_one_element(text: str, command: str) -> None:
 
 def test_page_escapes_the_text_around_and_in_a_command() -> None:
     assert render_commands_as_html("<b> `<i>` <u>") == "&lt;b&gt; <code>&lt;i&gt;</code> &lt;u&gt;"
+    assert render_commands_as_html(Markup("<b>`a &amp; b`</b>")) == "<b><code>a &amp; b</code></b>"
 
 
 @pytest.mark.parametrize("language", LANGUAGES[1:])

@@ -18,10 +18,11 @@ COMMAND = re.compile(rf"`(?P<code>[^`]+)`|(?:{_PROGRAM}|{_PATH_OR_VARIABLE})(?:{
 
 def render_commands_as_html(text: str) -> Markup:
     """Return a text as HTML, with what it has between backticks as code. Every command keeps its spaces."""
-    text = str(text)  # a template may pass a key that an older peer's reply lacks
+    source = str(text)  # a template may pass a key that an older peer's reply lacks
+    as_html = Markup if isinstance(text, Markup) else escape
     html, end = Markup(), 0
-    for match in COMMAND.finditer(text):
+    for match in COMMAND.finditer(source):
         element = Markup("<code>{}</code>" if match["code"] else '<span class="hsmx-command">{}</span>')
-        html += text[end : match.start()] + element.format(match["code"] or match[0])
+        html += as_html(source[end : match.start()]) + element.format(as_html(match["code"] or match[0]))
         end = match.end()
-    return html + escape(text[end:])
+    return html + as_html(source[end:])

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import os
+import stat
 import struct
 from collections.abc import Collection
 
@@ -53,8 +54,14 @@ def write(path: str, acl: Acl) -> None:
     os.setxattr(path, _ACCESS, _HEADER + b"".join(entries))
 
 
-def from_mode(mode: int) -> Acl:
-    return {_OWNER: mode >> 6 & ALL, _OWNING_GROUP: mode >> 3 & ALL, _OTHERS: mode & ALL}
+def from_mode(mode: int, readers: Acl) -> Acl:
+    """Return an ACL for a file that has none, because it was moved here. It gives the same rights as the mode.
+
+    :param readers: they get entries if the file is closed to its group, as if it had been created here.
+    """
+    group = mode >> 3 & ALL
+    named = {} if group else {who: rights & ~WRITE for who, rights in readers.items()}
+    return {**named, _OWNER: mode >> 6 & ALL, _OWNING_GROUP: group, _MASK: group, _OTHERS: mode & ALL}
 
 
 def allows(acl: Acl, file: os.stat_result, uid: int | None, gids: Collection[int], rights: int) -> bool:
@@ -73,7 +80,7 @@ def allows(acl: Acl, file: os.stat_result, uid: int | None, gids: Collection[int
 
 
 def grant(acl: Acl, file: os.stat_result, to: tuple[int, int], rights: int, readers: Acl) -> Acl:
-    """Return an ACL in which one user or group has these rights, and the owner too.
+    """Return an ACL in which one user or group has these rights. For a directory, its owner has them too.
 
     That raises the mask, so the other entries are cut to what it has let through.
 
@@ -85,11 +92,12 @@ def grant(acl: Acl, file: os.stat_result, to: tuple[int, int], rights: int, read
     def cut(allowed: int, who: tuple[int, int]) -> int:
         return allowed & (mask | readers.get(who, 0) & ~(rights & WRITE))
 
+    is_for_owner = stat.S_ISDIR(file.st_mode) or to == (USER, file.st_uid)
     named = {who: cut(acl[who], who) for who in acl if who in _get_named_entries(acl) or who in readers}
     return {
         **named,
         to: named.get(to, 0) | rights,
-        _OWNER: acl[_OWNER] | rights,
+        _OWNER: acl[_OWNER] | (rights if is_for_owner else 0),
         _OWNING_GROUP: cut(acl[_OWNING_GROUP], (GROUP, file.st_gid)),
         _MASK: mask | rights,
         _OTHERS: acl[_OTHERS],

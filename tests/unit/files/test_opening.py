@@ -39,8 +39,8 @@ def run(portal: Path, *, restores_readers: bool = False, later_s: int = 1) -> Op
     state_dir = SimpleNamespace(stat=lambda: SimpleNamespace(st_uid=AGENT, st_gid=AGENT))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(opening, "time", SimpleNamespace(time_ns=lambda: time.time_ns() + later_s * 10**9))
-        work = Opening(state_dir, restores_readers)
-        work.run(portal, ("*.tmp",))
+        work = Opening(Tree("portal", str(portal), ("*.tmp",), file_mb=1), state_dir, restores_readers)
+        work.run(portal)
     return work
 
 
@@ -78,11 +78,12 @@ def test_one_run_opens_a_whole_theme_and_the_way_to_it(portal: Path) -> None:
 
 
 def test_only_the_default_acls_readers_gain_a_right(portal: Path) -> None:
-    scan = make(portal / "scan")
+    scan, blocked = make(portal / "scan"), make(portal / "blocked", 0)
+    moved = make(portal.parent / "moved").rename(portal / "moved")
     (portal / "theme").mkdir(0o755)
     run(portal)
-    assert may(SERVER, "r", scan)
-    assert not may(STRANGER, "r", scan)
+    assert all(may(SERVER, "r", file) and not may(STRANGER, "r", file) for file in (scan, moved))
+    assert blocked.stat().st_mode & 0o700 == 0
     assert not any(may(user, "w", path) for user in (SERVER, STRANGER) for path in (scan, portal / "theme"))
 
 
@@ -96,6 +97,8 @@ def test_open_entries_and_what_is_not_shared_stay_untouched(portal: Path) -> Non
     os.chown(by_group, -1, AGENT)
     excluded = [make(portal / name) for name in ("site.KEY", "draft.tmp", "ssl/x", "old.tmp/x")]
     (portal / "ssl").chmod(0o700)
+    excluded.append(make(portal / "too large"))
+    os.truncate(excluded[-1], 2**20 + 1)
     others = [make(portal / "logo", 0o644), by_group, secret, secret.parent, portal / "pipe", portal / "ssl", portal]
     before = read_stamps(*excluded, *others)
     work = run(portal)
@@ -181,10 +184,13 @@ def test_readers_get_back_what_version_0_9_has_cut(portal: Path) -> None:
     photo, key, intact = make(portal / "month/photo"), make(portal / "site.key"), make(portal / "intact", 0o640)
     for path, rights in ((photo, "r"), (key, "r"), (photo.parent, "rwx")):
         subprocess.run(["setfacl", "--set", f"u::rwx,u:{AGENT}:{rights},g::-,o::-", path], check=True)
+    moved = make(portal.parent / "moved", 0o640).rename(portal / "moved")
+    os.chown(moved, -1, AGENT)
     before = read_stamps(key, intact)
     assert not run(portal).opened
-    assert set(run(portal, restores_readers=True).opened) == {photo, photo.parent}
+    assert set(run(portal, restores_readers=True).opened) == {photo, photo.parent, moved}
     assert may(SERVER, "r", photo)
+    assert may(SERVER, "r", moved)
     assert not may(SERVER, "w", photo.parent)
     assert not may(STRANGER, "r", photo)
     assert read_stamps(key, intact) == before

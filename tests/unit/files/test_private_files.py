@@ -140,6 +140,16 @@ def test_upload_that_gets_its_mode_later_is_as_if_it_had_never_been_opened(porta
 
 
 @needs_acl
+def test_private_upload_that_is_moved_in_keeps_its_readers_for_a_later_mode(portal: Path) -> None:
+    set_up_access(portal)
+    (portal.parent / "upload").touch(0o600)
+    (portal.parent / "upload").rename(portal / "upload")
+    share_with_agent(portal, "upload")
+    (portal / "upload").chmod(0o640)
+    assert {"group:60003:r-x", f"group:{portal.stat().st_gid}:r-x", "mask::r--"} <= read_acl(portal / "upload")
+
+
+@needs_acl
 def test_private_file_is_not_opened_to_anybody_whom_the_default_acl_lacks(portal: Path) -> None:
     subprocess.run(["setfacl", "-m", f"d:u:{AGENT}:rwx,d:u:60002:r,d:g::-", portal], check=True)
     (portal / "scan").touch()
