@@ -21,7 +21,7 @@ from ..core.node.api import GetStatus
 from ..core.web.state import state
 from ..errors import RequestRefused
 from . import api, text
-from .config import read_files_config
+from .config import Files, Tree, read_files_config
 
 
 @group("files", HelpSection.DATA, order=20, short_help="Show and control file replication.")
@@ -85,7 +85,7 @@ def _open(directory: str, restore_readers: bool) -> Output:
 
     Run this as root, with the directory's real path. It changes no owner, opens no excluded name, and follows no link.
     """
-    from .opening import Opening, find_tree  # imported late: Windows cannot load it
+    from .opening import Opening  # imported late: Windows cannot load it
 
     refuse_development_pair()
     if os.geteuid() != 0:
@@ -100,6 +100,18 @@ def _open(directory: str, restore_readers: bool) -> Output:
     opening.run(Path(path))
     opened, left = list(map(str, opening.opened)), {str(each): why for each, why in opening.left.items()}
     return Output({"opened": opened, "left": left}, lambda _reply: _print_opening(opened, left), failed=bool(left))
+
+
+def find_tree(files: Files, path: str) -> Tree:
+    """Return the shared directory that a path leads to.
+
+    :raises ClusterError: there is none, or it cannot be shared.
+    """
+    for tree in files.trees:
+        if os.path.realpath(tree.path) == os.path.realpath(path):
+            return tree.resolved()
+    declared = ", ".join(tree.path for tree in files.trees) or "none"
+    raise RequestRefused(f"{path} is not a shared directory.", f"This gateway shares: {declared}")
 
 
 def _print_opening(opened: list[str], left: dict[str, str]) -> None:

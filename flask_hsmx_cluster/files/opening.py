@@ -18,8 +18,8 @@ from contextlib import ExitStack, contextmanager
 from functools import cache
 from pathlib import Path
 
-from ..errors import RequestRefused, cause_of_errno
-from .config import Files, Tree, compile_exclusions
+from ..errors import cause_of_errno
+from .config import Tree, compile_exclusions
 from .disk import acl
 from .disk.entries import Entry, open_directory, open_entry
 from .disk.walk import walk
@@ -27,18 +27,6 @@ from .disk.walk import walk
 #: A file's ``ctime`` comes from a coarse clock, which lags by less than this.
 _CTIME_LAG_NS = 100_000_000
 _HARD_LINK = "it has a hard link that is excluded, or outside this directory. Replace it with a copy, or exclude it"
-
-
-def find_tree(files: Files, path: str) -> Tree:
-    """Return the shared directory that a path leads to.
-
-    :raises ClusterError: there is none, or it cannot be shared.
-    """
-    for tree in files.trees:
-        if os.path.realpath(tree.path) == os.path.realpath(path):
-            return tree.resolved()
-    declared = ", ".join(tree.path for tree in files.trees) or "none"
-    raise RequestRefused(f"{path} is not a shared directory.", f"This gateway shares: {declared}")
 
 
 class Opening:

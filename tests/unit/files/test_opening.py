@@ -15,9 +15,10 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.files import opening
+from flask_hsmx_cluster.files.cli import find_tree
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.disk import acl
-from flask_hsmx_cluster.files.opening import Opening, find_tree
+from flask_hsmx_cluster.files.opening import Opening
 
 AGENT, SERVER, STRANGER = 60001, 60002, 60003
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("setfacl"), reason="needs root and acl")
