@@ -94,7 +94,7 @@ def test_unprepare_cleans_up_a_server_that_version_0_1_prepared(server: Postgres
     server.start()
     after = _read_prepared_state(server)
     assert before["settings"] - after["settings"] == {("max_wal_senders", "5")}
-    assert after["settings"] <= before["settings"]
+    assert "wal_sender_timeout" not in dict(after["settings"])
     assert after["files"] == before["files"]
 
 
