@@ -144,7 +144,7 @@ def _print_incident(incident: api.IncidentDetails) -> None:
 @command(HelpSection.STATE, order=60)
 @_span_option
 def graphs(span: str) -> Output:
-    """Show round trip, loss, lag and the changes kept for catching up.
+    """Show round trip, loss, lag and kept changes.
 
     With --json it prints every point of the graphs.
     """
