@@ -36,5 +36,6 @@ def test_agent_and_workers_collect_garbage_as_usual_once_they_run(entry):
     assert run(PROGRAM.format(entry=entry)) == ["True", "True"]
 
 
+@pytest.mark.slow
 def test_hosts_process_keeps_its_collector_even_if_it_runs_a_command():
     assert run(HOST) == ["0", "True"]

@@ -33,6 +33,7 @@ def test_ctrl_c_that_reaches_a_simulated_thread_ends_the_program() -> None:
     assert done.stderr.splitlines()[-1] == "KeyboardInterrupt"
 
 
+@pytest.mark.slow
 def test_a_simulated_pair_switches_threads_at_the_same_moments_in_every_run(monkeypatch: pytest.MonkeyPatch) -> None:
     runs: list[list[float]] = []
     wait = Scheduler.wait

@@ -155,6 +155,7 @@ def test_rest_data_routes_return_the_replication_status_and_quarantined_changes(
     assert get(f"/quarantine/export?format=csv&node={PEER_ID}").text.startswith("id,text,")
 
 
+@pytest.mark.slow
 def test_quarantined_changes_are_reapplied_and_discarded(client: Any, with_database: RealAgent) -> None:
     with_database.keep(PEER_ID, make_conflict(1), make_change(2))
     answer = post(client, "data/quarantine/reapply", row_id=1, node=PEER_ID)
@@ -194,6 +195,7 @@ def test_data_routes_fail_without_the_agent(client: Any) -> None:
         assert answer.json["error"]["code"] == "agent_unavailable"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", [b"{", b"[1]", b"\xff\xfe", b"[" * 30000, b'{"on": ' + b"1" * 70000 + b"}", b"null"])
 def test_body_that_is_not_a_json_object_is_refused(client: Any, paired: RealAgent, data: bytes) -> None:
     answer = client.post(f"{PREFIX}/api/maintenance", data=data, content_type="application/json", headers=HEADERS)

@@ -154,6 +154,7 @@ def test_each_replication_state_has_an_icon_and_a_description(client: Any, paire
         assert other not in part
 
 
+@pytest.mark.slow
 def test_the_data_section_is_omitted_without_a_shared_database(client: Any, paired: RealAgent) -> None:
     assert data_section(client).strip() == ""
     page = client.get(PREFIX + "/").text

@@ -69,6 +69,7 @@ def test_a_hosts_own_app_is_served_by_each_gateway_and_follows_the_virtual_ip(ho
     assert not re.findall(r":\d\d\.\d", incident)
 
 
+@pytest.mark.slow
 def test_a_page_names_a_hook_that_was_declared_too_late() -> None:
     app = Flask("host")
     app.config.update(SECRET_KEY="key", HSMX_CLUSTER_FIRMWARE_VERSION="5.3")
@@ -121,6 +122,7 @@ def test_the_sample_uses_the_backup_cable_that_its_lab_page_draws(sample: FlaskC
     assert {link["kind"] for link in links} == {"sync", "backup"}
 
 
+@pytest.mark.slow
 def test_the_samples_passive_gateway_refuses_a_voucher_and_links_to_this_server(sample: FlaskClient) -> None:
     voucher = {"count": 1, "hours": 24, "devices": 1}
     refused = sample.post("/gateway-b/vouchers", data=voucher, headers={"Accept": "text/html"})
@@ -129,6 +131,7 @@ def test_the_samples_passive_gateway_refuses_a_voucher_and_links_to_this_server(
     assert sample.post("/vouchers", data=voucher).status_code == 302
 
 
+@pytest.mark.slow
 def test_the_samples_network_settings_give_one_simulated_gateway_an_address(sample: FlaskClient) -> None:
     pair = get_pair(sample.application)
     before = pair.b.addresses
@@ -144,6 +147,7 @@ def test_the_samples_network_settings_give_one_simulated_gateway_an_address(samp
     assert pair.b.addresses == before
 
 
+@pytest.mark.slow
 def test_each_gateway_of_the_sample_has_its_own_licence_and_language(sample: FlaskClient) -> None:
     serials = [re.search(r"FY-[\w-]+", sample.get(f"/gateway-{name}/system/licence").text)[0] for name in "aba"]
     assert serials[0] == serials[2] != serials[1]
@@ -154,6 +158,7 @@ def test_each_gateway_of_the_sample_has_its_own_licence_and_language(sample: Fla
     assert ["Einstellungen" in page for page in pages] == [False, True]
 
 
+@pytest.mark.slow
 def test_one_press_dissolves_the_pair_and_leads_to_forming_it(host) -> None:
     client, pair = host
     action = re.search(r'action="([^"]*)"><button[^>]*>Form the pair yourself', client.get("/").text)[1]
@@ -164,6 +169,7 @@ def test_one_press_dissolves_the_pair_and_leads_to_forming_it(host) -> None:
     assert [gateway.status()["cluster"] for gateway in pair.gateways] == [None, None]
 
 
+@pytest.mark.slow
 def test_a_simulated_pair_drops_notifications_and_disables_their_test(sample: FlaskClient) -> None:
     gateway = get_pair(sample.application).a
     target = {"name": "night", "kind": "syslog", "address": "udp://192.0.2.7:514"}
@@ -187,6 +193,7 @@ time.sleep(60)
 """
 
 
+@pytest.mark.slow
 def test_the_sample_deletes_its_directories_after_sigterm() -> None:
     done = subprocess.run(
         [sys.executable, "-c", TERMINATED], cwd=Path(__file__).parents[2], capture_output=True, text=True
@@ -194,6 +201,7 @@ def test_the_sample_deletes_its_directories_after_sigterm() -> None:
     assert [Path(line).exists() for line in done.stdout.splitlines()] == [False, False], done.stderr
 
 
+@pytest.mark.slow
 def test_monitors_are_told_that_the_pair_is_simulated(host) -> None:
     client, _pair = host
     for path in ("health", "ready", "role", "metrics", "api/status"):
@@ -201,6 +209,7 @@ def test_monitors_are_told_that_the_pair_is_simulated(host) -> None:
         assert (answer.headers["X-HSMX-Simulated"], "simulated" in answer.text) == ("true", True), path
 
 
+@pytest.mark.slow
 def test_no_command_reports_success_for_the_simulated_pair(host) -> None:
     client, pair = host
     run = client.application.test_cli_runner().invoke

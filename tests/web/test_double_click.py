@@ -36,6 +36,7 @@ def test_join_and_leave(app: Flask, client: Any, invited: RealAgent) -> None:
     assert "is not in a cluster" in click_twice(app, "/leave", {})
 
 
+@pytest.mark.slow
 def test_saved_settings_stay_on_trial_and_are_undone_once(app: Flask, editable: RealAgent) -> None:
     first = editable.revision
     form = GOOD | {"base_revision": first, "vip0-address": "10.0.0.101/24", "action": "apply"}
@@ -45,6 +46,7 @@ def test_saved_settings_stay_on_trial_and_are_undone_once(app: Flask, editable: 
     assert f"Saved as revision {first + 3}" in click_twice(app, f"/revisions/{first + 1}", {"base_revision": first + 2})
 
 
+@pytest.mark.slow
 def test_a_save_that_overlaps_with_its_twin_succeeds(client: Any, editable: RealAgent) -> None:
     def save_after_twin(**arguments: Any) -> Any:
         editable.call("propose", **arguments)
@@ -66,6 +68,7 @@ def test_an_entry_is_added_changed_and_removed_once(app: Flask, editable: RealAg
         assert f"Saved as revision {base + 1}" in said
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("password", "code"), [("first", 303), ("second", 409)])
 def test_another_password_is_no_repetition(client: Any, editable: RealAgent, password: str, code: int) -> None:
     form = WEBHOOK | {"base_revision": editable.revision}

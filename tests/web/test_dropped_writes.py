@@ -34,6 +34,7 @@ def note_presence() -> None:
     db.session.commit()
 
 
+@pytest.mark.slow
 def test_each_kind_of_refused_write_is_dropped_and_the_function_goes_on(
     host: Flask, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -44,6 +45,7 @@ def test_each_kind_of_refused_write_is_dropped_and_the_function_goes_on(
     assert sorted(re.findall(r"table (\w+) was dropped", caplog.text)) == ["code", "operator", "visit"]
 
 
+@pytest.mark.slow
 def test_a_delete_that_a_login_may_rely_on_is_refused(host: Flask) -> None:
     with SimulatedPair(host) as pair:
         pair.fail_over()
@@ -56,6 +58,7 @@ def add_visit() -> str:
     return "Saved."
 
 
+@pytest.mark.slow
 def test_a_view_named_static_loses_no_write_and_its_hooks_do(host: Flask) -> None:
     views = {
         "commits": add_visit,
@@ -79,6 +82,7 @@ def test_a_view_named_static_loses_no_write_and_its_hooks_do(host: Flask) -> Non
             client.get("/streams")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", [add_visit, lambda: db.session.add(Visit())], ids=["commits", "adds"])
 def test_a_receivers_shared_write_fails_and_its_local_write_is_stored(
     host: Flask, write: Callable[[], object], caplog: pytest.LogCaptureFixture
@@ -95,6 +99,7 @@ def test_a_receivers_shared_write_fails_and_its_local_write_is_stored(
     assert count_rows(host) == {"visit": 0, "hit": 1, "seen": 0}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["meets", "causes"])
 def test_psycopg_is_patched_only_when_a_cluster_request_finds_the_gateway_read_only(host: Flask, how: str) -> None:
     client = host.test_client()
@@ -128,6 +133,7 @@ def test_a_login_check_after_the_writing_function_still_counts(host: Flask) -> N
         assert count_rows(host)["seen"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["after_request", "teardown_request", "teardown_appcontext"])
 def test_a_failover_is_confirmed_although_the_host_commits_after_it(host: Flask, where: str) -> None:
     host.before_request(change_attribute)
@@ -137,6 +143,7 @@ def test_a_failover_is_confirmed_although_the_host_commits_after_it(host: Flask,
         assert pair.active is pair.b
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", [{"TESTING": False}, {"TESTING": True}], indirect=True, ids=str)
 def test_a_failover_is_confirmed_although_it_closed_the_hosts_connection(host: Flask) -> None:
     @host.after_request

@@ -83,6 +83,7 @@ def roll_back(app: Flask, how: str) -> Iterator[Connection]:
         yield connection
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("how", "file", "pair_first"), [("engines", "db", False), ("engines", "", True), ("session", "", False)]
 )

@@ -40,6 +40,7 @@ def test_gateways_that_hear_each_other_name_the_same_cause(paired: RealAgent) ->
     assert [fault for fault, (on_a, on_b) in causes.items() if on_a != on_b] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("row", read_rows(), ids=str)
 def test_status_texts_for_each_fault_match_the_table_of_expected_texts(
     client: Any, paired: RealAgent, row: Row

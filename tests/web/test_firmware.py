@@ -65,6 +65,7 @@ def viewer(firmware: Flask) -> FlaskClient:
     return log_in(firmware, "viewer")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", OWN_PAGES)
 def test_every_page_loads_and_is_highlighted_in_the_navigation(admin: FlaskClient, path: str) -> None:
     answer = admin.get(path)
@@ -73,6 +74,7 @@ def test_every_page_loads_and_is_highlighted_in_the_navigation(admin: FlaskClien
     assert answer.text.count("<h1>") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", OWN_PAGES)
 def test_no_page_needs_inline_script_or_another_host(admin: FlaskClient, path: str) -> None:
     text = admin.get(path).text
@@ -86,6 +88,7 @@ def test_cluster_page_uses_the_firmwares_layout(admin: FlaskClient) -> None:
     assert "Foyer" in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", PAGES)
 def test_an_anonymous_user_is_sent_to_the_login_page(firmware: Flask, path: str) -> None:
     answer = firmware.test_client().get(path)
@@ -107,6 +110,7 @@ def test_a_wrong_password_is_refused_with_a_message(firmware: Flask) -> None:
     assert "User or password is wrong." in answer.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "path",
     [
@@ -284,6 +288,7 @@ def test_saving_network_settings_writes_the_network_daemons_config_file(
     assert "is it running?" not in admin.get("/network/settings").text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("typed", "problem"),
     [

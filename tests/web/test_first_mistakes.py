@@ -45,6 +45,7 @@ def test_layout_that_does_not_show_the_content_is_named(
     assert caplog.text.count(cause) == is_empty
 
 
+@pytest.mark.slow
 def test_each_simulated_gateway_answers_with_its_own_role(make_app: Any) -> None:
     app = make_app()
     with SimulatedPair(app) as pair:

@@ -8,6 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 from flask import Flask, flash, get_flashed_messages
 from flask_wtf import CSRFProtect
 
@@ -20,6 +21,7 @@ from .real_agent import RealAgent
 from .refused_writes import host, refused
 
 
+@pytest.mark.slow
 def test_init_app_adds_exactly_what_the_manual_lists(tmp_path: Path) -> None:
     table = (DOCS / "your-app.md").read_text().partition("## What `init_app` adds")[2].partition("\n## ")[0]
     command = [sys.executable, "-m", "tests.web.footprint", str(tmp_path)]
@@ -27,6 +29,7 @@ def test_init_app_adds_exactly_what_the_manual_lists(tmp_path: Path) -> None:
     assert set(changed) == set(spans(table)) - {"static"}
 
 
+@pytest.mark.slow
 def test_unknown_extensions_may_take_the_keys_of_known_ones(make_app: Any, passive: RealAgent) -> None:
     app = make_app(HSMX_CLUSTER_LANGUAGE="de", WTF_CSRF_ENABLED=False)
     app.extensions.update(dict.fromkeys(("babel", "csrf", "limiter", "sqlalchemy"), SimpleNamespace(metadata="other")))

@@ -50,6 +50,7 @@ def strip_tags(html: str) -> str:
     return " ".join(unescape(re.sub("<[^>]+>", "", html)).split())
 
 
+@pytest.mark.slow
 def test_status_page_gives_the_reason_for_the_last_failover_and_links_the_incident(client: Any, pair: Pair) -> None:
     client.set_cookie("hsmx_zone", "Asia/Tokyo")
     page = client.get(f"{PREFIX}/").text
@@ -69,6 +70,7 @@ def test_status_page_gives_the_reason_for_the_last_failover_and_links_the_incide
         assert expected in incident
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("role", "title"), [("active", "A took over"), ("passive", "B became passive")])
 def test_a_handover_is_named_before_the_other_gateways_events_arrive(
     client: Any, pair: Pair, role: str, title: str
@@ -146,6 +148,7 @@ def test_an_unknown_incident_id_is_explained(client: Any, pair: Pair) -> None:
     assert client.get(f"{PREFIX}/api/history/incident?id=x").status_code == 400
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["history/support", "api/support"])
 def test_downloading_the_support_file_requires_administrator_permission(
     make_app: Any, client: Any, pair: Pair, path: str

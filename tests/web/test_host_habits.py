@@ -37,6 +37,7 @@ READERS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", READERS)
 @pytest.mark.usefixtures("own_app")
 def test_requests_work_if_the_host_reads_the_body(app: Flask, obliging: RealAgent, how: str) -> None:
@@ -95,6 +96,7 @@ def test_a_chunked_peer_message_is_read_only_up_to_the_limit(
     assert (answer.status_code, sent.tell()) == (status, min(size, MAX_MESSAGE + 1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("config", [{"WTF_CSRF_ENABLED": False}, {"WTF_CSRF_FIELD_NAME": "_token"}], ids=str)
 def test_forms_contain_and_require_a_csrf_token(make_app: Any, paired: RealAgent, config: dict[str, Any]) -> None:
     app = make_app(TESTING=False, **config)
@@ -194,6 +196,7 @@ def test_host_apps_cluster_cli_group_is_merged_and_completion_lists_commands_of_
     assert offered.count("status") == 1
 
 
+@pytest.mark.slow
 def test_cli_module_is_an_attribute_of_the_package() -> None:
     code = "import flask_hsmx_cluster; print(flask_hsmx_cluster.cli.cluster.name)"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout == "cluster\n"

@@ -156,6 +156,7 @@ with app.app_context():
 """
 
 
+@pytest.mark.slow
 def test_the_models_of_flask_sqlalchemy_lite_are_found() -> None:
     pytest.importorskip("flask_sqlalchemy_lite")  # it needs a newer SQLAlchemy than the oldest supported one
     output = subprocess.run([sys.executable, "-c", LITE], stdout=subprocess.PIPE, check=True).stdout

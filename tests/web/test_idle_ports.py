@@ -49,6 +49,7 @@ def switch_off(pair: SimulatedPair, link: str) -> list[dict]:
     return [gateway.status() for gateway in pair.gateways]
 
 
+@pytest.mark.slow
 def test_the_switch_of_an_idle_port_is_a_warning_on_both_gateways(pair: SimulatedPair) -> None:
     for status in switch_off(pair, "office"):
         assert (status["verdict"]["state"], status["verdict"]["alarm"]) == ("protected", "carrier_lan1")
@@ -65,6 +66,7 @@ def test_an_idle_port_is_not_critical_before_its_alarm_either(pair: SimulatedPai
         assert [evaluate_status(gateway.status())[0] for gateway in pair.gateways] == [Level.WARNING] * 2
 
 
+@pytest.mark.slow
 def test_both_gateways_say_why_the_role_stays_until_the_spares_app_is_back(
     firmware: Flask, pair: SimulatedPair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -82,10 +84,12 @@ def test_both_gateways_say_why_the_role_stays_until_the_spares_app_is_back(
     assert pair.b.status()["active"]["why_stays"] == ""
 
 
+@pytest.mark.slow
 def test_all_guests_are_offline_if_only_an_idle_port_is_left(pair: SimulatedPair) -> None:
     assert {status["verdict"]["state"] for status in switch_off(pair, "lan")} == {"offline"}
 
 
+@pytest.mark.slow
 def test_both_gateways_remember_a_ports_first_guest_through_a_blackout(pair: SimulatedPair) -> None:
     serve_guest(pair, "lan1")
     pair.b.power_off()
@@ -99,6 +103,7 @@ def test_both_gateways_remember_a_ports_first_guest_through_a_blackout(pair: Sim
         assert evaluate_status(status)[0] is Level.CRITICAL
 
 
+@pytest.mark.slow
 def test_a_closed_wing_bars_neither_failover_nor_maintenance(pair: SimulatedPair) -> None:
     serve_guest(pair, "lan1")
     assert all(status["readiness"]["ready"] for status in switch_off(pair, "office"))
@@ -110,6 +115,7 @@ def test_a_closed_wing_bars_neither_failover_nor_maintenance(pair: SimulatedPair
     assert pair.active is pair.a
 
 
+@pytest.mark.slow
 def test_a_closed_wing_bars_no_failback(pair: SimulatedPair) -> None:
     _, spare = switch_off(pair, "office")
     held = pair.a.call("settings")
@@ -119,6 +125,7 @@ def test_a_closed_wing_bars_no_failback(pair: SimulatedPair) -> None:
     assert pair.active is pair.b
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("on_both", [True, False], ids=["closed wing", "only the spare"])
 def test_a_dead_app_moves_the_role_unless_guests_would_lose_a_port(
     pair: SimulatedPair, monkeypatch: pytest.MonkeyPatch, on_both: bool
@@ -132,6 +139,7 @@ def test_a_dead_app_moves_the_role_unless_guests_would_lose_a_port(
     assert pair.active is (pair.b if on_both else pair.a)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("on_both", [True, False], ids=["closed wing", "only the spare"])
 def test_an_unused_network_can_be_removed_as_the_remedy_says(
     firmware: Flask, pair: SimulatedPair, on_both: bool

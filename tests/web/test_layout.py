@@ -48,6 +48,7 @@ def visible_pages(app: Flask) -> dict[str, tuple[int, str]]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scene", ["quarantine"], indirect=True)
 def test_variables_of_the_hosts_layout_do_not_change_cluster_pages(make_app: Any, scene: RealAgent) -> None:
     for verb in ("status", "history", "incident", "events", "graphs", "rehearsal"):  # time passes with each request

@@ -140,6 +140,7 @@ def test_missing_program_pauses_no_writes(app: Flask, steps: Agent) -> None:
     assert (result.exit_code, steps.calls) == (1, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [["app.py"], ["-m", "flask", "routes"]])
 def test_script_or_app_is_sought_in_both_directories(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arguments: list[str]

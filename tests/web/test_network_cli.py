@@ -14,6 +14,7 @@ from .networks import age_advertisements, run
 from .real_agent import RealAgent
 
 
+@pytest.mark.slow
 def test_added_network_entries_are_listed(app: Flask, editable: RealAgent) -> None:
     for arguments in (
         ("add", "10.20.0.1/16", "lan0", "--name", "guests"),
@@ -36,6 +37,7 @@ def test_added_network_entries_are_listed(app: Flask, editable: RealAgent) -> No
     assert (row["key"], row["name"]) == ("routes", "10.77.0.0/16")
 
 
+@pytest.mark.slow
 def test_router_advertisements_are_set_and_listed(app: Flask, editable: RealAgent) -> None:
     age_advertisements(editable)
     options = ("--advertise", "slaac", "--dns", "2001:db8:20::1")
@@ -69,6 +71,7 @@ def test_aliases_are_imported_and_removed(app: Flask, editable: RealAgent, tmp_p
     assert [alias["address"] for alias in editable.settings["aliases"]] == ["10.0.0.7/32"]
 
 
+@pytest.mark.slow
 def test_two_thousand_aliases_are_imported_at_once(app: Flask, paired: RealAgent) -> None:
     text = "\n".join(f"10.50.{at // 250}.{at % 250 + 1}" for at in range(MAX_ALIASES))
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
@@ -78,6 +81,7 @@ def test_two_thousand_aliases_are_imported_at_once(app: Flask, paired: RealAgent
     assert "At most 2000 entries" in more.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

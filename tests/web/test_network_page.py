@@ -23,6 +23,7 @@ def build_aliases(count: int) -> list[dict[str, str]]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "typed", "key", "row"),
     [
@@ -132,6 +133,7 @@ def test_a_long_alias_list_can_be_pasted(client: FlaskClient, paired: RealAgent)
     assert len(paired.list_arguments("propose")[0]["settings"]["aliases"]) == 1000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "typed", "message"),
     [
@@ -209,6 +211,7 @@ def test_invalid_request_to_remove_network_entries_removes_nothing(client: Flask
         assert len(editable.settings["aliases"]) == 3
 
 
+@pytest.mark.slow
 def test_saving_the_settings_page_preserves_the_networks(client: FlaskClient, editable: RealAgent) -> None:
     editable.save(aliases=build_aliases(3))
     page = client.get(f"{PREFIX}/?tab=settings")
@@ -276,6 +279,7 @@ def change(client: FlaskClient, kind: str, entry: str, revision: int | None = No
     return client.post(f"{PAGE}/{kind}/{entry}", data=data)
 
 
+@pytest.mark.slow
 def test_an_edited_alias_keeps_its_position(client: FlaskClient, editable: RealAgent) -> None:
     editable.save(aliases=build_aliases(3))
     outdated = editable.revision
@@ -308,6 +312,7 @@ def test_an_edited_alias_keeps_its_position(client: FlaskClient, editable: RealA
     assert "1 entry" in client.get(PAGE).text
 
 
+@pytest.mark.slow
 def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskClient, editable: RealAgent) -> None:
     age_advertisements(editable)
     advertised = {"advertise": "slaac", "dns": "2001:db8:20::1"}

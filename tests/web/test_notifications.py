@@ -78,6 +78,7 @@ def run(app: Flask, *arguments: str, text: str = "") -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "notify", *arguments], input=text)
 
 
+@pytest.mark.slow
 def test_notification_target_of_each_kind_is_added(client: FlaskClient, editable: RealAgent) -> None:
     assert "Nobody is notified of alarms yet" in client.get(PAGE).text
     assert post_form(client, "/mail", **TYPED).status_code == 303
@@ -172,6 +173,7 @@ def test_viewer_cannot_change_notification_targets(make_app: Any, with_target: R
         assert post_form(viewer, path, **TYPED).status_code == 403
 
 
+@pytest.mark.slow
 def test_command_line_manages_notification_targets(app: Flask, with_target: RealAgent) -> None:
     assert "Everything was delivered" in run(app, "list").stdout
     (row,) = json.loads(run(app, "list", "--json").stdout)["targets"]
@@ -227,6 +229,7 @@ def test_validation_error_is_readable_and_shown_at_its_field(
     assert not saved_targets(editable)
 
 
+@pytest.mark.slow
 def test_web_page_cli_and_rest_api_normalise_notification_targets_identically(
     client: FlaskClient, app: Flask, editable: RealAgent
 ) -> None:

@@ -65,6 +65,7 @@ def test_openapi_document_lists_exactly_the_rest_routes(app: Flask, document: Js
     assert document["servers"] == [{"url": f"{PREFIX}/api"}]
 
 
+@pytest.mark.slow
 def test_openapi_document_is_valid(schemathesis: Any, document: Json) -> None:
     assert schemathesis.openapi.from_dict(document).validate() is None
     names = [operation["operationId"] for methods in document["paths"].values() for operation in methods.values()]
@@ -88,6 +89,7 @@ def is_valid_value(argument: Argument, value: object) -> bool:
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", [verb.rest.split()[1] for verb in VERBS.values() if verb.rest.startswith("POST")])
 def test_documented_arguments_match_those_that_the_agent_accepts(path: str, document: Json) -> None:
     """The document has the agent's required arguments, bounds and choices."""
@@ -120,6 +122,7 @@ def test_documented_arguments_match_those_that_the_agent_accepts(path: str, docu
             assert is_valid_value(table[name], value), (name, value)
 
 
+@pytest.mark.slow
 def test_rest_replies_throughout_a_cluster_lifecycle_match_the_openapi_document(
     schemathesis: Any, client: Any, with_database: RealAgent, document: Json
 ) -> None:

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from .real_agent import RealAgent
 
 APP = """
@@ -53,6 +55,7 @@ def run(code: str, state_dir: Path) -> None:
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.slow
 def test_the_app_and_the_simulated_pair_work_on_macos(tmp_path: Path) -> None:
     pair = """
 from flask_hsmx_cluster.testing import SimulatedPair
@@ -68,6 +71,7 @@ with SimulatedPair(app, backup_link=True) as pair:
     run(hide(MACOS) + APP + WITHOUT_AGENT + pair, tmp_path)
 
 
+@pytest.mark.slow
 def test_the_app_works_on_windows_even_if_it_calls_simulate(tmp_path: Path) -> None:
     modules = """
 import sys

@@ -186,6 +186,7 @@ def test_overlong_input_is_refused_not_truncated(client: FlaskClient, paired: Re
     assert saved_connections(paired)[0][field] == "x" * 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", ["user", "password", "service", "concentrator"])
 @pytest.mark.parametrize("text", ["é" * 150, "a\tb", "a\0b", "x" * 5000])
 def test_text_invalid_for_pppd_is_refused_at_its_field(

@@ -52,6 +52,7 @@ def find_token(page: str) -> str:
 # ---- looking ----
 
 
+@pytest.mark.slow
 def test_quarantine_list_defaults_to_the_gateway_that_has_pending_changes(
     client: Any, with_quarantine: RealAgent
 ) -> None:
@@ -125,6 +126,7 @@ def test_quarantine_filter_is_kept_after_an_action(
     assert client.post(f"{PAGE}/{path}", data={**form, "node": PEER_ID, "back": back}).location == address
 
 
+@pytest.mark.slow
 def test_quarantine_list_is_paginated(client: Any, with_database: RealAgent) -> None:
     with_database.keep(OWN_ID, *(make_change(number) for number in range(1, 121)))
     page = get_page(client)
@@ -170,6 +172,7 @@ def test_detail_page_shows_the_values_of_a_quarantined_change(client: Any, with_
     assert "are shortened here" in page
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", ["", "id=0", "id=-1", "id=x", "id=1%00", f"id={'9' * 20}", "id=%D9%A1", "id=7"])
 def test_unknown_quarantined_change_is_refused(client: Any, with_quarantine: RealAgent, query: str) -> None:
     assert "There is no" in get_page(client, f"{PAGE}/row?{query}", 409)

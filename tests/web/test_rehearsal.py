@@ -48,6 +48,7 @@ def visible_text(response) -> str:
     return " ".join(re.sub(r"<[^>]+>", " ", response.text).split())
 
 
+@pytest.mark.slow
 def test_starting_a_failover_rehearsal_produces_a_report_on_both_gateways(pair, client, app_of):
     assert "Fail over to B and measure the outage" in visible_text(client.get(PAGE))
     pair.go.clear()

@@ -28,6 +28,7 @@ def status_codes(app: Flask) -> dict[str, int]:
     return {name: app.test_client().get(path).status_code for name, path in paths.items() if "support" not in name}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scene", SCENES, indirect=True)
 def test_every_page_renders_with_the_templates_of_release_0_2_0(
     make_app: Any, released_templates: Path, scene: RealAgent

@@ -369,6 +369,7 @@ def test_aliases_can_be_imported_with_a_confirmation_deadline(
     assert [alias["address"] for alias in world.b.service.settings()["settings"]["aliases"]] == ["10.0.0.7/32"]
 
 
+@pytest.mark.slow
 def test_network_commands_can_save_with_a_confirmation_deadline(app: Flask, world: World) -> None:
     for line in (
         "notify add syslog log --address udp://192.0.2.7",

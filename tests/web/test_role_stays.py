@@ -49,6 +49,7 @@ def test_only_a_lasting_failure_of_one_gateway_moves_the_role(pair: SimulatedPai
     pair.wait_until(lambda: pair.active is pair.b)
 
 
+@pytest.mark.slow
 def test_both_gateways_say_that_a_second_wait_needs_the_operator(pair: SimulatedPair) -> None:
     def block_app(agent) -> None:
         web_app = load("core.node.web_app")

@@ -47,6 +47,7 @@ def shop() -> Iterator[Flask]:
     engine.dispose()
 
 
+@pytest.mark.slow
 def test_a_loose_sync_cable_and_a_wait_are_each_told_once(shop: Flask) -> None:
     client = shop.test_client()
     with SimulatedPair(shop, wait_when_behind=True) as pair:
@@ -168,6 +169,7 @@ def test_the_settings_advise_no_address_for_a_port_with_a_shared_one(client: Any
     assert "No address yet" not in client.get(PREFIX + "/?tab=settings").text
 
 
+@pytest.mark.slow
 def test_a_loose_cable_is_one_alarm_through_a_reboot(shop: Flask) -> None:
     with SimulatedPair(shop) as pair:
         for step in (lambda: pair.cut("sync"), pair.b.power_off, pair.b.power_on):
@@ -177,6 +179,7 @@ def test_a_loose_cable_is_one_alarm_through_a_reboot(shop: Flask) -> None:
     assert [event["severity"] != "info" for event in events] == [True]
 
 
+@pytest.mark.slow
 def test_a_join_records_nothing_critical_and_a_dead_spare_titles_its_incident(shop: Flask, monkeypatch) -> None:
     with SimulatedPair(shop, formed=False) as pair:
         call = pair.b.call

@@ -185,6 +185,7 @@ def test_rest_warns_of_a_webhook_without_its_key(exported: str, client: Any) -> 
     assert (reply["revision"], [warning["field"] for warning in reply["warnings"]]) == (3, ["notify.0.password"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["import", "command", "page"])
 def test_a_key_that_a_new_url_drops_is_named(exported: str, import_: Import, run: Any, client: Any, way: str) -> None:
     assert "signing key" not in import_(add_target(exported, password="secret"), "--yes").output

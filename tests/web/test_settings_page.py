@@ -79,6 +79,7 @@ def test_page_shows_that_the_peer_is_active_too(client: FlaskClient, paired: Rea
     assert "reports that it is active too" in client.get(PREFIX + "/").text
 
 
+@pytest.mark.slow
 def test_page_shows_alarms_and_cut_links(client: FlaskClient, sync_cut: RealAgent) -> None:
     sync_cut.amend(
         "status",
@@ -144,6 +145,7 @@ def save(client: FlaskClient, **changes: str) -> TestResponse:
     return client.post(PREFIX + "/", data=data)
 
 
+@pytest.mark.slow
 def test_settings_form_saves_the_settings(client: FlaskClient, editable: RealAgent) -> None:
     expected = editable.settings
     revision = editable.revision
@@ -225,6 +227,7 @@ FIELD_CHECKS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "text", "message"), FIELD_CHECKS)
 def test_field_errors_keep_the_input(
     client: FlaskClient, paired: RealAgent, name: str, text: str, message: str

@@ -56,6 +56,7 @@ def reload_agents(pair: SimulatedPair) -> None:
         read_states(pair, 9)
 
 
+@pytest.mark.slow
 def test_neither_gateway_can_tell_behind_a_hung_switch_until_a_guest_is_served(pair: SimulatedPair) -> None:
     read_states(pair, 0)
     pair.cut("lan")
@@ -75,6 +76,7 @@ def test_neither_gateway_can_tell_behind_a_hung_switch_until_a_guest_is_served(p
     assert read_states(pair) == {"protected"}
 
 
+@pytest.mark.slow
 def test_a_reload_is_never_critical_and_sends_nothing(
     firmware: Flask, pair: SimulatedPair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -95,6 +97,7 @@ def test_a_reload_is_never_critical_and_sends_nothing(
     pair.wait_until(lambda: queued)
 
 
+@pytest.mark.slow
 def test_a_takeover_is_not_called_online_until_a_guest_is_served(pair: SimulatedPair) -> None:
     read_states(pair)
     pair.a.power_off()
@@ -103,6 +106,7 @@ def test_a_takeover_is_not_called_online_until_a_guest_is_served(pair: Simulated
     assert read_states(pair, 30) == {"unprotected"}
 
 
+@pytest.mark.slow
 def test_a_trial_is_not_called_online_until_a_guest_is_served(pair: SimulatedPair) -> None:
     for _ in range(60):
         report_traffic(pair, trying=3, unanswered=3, in_site_outage=True)
@@ -123,6 +127,7 @@ def restart_modem(pair: SimulatedPair, seconds: float = 5, lag_of_a_s: float = 0
     pair.a.restore("wan")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seconds", "lag_of_a_s"), [(5, 0), (90, 0), (5, 10)])
 def test_a_modems_carrier_is_not_called_online_until_a_guest_is_served(
     pair: SimulatedPair, seconds: float, lag_of_a_s: float
@@ -135,6 +140,7 @@ def test_a_modems_carrier_is_not_called_online_until_a_guest_is_served(
     assert read_states(pair) == {"protected"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before_s", "after_s"), [(0, 70), (70, 7)])
 def test_an_empty_hotel_is_online_after_a_modems_restart(pair: SimulatedPair, before_s: float, after_s: float) -> None:
     pair.wait(before_s)
@@ -147,6 +153,7 @@ def test_the_spares_cable_explains_no_silence(pair: SimulatedPair) -> None:
     assert read_states(pair) == {"unprotected"}
 
 
+@pytest.mark.slow
 def test_an_empty_hotel_is_healthy_and_says_when_a_guest_was_last_served(firmware: Flask, pair: SimulatedPair) -> None:
     busy = pair.a.status()
     assert describe_last_served(busy) == ("A guest was last served just now.", None)

@@ -39,6 +39,7 @@ def pair(host: Host) -> Iterator[SimulatedPair]:
         yield pair
 
 
+@pytest.mark.slow
 def test_hooks_and_services_follow_the_role_of_the_apps_gateway(host: Host, pair: SimulatedPair) -> None:
     assert ("gateway-a", "after_active") in host.steps
     host.steps.clear()
@@ -75,6 +76,7 @@ def test_the_passive_gateway_refuses_only_changes_of_shared_rows(host: Host, pai
     assert client.post("/sell", data=sale, environ_base={GATEWAY_KEY: pair.b}).status_code == 200
 
 
+@pytest.mark.slow
 def test_a_refused_write_undoes_only_its_savepoint(host: Host, pair: SimulatedPair) -> None:
     session = host.db.session
 
@@ -96,6 +98,7 @@ def test_a_refused_write_undoes_only_its_savepoint(host: Host, pair: SimulatedPa
     assert host.list_rows("note") == {0: "local", 1: "local"}
 
 
+@pytest.mark.slow
 def test_the_losers_changes_are_undone_and_can_be_applied_again(host: Host, pair: SimulatedPair) -> None:
     host.run("INSERT INTO voucher VALUES (1, 'before')")
     pair.cut()
@@ -119,6 +122,7 @@ def test_the_losers_changes_are_undone_and_can_be_applied_again(host: Host, pair
     assert loser.call("quarantine", state="")["rows"] == []
 
 
+@pytest.mark.slow
 def test_a_program_applies_or_discards_a_sale_one_change_after_the_other(host: Host, pair: SimulatedPair) -> None:
     pair.cut()
     for first, gateway in zip((10, 20), pair.gateways, strict=True):
@@ -139,6 +143,7 @@ def test_a_program_applies_or_discards_a_sale_one_change_after_the_other(host: H
     assert len(host.list_rows()) == 7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("waits", [False, True])
 def test_gateway_that_is_behind_refuses_writes_only_if_the_test_asks_for_it(host: Host, waits: bool) -> None:
     with SimulatedPair(host.app, **({"wait_when_behind": True} if waits else {})) as pair:
@@ -151,6 +156,7 @@ def test_gateway_that_is_behind_refuses_writes_only_if_the_test_asks_for_it(host
         assert ("Logins and purchases wait." in page) is waits
 
 
+@pytest.mark.slow
 def test_older_gateway_waits_with_its_writes_and_yields_to_newer_data(host: Host, pair: SimulatedPair) -> None:
     older, newer = pair.gateways
     older.power_off()
@@ -181,6 +187,7 @@ def test_older_gateway_waits_with_its_writes_and_yields_to_newer_data(host: Host
     assert [gateway.call("quarantine")["rows"] for gateway in pair.gateways] == [[], []]
 
 
+@pytest.mark.slow
 def test_a_frozen_or_killed_agent_loses_its_addresses_with_their_lease(pair: SimulatedPair) -> None:
     pair.a.freeze_agent()
     assert (pair.a.role, pair.b.role, pair.a.addresses["lan0"]) == ("unknown", "active", ["10.0.0.1/24"])
@@ -196,6 +203,7 @@ def test_a_frozen_or_killed_agent_loses_its_addresses_with_their_lease(pair: Sim
         pair.cut("wifi")
 
 
+@pytest.mark.slow
 def test_a_failed_automatic_handover_does_not_name_the_user_of_the_last_failover(pair: SimulatedPair) -> None:
     with user.act_as("admin"):
         pair.fail_over()
@@ -207,6 +215,7 @@ def test_a_failed_automatic_handover_does_not_name_the_user_of_the_last_failover
     assert {("active", "admin"), ("handover_failed", "")} <= users
 
 
+@pytest.mark.slow
 def test_a_virtual_mac_and_an_ipv6_address_move_with_the_role(pair: SimulatedPair) -> None:
     current = pair.a.call("settings")
     virtual_ips = current["settings"]["virtual_ips"]
@@ -220,6 +229,7 @@ def test_a_virtual_mac_and_an_ipv6_address_move_with_the_role(pair: SimulatedPai
     assert "vm-lan0" not in pair.a.addresses
 
 
+@pytest.mark.slow
 def test_an_action_names_what_was_declared_too_late(host: Host, pair: SimulatedPair) -> None:
     host.db.Table("room", host.db.Column("id", host.db.Integer, primary_key=True))
     host.cluster.hook("after_active", name="bell")(print)
@@ -227,6 +237,7 @@ def test_an_action_names_what_was_declared_too_late(host: Host, pair: SimulatedP
         pair.fail_over()
 
 
+@pytest.mark.slow
 def test_a_closed_pair_leaves_nothing_behind(host: Host) -> None:
     threads = set(threading.enumerate())
     with SimulatedPair(host.app) as pair:
@@ -241,6 +252,7 @@ def test_a_closed_pair_leaves_nothing_behind(host: Host) -> None:
     assert within(1, lambda: set(threading.enumerate()) <= threads)
 
 
+@pytest.mark.slow
 def test_in_real_time_the_pair_takes_over_while_nobody_calls_it(host: Host) -> None:
     with SimulatedPair(host.app, real_time=True, call_peer_hooks=True) as pair:
         pair.a.power_off()
@@ -277,6 +289,7 @@ with SimulatedPair(host.app) as pair:
 """
 
 
+@pytest.mark.slow
 def test_no_page_and_no_rehearsal_touches_the_real_machine() -> None:
     done = subprocess.run(
         [sys.executable, "-c", WATCHED], cwd=Path(__file__).parents[2], capture_output=True, text=True
@@ -284,6 +297,7 @@ def test_no_page_and_no_rehearsal_touches_the_real_machine() -> None:
     assert (done.returncode, done.stdout) == (0, ""), done.stderr
 
 
+@pytest.mark.slow
 def test_a_reset_mends_every_fault_and_gives_gateway_a_the_role_back(pair: SimulatedPair) -> None:
     for cause_fault in (pair.a.make_passive, pair.a.power_off, pair.a.freeze_agent, pair.a.kill_agent, pair.cut):
         cause_fault()
@@ -291,6 +305,7 @@ def test_a_reset_mends_every_fault_and_gives_gateway_a_the_role_back(pair: Simul
         assert (pair.active, pair.passive, pair.is_ready) == (pair.a, pair.b, True), cause_fault
 
 
+@pytest.mark.slow
 def test_a_reset_undoes_no_row_and_leaves_no_alarm(host: Host, pair: SimulatedPair) -> None:
     def split_and_write(first_id: int) -> None:
         pair.cut()
@@ -352,6 +367,7 @@ def test_still_passive_and_protected():
 """
 
 
+@pytest.mark.slow
 def test_a_hosts_fixtures_can_seed_and_empty_the_database_after_a_fault(tmp_path: Path) -> None:
     (tmp_path / "test_host.py").write_text(HOSTS_TESTS)
     command = [sys.executable, "-m", "pytest", "--rootdir", tmp_path, "-c", os.devnull, tmp_path]
@@ -360,12 +376,14 @@ def test_a_hosts_fixtures_can_seed_and_empty_the_database_after_a_fault(tmp_path
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.slow
 def test_a_reset_ends_maintenance(pair: SimulatedPair) -> None:
     pair.a.call("maintenance", on=True)
     pair.reset()
     assert (pair.active, pair.is_ready) == (pair.a, True)
 
 
+@pytest.mark.slow
 def test_an_app_with_a_dhcp_uplink_gets_a_ready_pair() -> None:
     app = Flask("firmware")
     app.config.update(SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="6.0", HSMX_CLUSTER_DHCP_UPLINK="eth3")

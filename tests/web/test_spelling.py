@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from flask import Flask
 from flask.testing import FlaskClient
 from werkzeug.datastructures import MultiDict
@@ -39,6 +40,7 @@ def test_command_previews_the_aliases_to_add(app: Flask, editable: RealAgent) ->
     assert "has no guests" in run(app, "import-aliases", "-", text="10.66.0.1 @sync0").stderr
 
 
+@pytest.mark.slow
 def test_network_commands_accept_unquoted_arguments_and_lines_copied_from_the_list_output(
     app: Flask, editable: RealAgent
 ) -> None:

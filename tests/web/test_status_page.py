@@ -29,6 +29,7 @@ from .replies import alarm
 from .scenes import SCENES, pages
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scene", SCENES, indirect=True)
 def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, scene: RealAgent) -> None:
     answers = {name: app.test_client().get(path) for name, path in pages(app).items()}
@@ -45,6 +46,7 @@ def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, scene: Rea
     assert not {name: title for name, title in titles.items() if not title or Counter(titles.values())[title] > 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("scene", "headline", "button"),
     [
@@ -96,6 +98,7 @@ def test_takeover_time_is_shown_in_the_users_time_zone_with_its_reason(client: A
     assert since.endswith("JST (12 s), because gateway-a had a fault (no cable or carrier on lan0).")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scene", ["failed-over"], indirect=True)
 def test_the_status_of_an_older_agent_still_names_the_active_gateway(scene: RealAgent) -> None:
     status = {key: value for key, value in scene.status().items() if key != "active"}

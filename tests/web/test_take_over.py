@@ -33,6 +33,7 @@ def test_manual_takeover_is_offered_only_while_the_gateway_waits_for_its_unreach
     assert "A takeover can be forced only on a passive gateway" in answer.text
 
 
+@pytest.mark.slow
 def test_takeover_form_warns_and_requires_the_operators_name_and_a_confirmation(
     client: Any, waiting_for_peer: RealAgent
 ) -> None:
@@ -71,6 +72,7 @@ def test_takeover_command_is_refused_unless_the_gateway_is_waiting_for_its_peer(
     assert "can be forced only on a passive gateway" in result.stderr
 
 
+@pytest.mark.slow
 def test_a_user_without_a_name_is_recorded_by_uid(
     app: Flask, waiting_for_peer: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:

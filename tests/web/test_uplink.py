@@ -14,6 +14,7 @@ from .real_agent import RealAgent
 SINGLE_ADDRESSES = [("198.51.100.2/32", "0.0.0.0/0", "192.0.2.1"), ("2001:db8:9::2/128", "::/0", "fe80::1")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("address", "destination", "via"), SINGLE_ADDRESSES)
 def test_the_form_accepts_a_router_outside_a_single_address(
     client: FlaskClient, editable: RealAgent, address: str, destination: str, via: str
@@ -24,6 +25,7 @@ def test_the_form_accepts_a_router_outside_a_single_address(
     assert editable.settings["routes"] == [{"destination": destination, "via": via, "port": "lan0"}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("address", "destination", "via"), SINGLE_ADDRESSES)
 def test_rest_accepts_a_router_outside_a_single_address(
     client: FlaskClient, editable: RealAgent, address: str, destination: str, via: str

@@ -111,6 +111,7 @@ def read_page(firmware: Flask, gateway: Gateway) -> str:
         return firmware.test_client().get(f"{PREFIX}/").text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", STATES)
 def test_both_gateways_show_the_same_verdict_cause_and_button(firmware: Flask, pair: SimulatedPair, name: str) -> None:
     cause_fault, state, cause, button = STATES[name]
@@ -138,6 +139,7 @@ def test_both_gateways_show_the_same_verdict_cause_and_button(firmware: Flask, p
         assert state != "offline" or level is Level.CRITICAL
 
 
+@pytest.mark.slow
 def test_a_switch_without_power_is_one_alarm_and_is_marked_in_the_picture(firmware: Flask, pair: SimulatedPair) -> None:
     cut("lan", "lan")(pair)
     pair.wait(8)
@@ -151,6 +153,7 @@ def test_a_switch_without_power_is_one_alarm_and_is_marked_in_the_picture(firmwa
         assert "answers on 10.0.0.100" not in read_page(firmware, gateway)
 
 
+@pytest.mark.slow
 def test_a_loose_sync_cable_is_never_blamed_on_a_web_app(pair: SimulatedPair) -> None:
     pair.cut("sync")
     for _ in range(3):
@@ -169,6 +172,7 @@ def test_a_survivor_never_reports_a_split_brain(pair: SimulatedPair) -> None:
     assert pair.b.role == "active"
 
 
+@pytest.mark.slow
 def test_a_gateway_that_is_cut_off_says_that_the_other_may_be_active(pair: SimulatedPair) -> None:
     pair.a.cut()
     pair.wait(20)
@@ -194,6 +198,7 @@ def test_the_other_gateway_can_end_a_maintenance(firmware: Flask, pair: Simulate
     assert pair.a.status()["node"]["maintenance_left_s"] is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first_repaired", ["a", "b"], ids=["without a failover", "ended by a failover"])
 def test_the_history_counts_an_outage_from_the_fault(pair: SimulatedPair, first_repaired: str) -> None:
     cut("lan", "lan")(pair)
@@ -208,6 +213,7 @@ def test_the_history_counts_an_outage_from_the_fault(pair: SimulatedPair, first_
     assert 30_000 <= outage["ms"] <= 40_000
 
 
+@pytest.mark.slow
 def test_a_failover_gives_no_length_to_an_outage_that_goes_on(pair: SimulatedPair) -> None:
     pair.a.cut("wan")
     pair.wait(3)
@@ -216,6 +222,7 @@ def test_a_failover_gives_no_length_to_an_outage_that_goes_on(pair: SimulatedPai
     assert pair.b.call("history", span="hour")["last_failover"]["outage"] is None
 
 
+@pytest.mark.slow
 def test_the_history_counts_an_outage_across_a_restart_of_the_agent(pair: SimulatedPair) -> None:
     cut("lan", "lan")(pair)
     pair.wait(30)

@@ -196,6 +196,7 @@ def test_refused_database_login_names_the_remedy() -> None:
     assert "pg_ident.conf" in flask(create_app, "agent", "install").stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run", [hsmx_cluster, lambda *command: flask(broken, *command)], ids=["console", "flask"])
 @pytest.mark.parametrize("command", ["status", "support", "failover", "leave --yes", "maintenance on", "settings"])
 def test_cluster_command_works_without_loading_the_flask_app(paired: RealAgent, run: Any, command: str) -> None:
@@ -212,6 +213,7 @@ def test_cluster_command_uses_the_flask_app_if_the_app_loads(paired: RealAgent, 
     assert senders == [app]
 
 
+@pytest.mark.slow
 def test_cluster_command_works_with_only_the_agents_socket(paired: RealAgent, tmp_path: Path) -> None:
     (tmp_path / LAST_GOOD).unlink()
     assert flask(broken, "status").exit_code == 0
@@ -246,6 +248,7 @@ def test_check_command_recommends_a_write_guard_if_the_app_writes_to_the_databas
     assert "1234" not in result.output
 
 
+@pytest.mark.slow
 def test_a_command_does_not_wait_for_an_app_that_hangs(paired: RealAgent, tmp_path: Path) -> None:
     (tmp_path / "hanging.py").write_text("import time\ntime.sleep(100)")
     code = (

@@ -25,6 +25,7 @@ AGAIN = "run `python -m tests.tools.guarantees`"
 MOVES = ("claim", "step_down")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", GENERATED, ids=lambda path: path.name)
 def test_generated_guarantees_documentation_is_up_to_date(path: Path) -> None:
     assert path.read_text() == GENERATED[path](), AGAIN
@@ -39,6 +40,7 @@ def test_each_input_combination_is_in_exactly_one_table_row(table: Table) -> Non
         assert fitting[0].outcome == table.by_case[case], case
 
 
+@pytest.mark.slow
 def test_every_claim_and_step_down_is_covered_by_a_table(monkeypatch: pytest.MonkeyPatch) -> None:
     """The tables must reach every call that claims or releases the role, or they would omit behaviour."""
     places = {

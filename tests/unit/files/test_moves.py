@@ -54,6 +54,7 @@ def test_renamed_folders_follow_without_approval(gateway: Gateway, command: str)
     assert read(gateway.passive_root) == read(gateway.active_root)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "asks"),
     [

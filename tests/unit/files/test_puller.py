@@ -65,6 +65,7 @@ def test_archived_files_are_kept_through_many_syncs_while_deletions_await_approv
     assert gateway.archives()[1] == {f"own{number}": "only here" for number in range(9)}
 
 
+@pytest.mark.slow
 def test_staging_directories_of_aborted_passes_are_removed_at_any_depth(gateway: Gateway) -> None:
     deepest = gateway.passive_root
     for _ in range(1200):
@@ -94,6 +95,7 @@ def test_deletions_still_await_approval_after_single_files_are_copied(gateway: G
     assert (result.asks, result.of, len(result.examples)) == (9, 10, 5)
 
 
+@pytest.mark.slow
 def test_gradual_deletion_of_a_directory_needs_approval(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dry_run, "DELETION_WINDOW_S", 10_000.0)
     for number in range(100):

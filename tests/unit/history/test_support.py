@@ -32,6 +32,7 @@ def list_missing_parts(content: dict[str, Any]) -> set[tuple[str, str]]:
     return {(gap["gateway"], gap["part"]) for gap in content["missing"]}
 
 
+@pytest.mark.slow
 def test_the_support_file_has_every_part_of_both_gateways(pair: Pair) -> None:
     for number in range(90):  # more than one page
         pair.record("B", "stall", "warning", f"Stall {number}", *["x" * 500] * 12)

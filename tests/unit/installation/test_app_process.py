@@ -64,6 +64,7 @@ flask.cli.FlaskGroup(create_app=create_app).main()
 CLUSTER = [sys.executable, "-c", PROGRAM, "cluster"]
 
 
+@pytest.mark.slow
 @needs_root
 @pytest.mark.parametrize(
     ("command", "seen"),
@@ -74,12 +75,14 @@ def test_only_the_hosts_own_command_runs_its_code_as_root_and_its_scheduled_jobs
     assert [lines.count(line) for line in ("loaded", seen, "exit handler")] == [1, 1, 1], lines
 
 
+@pytest.mark.slow
 @needs_root
 def test_root_writes_its_own_files_and_the_app_stays_out_of_the_output(tmp_path: Path) -> None:
     printed = subprocess.check_output([*CLUSTER, "support", "--json", "--output", "file"], cwd=tmp_path, timeout=120)
     assert (tmp_path / json.loads(printed)["file"]).stat().st_uid == 0
 
 
+@pytest.mark.slow
 def test_the_hook_runner_keeps_neither_the_apps_threads_nor_its_locks(tmp_path: Path) -> None:
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     ours.settimeout(120)
@@ -131,6 +134,7 @@ def test_a_command_gets_the_same_from_the_proxy_as_from_the_app() -> None:
             child.ask(Answers.load)
 
 
+@pytest.mark.slow
 @needs_root
 @pytest.mark.parametrize("command", ["", "stauts", "--json status"])
 def test_a_mistake_does_not_load_the_app_as_root(command: str) -> None:
@@ -163,6 +167,7 @@ print(warming.acquire(timeout=30), *("lock:" in open(f"/proc/self/fdinfo/{file.f
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["hooks.leave_threads_behind", "scheduled_jobs.resign_if_skipping"])
 def test_the_election_is_released_and_start_up_work_finishes(tmp_path: Path, call: str) -> None:
     command = [sys.executable, "-c", ELECTED % call]

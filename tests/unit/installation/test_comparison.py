@@ -61,6 +61,7 @@ def test_a_variable_in_the_servers_settings_counts(web: WebApp, tmp_path: Path, 
     assert compare(web) == blocks
 
 
+@pytest.mark.slow
 def test_the_extension_does_not_make_a_web_worker_look_as_if_it_used_sqlite() -> None:
     program = """import sys, flask, flask_hsmx_cluster
 flask_hsmx_cluster.HSMXCluster(flask.Flask("site"), permission=bool, firmware_version="6")

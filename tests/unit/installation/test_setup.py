@@ -60,6 +60,7 @@ def test_first_gateway_is_installed_and_creates_the_cluster(gateway: FakeMachine
     assert gateway.formed_with["virtual_ips"][0]["address"] == "10.0.0.100/24"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [CREATE, JOIN], ids=["create", "join"])
 def test_a_run_that_is_interrupted_at_any_moment_is_completed_by_the_next(tmp_path: Path, options: str) -> None:
     with make_machine(tmp_path / "0") as whole:

@@ -364,6 +364,7 @@ def test_root_is_the_apps_user_only_while_the_app_loads(home: Path) -> None:
     assert describe() == before
 
 
+@pytest.mark.slow
 @needs_root
 @pytest.mark.parametrize("path", ["site/wsgi.py", "site/.env", "site/instance/keys.cfg", "variables", "site", ""])
 @pytest.mark.parametrize("how", ["owner", "group"])
@@ -430,6 +431,7 @@ def start_service(connection: socket.socket, directory: Path, **variables: str) 
         return subprocess.Popen(command, stdin=connection, cwd=directory, env=os.environ | variables)
 
 
+@pytest.mark.slow
 def test_the_service_reports_the_apps_configuration(tmp_path: Path) -> None:
     ours, theirs = socket.socketpair()
     with ours, tempfile.TemporaryFile() as file, start_service(theirs, tmp_path, HSMX_AGENT_WEB_UID="7"):
@@ -440,6 +442,7 @@ def test_the_service_reports_the_apps_configuration(tmp_path: Path) -> None:
     assert (agent["allowed_uids"], agent["scope"], agent["unshared_tables"]) == ([7], "", True)
 
 
+@pytest.mark.slow
 def test_a_service_whose_app_hangs_ends_with_its_connection(tmp_path: Path) -> None:
     ours, theirs = socket.socketpair()
     os.mkfifo(tmp_path / "loading")

@@ -505,6 +505,7 @@ def test_absent_peer_gets_its_addresses_when_it_returns(world: World) -> None:
     assert wan_addresses(world)[1] == ["203.0.113.4/29"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [1, 2])
 def test_address_that_belongs_to_an_absent_peer_is_refused(world: World, steps: int) -> None:
     propose(world, "A", wan(world, b="203.0.113.4/29"))
@@ -529,6 +530,7 @@ def test_conflict_check_ignores_malformed_peer_addresses() -> None:
     assert [finding.text for finding in findings] == ["B still has 203.0.113.4 on wan0."]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "names",
     [

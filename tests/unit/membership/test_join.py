@@ -293,6 +293,7 @@ FAULTS: list[tuple[str, Callable[[World], None]]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("key", "fault"), FAULTS, ids=[fault.__name__ for _, fault in FAULTS])
 def test_each_failed_preflight_check_refuses_the_join_and_changes_nothing(
     world: World, key: str, fault: Callable[[World], None]
@@ -458,6 +459,7 @@ class MessageDropper:
         return answer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("request_lost", [True, False])
 @pytest.mark.parametrize("at", range(2, 9))
 def test_a_join_survives_one_lost_message(world: World, at: int, request_lost: bool) -> None:
@@ -468,6 +470,7 @@ def test_a_join_survives_one_lost_message(world: World, at: int, request_lost: b
     assert world.a.store.revision_state().applied.number == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restart", ["", "AB"])
 @pytest.mark.parametrize("request_lost", [True, False])
 @pytest.mark.parametrize("at", range(1, 10))

@@ -174,6 +174,7 @@ def test_settings_invalid_on_a_returning_gateway_raise_an_alarm_on_both(world: W
     assert world.a.service.failover()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asker", ["A", "B"])
 @pytest.mark.parametrize("keep", ["mine", "theirs"])
 def test_edits_on_both_gateways_during_a_partition_become_a_conflict(world: World, asker: str, keep: str) -> None:
@@ -204,6 +205,7 @@ def test_edits_on_both_gateways_during_a_partition_become_a_conflict(world: Worl
         world.b.service.resolve_conflict("mine")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delivered", [True, False])
 @pytest.mark.parametrize("at", range(1, 5))
 @pytest.mark.parametrize("author", ["A", "B"])

@@ -42,6 +42,7 @@ def run_agent(error: str) -> subprocess.CompletedProcess[str]:
             )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "told"),
     [

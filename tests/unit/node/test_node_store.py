@@ -417,6 +417,7 @@ except StoreError as error:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crashed", [False, True])
 def test_store_opens_on_a_full_disk(store: NodeStore, path: Path, crashed: bool) -> None:
     store.identify("machine", MACS)

@@ -56,6 +56,7 @@ def make_truncation(share: float) -> Callable[[Path], None]:
     return lambda path: path.write_bytes(path.read_bytes()[: int(path.stat().st_size * share)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "harm",
     [

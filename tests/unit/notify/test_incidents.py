@@ -35,6 +35,7 @@ def remove_b(pair: Pair, how: str = "replace") -> None:
         pair.world.a.service.replace()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarted", ["", "A", "B"])
 @pytest.mark.parametrize("key", ["hold", "path_sync"])
 def test_alarm_that_was_sent_alone_ends_after_the_reunion(pair: Pair, key: str, restarted: str) -> None:
@@ -88,6 +89,7 @@ def test_alarm_that_was_sent_just_before_a_failover_ends(pair: Pair) -> None:
     assert pair.run(60) == ["B: over disk"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("returns", [False, True])
 def test_all_clear_that_is_still_queued_survives_its_gateway(pair: Pair, returns: bool) -> None:
     pair.alarms["A"] = ["path_sync"]
@@ -118,6 +120,7 @@ def test_gateway_that_returns_with_an_old_history_repeats_no_all_clear(pair: Pai
     assert pair.run(60) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_queued", "expected"), [(False, []), (True, ["A: over hold"])])
 def test_peer_of_version_0_8_forwards_only_its_queue(
     pair: Pair, monkeypatch: pytest.MonkeyPatch, is_queued: bool, expected: list[str]
@@ -133,6 +136,7 @@ def test_peer_of_version_0_8_forwards_only_its_queue(
     assert pair.run(60) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("how", ["replace", "leave"])
 def test_alarm_of_a_gateway_that_is_gone_ends_without_a_repair(pair: Pair, how: str, restarts: bool) -> None:
@@ -146,6 +150,7 @@ def test_alarm_of_a_gateway_that_is_gone_ends_without_a_repair(pair: Pair, how: 
     assert "A: over disk" not in pair.run(120)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["peer", "peer_web_app", "path_sync", "degraded", "quarantine_{B}"])
 def test_alarm_that_vanishes_with_the_peer_claims_no_repair(pair: Pair, key: str) -> None:
     key = key.format(B=pair.world.b.store.node_id[:8])
@@ -157,6 +162,7 @@ def test_alarm_that_vanishes_with_the_peer_claims_no_repair(pair: Pair, key: str
     assert f"{NO_REPAIR}{key} is wrong." in pair.post.texts[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["disk", "conflict_lan0", "quarantine_{A}"])
 def test_survivors_own_alarm_ends_with_its_repair(pair: Pair, key: str) -> None:
     key = key.format(A=pair.world.a.store.node_id[:8])
@@ -185,6 +191,7 @@ def test_open_incident_causes_no_writes_to_the_disk(pair: Pair, monkeypatch: pyt
     assert written == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["pppoe_fibre", "dhcp_lease"])
 @pytest.mark.parametrize(("down_s", "expected"), [(3, ["B: passed {}"]), (9, ["B: raised {}", "B: over {}"])])
 def test_line_that_the_new_active_gateway_has_got_is_not_reported_as_down(

@@ -196,6 +196,7 @@ def test_the_delivery_alarm_clears_when_the_gateway_becomes_passive(pair: Pair) 
     assert not pair.notifiers["A"].is_sender
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -335,6 +336,7 @@ def test_alarm_of_the_pair_does_not_end_with_the_gateway_that_found_it(pair: Pai
     assert pair.run(120) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("key", "successor"), [*((key, key) for key in ("dhcp_lease", "guests_dns", "service_dns")), ("not_ready", "peer")]
 )

@@ -82,6 +82,7 @@ def test_simultaneous_alarms_are_batched_into_few_messages(target: SimulatedTarg
     assert sum(map(len, target.got)) == 62
 
 
+@pytest.mark.slow
 def test_an_alarm_flood_causes_no_repeats_and_hides_no_critical_alarm(
     target: SimulatedTarget,
 ) -> None:

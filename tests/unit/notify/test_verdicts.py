@@ -18,6 +18,7 @@ def run(pair: Pair, seconds: float, state: str, *alarms: str, on: str = "A") -> 
     return pair.run(seconds)
 
 
+@pytest.mark.slow
 def test_three_outages_are_each_sent_and_further_ones_are_summed_up(pair: Pair) -> None:
     for _ in range(3):
         assert run(pair, 45, "offline", "uplink_lan0") == ["A: raised uplink_lan0"]
@@ -34,6 +35,7 @@ def test_three_outages_are_each_sent_and_further_ones_are_summed_up(pair: Pair) 
     assert run(pair, 45, "offline", "uplink_lan0") == ["A: raised uplink_lan0"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("earlier_outages", [0, 1])
 def test_a_trial_and_its_return_are_one_message(pair: Pair, earlier_outages: int) -> None:
     for _ in range(earlier_outages):

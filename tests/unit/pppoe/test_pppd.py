@@ -53,6 +53,7 @@ def row(**changes: object) -> dict[str, object]:
     return {**vars(GOOD), **changes}
 
 
+@pytest.mark.slow
 @given(st.fixed_dictionaries({key: TEXT for key in ("user", "password", "service", "concentrator")}))
 def test_option_value_is_quoted_as_one_word_or_refused(texts: dict[str, str]) -> None:
     try:

@@ -289,6 +289,7 @@ def test_certificate_polling_is_more_frequent_during_a_renewal_or_without_a_cert
     assert period() == 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [{}, {"facts": None, "guide": None}, {"facts": {}, "guide": None}, {"facts": [1], "guide": {}}],

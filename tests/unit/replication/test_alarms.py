@@ -424,6 +424,7 @@ def test_replicator_configuration_is_updated_when_the_peers_database_server_is_r
 _JUNK = st.none() | st.booleans() | st.integers() | st.text() | st.lists(st.none() | st.text())
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(
         st.sampled_from(list(PEER_INFO)),

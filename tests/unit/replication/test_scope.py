@@ -579,6 +579,7 @@ JSON_VALUES = st.recursive(
 FIELDS = ("schema", "table", "kind", "rows", "columns", "mirrored", "key", "sequences", "why")
 
 
+@pytest.mark.slow
 @given(st.lists(st.dictionaries(st.sampled_from(FIELDS), JSON_VALUES), max_size=3))
 def test_arbitrary_json_as_replication_scope_is_refused_or_parsed_without_a_crash(tables: list[dict[str, Any]]) -> None:
     base = {"schema": "public", "table": "t", "kind": "shared"}

@@ -89,6 +89,7 @@ def test_the_error_names_the_failure_of_each_route(server: Server) -> None:
         post([], server.port, "/", b"body", 30)
 
 
+@pytest.mark.slow
 def test_a_failed_request_leaves_nothing_for_the_garbage_collector(server: Server) -> None:
     gc.collect()
     gc.disable()

@@ -118,6 +118,7 @@ def test_a_restore_excuses_only_the_portal_and_only_while_it_runs(pair: Pair, ch
     assert pair.count_failovers_within(60) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("active_faults", "passive_faults", "moves", "expected"),
     [
@@ -227,6 +228,7 @@ def test_self_test_command_runs_on_the_active_and_the_passive_gateway(
         checks.configure({})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("active_faults", "passive_faults", "moves", "expected"),
     [

@@ -278,6 +278,7 @@ def test_hook_call_times_out_when_the_hook_runner_stops_reading_requests() -> No
         runner.call(0, 0.0, None)
 
 
+@pytest.mark.slow
 def test_runner_survives_hooks_that_fork_block_signals_or_close_descriptors(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -477,6 +477,7 @@ def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, t
     )
 
 
+@pytest.mark.slow
 @pytest.mark.own_process
 def test_hook_runner_loads_the_app_once_and_forks_a_process_for_each_call(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -547,6 +548,7 @@ def test_hook_runner_loads_the_app_once_and_forks_a_process_for_each_call(
     assert within(10, lambda: not find_marked_processes(f"{tmp_path}:app"))
 
 
+@pytest.mark.slow
 def test_hook_runner_exit_is_detected_even_if_its_child_processes_survive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -60,6 +60,7 @@ def test_both_links_can_be_changed_in_one_revision(world: World, author: str) ->
     assert both_have_links(world, FORMER)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("author", "restarted", "initiator"),
     [("A", "", "A"), ("A", "A", "B"), ("A", "B", "A"), ("B", "", "A"), ("B", "A", "B")],

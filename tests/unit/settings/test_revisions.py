@@ -178,6 +178,7 @@ def test_revision_survives_a_json_round_trip() -> None:
     assert Revision.from_dict(FIRST.to_dict()).digest == FIRST.digest
 
 
+@pytest.mark.slow
 @given(st.recursive(st.none() | st.integers() | st.text(max_size=5), lambda inner: st.lists(inner) | inner))
 def test_malformed_revisions_from_the_peer_raise_only_expected_error_types(junk: Any) -> None:
     good = revisions.build_revision_offer(BASE).to_dict()

@@ -208,6 +208,7 @@ def test_guests_whom_a_failover_cuts_off_are_formerly_served(pair, outage):
     assert pair.b.observed.networks[0].formerly_served == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("network", [0, 1])
 @pytest.mark.parametrize("pause_s", [0, 20])
 @pytest.mark.parametrize("worked", [False, True])
