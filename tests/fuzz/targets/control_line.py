@@ -41,6 +41,7 @@ _SAMPLES: dict[str, Any] = {
     "step": "end",
     "ticket": "ab" * 16,
     "in_place": False,
+    "restarts_agent": True,
     "models": [{"schema": "public", "table": "voucher", "columns": ["id"]}],
     "after": 0,
     "node": "@B",
