@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from pathlib import Path
 
 import click
@@ -19,7 +20,7 @@ from ..core.cli.base import (
 from ..core.health.status import Status
 from ..core.node.api import GetStatus
 from ..core.web.state import state
-from ..errors import RequestRefused
+from ..errors import RequestRefused, cause_of_errno
 from . import api, text
 from .config import Files, Tree, read_files_config
 
@@ -109,9 +110,28 @@ def find_tree(files: Files, path: str) -> Tree:
     """
     for tree in files.trees:
         if os.path.realpath(tree.path) == os.path.realpath(path):
+            _check_links(tree, path)
             return tree.resolved()
     declared = ", ".join(tree.path for tree in files.trees) or "none"
     raise RequestRefused(f"{path} is not a shared directory.", f"This gateway shares: {declared}")
+
+
+def _check_links(tree: Tree, path: str) -> None:
+    """Refuse a declared path that a user has pointed at somebody else's directory, such as the database's."""
+    from .disk.entries import follow_links  # imported late, like the opening
+
+    try:
+        target, owners = follow_links(tree.path)
+        trusted = (0, target.lstat().st_uid)
+    except OSError as error:
+        raise RequestRefused(f"Cannot open {tree.path}: {cause_of_errno(error.errno or 0)}.") from None
+    if str(target) != os.path.realpath(path):
+        raise RequestRefused(f"{tree.path} was changed meanwhile.", "Repeat the command.")
+    if foreign := [str(link) for link, owner in owners.items() if owner not in trusted]:
+        raise RequestRefused(
+            f"{tree.path} leads to {target} through a link that belongs neither to root nor to that directory's owner.",
+            f"If that is the right directory, first run `{shlex.join(['chown', '-h', 'root', *foreign])}`.",
+        )
 
 
 def _print_opening(opened: list[str], left: dict[str, str]) -> None:

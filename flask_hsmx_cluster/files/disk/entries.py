@@ -5,13 +5,18 @@ Another user can rename the entry meanwhile, or put a link in its place. A descr
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 
 from . import acl
+
+#: Linux follows at most this many links in a path.
+_MAX_LINKS = 40
 
 
 @dataclass(frozen=True)
@@ -67,3 +72,23 @@ def open_entry(start: Entry, names: Sequence[bytes]) -> Iterator[Entry]:
             opened.callback(os.close, descriptor)
             entry = Entry(descriptor, os.fstat(descriptor), entry)
         yield entry
+
+
+def follow_links(path: str) -> tuple[Path, dict[Path, int]]:
+    """Return where an absolute path leads, and the owner of each link on the way.
+
+    A link's target and owner come from one descriptor, so they belong together even if it is replaced meanwhile.
+    """
+    reached, names, owners, followed = Path("/"), list(Path(path).parts), {}, 0
+    with open_directory("/") as top:
+        while names:
+            reached = Path("/", os.path.normpath(reached / names.pop(0)).lstrip("/"))
+            with open_entry(top, [os.fsencode(name) for name in reached.parts[1:]]) as entry:
+                if not stat.S_ISLNK(entry.status.st_mode):
+                    continue
+                if (followed := followed + 1) > _MAX_LINKS:
+                    raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
+                owners[reached] = entry.status.st_uid
+                names[:0] = Path(os.readlink("", dir_fd=entry.descriptor)).parts
+                reached = reached.parent
+    return reached, owners

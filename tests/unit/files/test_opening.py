@@ -181,6 +181,37 @@ def test_only_a_shared_directory_can_be_named(portal: Path) -> None:
         find_tree(files, str(portal.parent))
 
 
+@pytest.mark.parametrize(
+    ("links", "declared"),
+    [
+        ({"link": "portal"}, "link"),
+        ({"link": "../app"}, "link/portal"),
+        ({"roots": "link", "link": "/{app}/portal"}, "roots"),
+    ],
+)
+def test_a_users_link_is_followed_only_to_that_users_directory(
+    portal: Path, links: dict[str, str], declared: str
+) -> None:
+    for name, target in links.items():
+        portal.with_name(name).symlink_to(target.format(app=portal.parent))
+    os.lchown(portal.with_name("link"), STRANGER, STRANGER)
+    files = Files((Tree("portal", f"{portal.parent}/{declared}"),))
+    with pytest.raises(RequestRefused, match="belongs neither to root nor") as refusal:
+        find_tree(files, str(portal))
+    os.chown(portal, STRANGER, -1)
+    assert find_tree(files, str(portal)).path == str(portal)
+    os.chown(portal, SERVER, -1)
+    subprocess.run(refusal.value.remedy.split("`")[1], shell=True, check=True)
+    assert find_tree(files, str(portal)).path == str(portal)
+
+
+@pytest.mark.parametrize("target", ["link", "missing"])
+def test_a_link_that_leads_nowhere_is_refused(portal: Path, target: str) -> None:
+    (link := portal.with_name("link")).symlink_to(target)
+    with pytest.raises(RequestRefused, match=f"Cannot open {link}: "):
+        find_tree(Files((Tree("portal", str(link)),)), str(link))
+
+
 def test_readers_get_back_what_version_0_9_has_cut(portal: Path) -> None:
     photo, key, intact = make(portal / "month/photo"), make(portal / "site.key"), make(portal / "intact", 0o640)
     for path, rights in ((photo, "r"), (key, "r"), (photo.parent, "rwx")):
