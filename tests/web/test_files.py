@@ -86,6 +86,15 @@ def test_status_warning_names_only_the_kinds_of_data_that_are_not_replicated(
         assert ("not replicated" in text) == bool(expected)
 
 
+@pytest.mark.parametrize(("state", "points_to_peer"), [("asks_there", True), ("asks", False)])
+def test_active_gateway_points_to_the_peers_page_unless_it_asks_itself(
+    client: Any, paired: RealAgent, state: str, points_to_peer: bool
+) -> None:
+    paired.amend("status", files=files(tree(state, asks=300, of=1200), role="active"))
+    page = client.get(PREFIX + "/files").text
+    assert ("shown on its Files page" in page, "Approve deletion" in page) == (points_to_peer, not points_to_peer)
+
+
 def test_pending_file_deletions_can_be_approved_by_button_and_by_command(
     client: Any, app: Flask, obliging: RealAgent
 ) -> None:
