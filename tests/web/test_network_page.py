@@ -312,7 +312,6 @@ def test_an_edited_alias_keeps_its_position(client: FlaskClient, editable: RealA
     assert "1 entry" in client.get(PAGE).text
 
 
-@pytest.mark.slow
 def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskClient, editable: RealAgent) -> None:
     age_advertisements(editable)
     advertised = {"advertise": "slaac", "dns": "2001:db8:20::1"}
