@@ -301,7 +301,7 @@ def _wait_until_ready(question: FindMigrationObstacle) -> None:
     while obstacle := _find_obstacle(question):
         if boot_time_s() > deadline:
             raise RequestRefused(
-                f"The migration ends with a failover, which would not work now. {obstacle}",
+                f"The migration, or the failover that follows it on the first gateway, would not work now. {obstacle}",
                 "Nothing was changed. Mend the cause, and run the command again.",
             )
         if obstacle != reported:
