@@ -91,9 +91,7 @@ class Machine:
             return
         supervisor = (self.group / "supervisor/cgroup.procs").read_text().split()[0]
         self.site.cut_off(self.name, lambda: (self.group / "cgroup.freeze").write_text("1"), switched=switched)
-        disk = os.open(f"/proc/{supervisor}/root{self.directory / 'mounted'}", os.O_RDONLY)
-        fcntl.ioctl(disk, EXT4_SHUTDOWN, struct.pack("I", WITHOUT_LOG))
-        os.close(disk)
+        _stop_writing(Path(f"/proc/{supervisor}/root{self.directory / 'mounted'}"))
         (self.group / "cgroup.kill").write_text("1")
         (self.group / "cgroup.freeze").write_text("0")
         self._wait_until_off()
@@ -193,6 +191,15 @@ def _cgroups() -> Path:
         if " cgroup2 " in line:
             return Path(line.split()[1])
     raise SystemExit("No cgroup2 is mounted: systemd in the machines needs one.")
+
+
+def _stop_writing(mount_point: Path) -> None:
+    """Shut a file system down, so that what is not yet on its disk is lost."""
+    if mount_point.stat().st_dev == mount_point.parent.stat().st_dev:
+        raise RuntimeError(f"No disk is mounted at {mount_point}, and the host's own must not be shut down.")
+    disk = os.open(mount_point, os.O_RDONLY)
+    fcntl.ioctl(disk, EXT4_SHUTDOWN, struct.pack("I", WITHOUT_LOG))
+    os.close(disk)
 
 
 def _mount(*arguments: object) -> None:
