@@ -103,6 +103,7 @@ beats = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(beats)
 def test_heartbeat_round_trips(sent: Heartbeat) -> None:
     a = create_codec(A, B)

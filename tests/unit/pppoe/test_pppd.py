@@ -340,6 +340,7 @@ def test_missing_pppd_is_reported_with_a_remedy_and_leaves_no_file(tmp_path: Pat
     assert not list(tmp_path.glob("*.options"))
 
 
+@pytest.mark.slow
 def test_orphaned_pppd_is_terminated(tmp_path: Path) -> None:
     script = "trap 'exit 5' TERM; echo PPP session is 1; while :; do sleep 0.05; done"
     run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
