@@ -125,7 +125,7 @@ def _check_links(tree: Tree, path: str) -> None:
         trusted = (0, target.lstat().st_uid)
     except OSError as error:
         raise RequestRefused(f"Cannot open {tree.path}: {cause_of_errno(error.errno or 0)}.") from None
-    if str(target) != os.path.realpath(path):
+    if str(target) != os.path.realpath(path):  # the owners must be those of the links that lead there
         raise RequestRefused(f"{tree.path} was changed meanwhile.", "Repeat the command.")
     if foreign := [str(link) for link, owner in owners.items() if owner not in trusted]:
         raise RequestRefused(
