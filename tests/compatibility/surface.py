@@ -26,6 +26,7 @@ from unittest import mock
 import click
 from flask import Flask
 from jinja2 import nodes
+from packaging.version import Version
 
 import flask_hsmx_cluster
 from flask_hsmx_cluster import HSMXCluster, models
@@ -63,7 +64,7 @@ from tests.web.renewing import DictatedRenewal
 from tests.web.replies import data_status
 
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent
-RECORDS = sorted(Path(__file__).parent.glob("released-*.txt"))
+RECORDS = sorted(Path(__file__).parent.glob("released-*.txt"), key=lambda path: Version(path.stem.partition("-")[2]))
 MODULES = (
     "errors",
     "signals",

@@ -7,6 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 
 from flask_hsmx_cluster import models
 from flask_hsmx_cluster.core.store.store import NodeStore
@@ -26,7 +27,7 @@ def test_everything_in_a_released_node_store_is_read_as_it_was_written(release: 
         fill_store(present)
         released.check_integrity()
         assert read_contents(released) == read_contents(present)
-    knows_guests = release not in RELEASED[:5]  # from 0.6.0 on
+    knows_guests = Version(release.stem.rpartition("-")[2]) >= Version("0.6.0")
     assert released.ports_with_guests() == ({"lan0"} if knows_guests else set())
     for store in (released, present):
         store.close()
