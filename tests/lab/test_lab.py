@@ -22,9 +22,8 @@ from ..support.waiting import within
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 LAB_OWNER = """
-import signal, time
+import time
 from sample_app.lab import Lab
-signal.signal(signal.SIGINT, signal.default_int_handler)  # who starts a suite in the background has it ignored
 with Lab() as lab:
     print(lab.name, flush=True)
     time.sleep(60)

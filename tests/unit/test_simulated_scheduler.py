@@ -20,7 +20,6 @@ def interrupt():
     time.sleep(0.1)  # The main thread blocks meanwhile, and sees the signal only when it has its turn again.
     signal.raise_signal(signal.SIGINT)
 
-signal.signal(signal.SIGINT, signal.default_int_handler)
 scheduler = Scheduler()
 with scheduler.enter():
     scheduler.spawn(None, interrupt)
