@@ -16,17 +16,86 @@ from .pages import blueprint_rules
 from .real_agent import RealAgent
 
 PUBLIC = {"/pair", "/peer"}
+#: What a viewer may ask for. Before you add a route, check that it changes nothing and shows no secret.
+FOR_VIEWERS = {
+    "GET": {
+        "/",
+        "/api/data",
+        "/api/data/aside",
+        "/api/data/coverage",
+        "/api/data/quarantine",
+        "/api/data/quarantine/1",
+        "/api/data/quarantine/export",
+        "/api/data/quarantine/sweep",
+        "/api/data/verify",
+        "/api/events",
+        "/api/firewall",
+        "/api/history",
+        "/api/history/graphs",
+        "/api/history/incident",
+        "/api/interfaces",
+        "/api/openapi.json",
+        "/api/peer-ports",
+        "/api/ports",
+        "/api/promise",
+        "/api/rehearsal",
+        "/api/rehearsal/sheet",
+        "/api/renewal",
+        "/api/revisions",
+        "/api/settings",
+        "/api/status",
+        "/aside",
+        "/conflict",
+        "/coverage",
+        "/events",
+        "/files",
+        "/firewall",
+        "/health",
+        "/history",
+        "/history/incidents/something",
+        "/history/strip",
+        "/metrics",
+        "/networks",
+        "/notifications",
+        "/peer-ports",
+        "/pppoe",
+        "/promise",
+        "/quarantine",
+        "/quarantine/export",
+        "/quarantine/many/progress",
+        "/quarantine/row",
+        "/ready",
+        "/rehearsal",
+        "/rehearsal/sheets/something",
+        "/rehearsal/sheets/something/live",
+        "/renewal",
+        "/renewal/live",
+        "/revisions",
+        "/revisions/trial.json",
+        "/role",
+        "/static/cluster.css",
+        "/status.json",
+        "/verify",
+        "/verify/progress",
+    },
+    "POST": {"/api/preflight"},
+}
 
 
-def test_only_the_peer_endpoints_are_public(make_app: Any, paired: RealAgent) -> None:
-    app = make_app(permission=lambda action: False)
+def test_each_route_needs_an_administrator_unless_it_is_listed(make_app: Any, paired: RealAgent) -> None:
+    asked: list[str] = []
+    app = make_app(permission=asked.append)  # it grants nothing
     client = app.test_client()
-    tried = 0
+    needs = {}
     for method, path in blueprint_rules(app):
-        code = client.open(path, method=method).status_code
-        assert (code == 403) == (path.removeprefix(PREFIX) not in PUBLIC), (method, path, code)
-        tried += 1
-    assert tried > 25
+        asked.clear()
+        is_refused = client.open(path, method=method).status_code == 403
+        needs[method, path.removeprefix(PREFIX)] = asked[0] if is_refused else "nothing"
+    assert needs == (
+        dict.fromkeys(needs, "administer")
+        | {(method, path): "view" for method, paths in FOR_VIEWERS.items() for path in paths}
+        | {("POST", path): "nothing" for path in PUBLIC}
+    )
 
 
 def test_a_viewer_is_refused_every_change(make_app: Any, paired: RealAgent) -> None:
@@ -36,7 +105,7 @@ def test_a_viewer_is_refused_every_change(make_app: Any, paired: RealAgent) -> N
     assert "Fail over" not in page
     assert "but not change them" in page
     for method, path in blueprint_rules(app):
-        if method == "POST" and path.removeprefix(PREFIX) not in {*PUBLIC, "/api/preflight"}:
+        if method == "POST" and path.removeprefix(PREFIX) not in PUBLIC | FOR_VIEWERS["POST"]:
             assert client.post(path, json={}, headers={"X-HSMX-Cluster": "1"}).status_code == 403, path
     assert not {verb for verb, _arguments in paired.calls} - {"status", "settings", "ports", "history"}
 

@@ -101,6 +101,15 @@ def test_nagios_check_reports_maintenance_as_a_warning(run, paired):
     assert "maintenance" in run("status", "--check", code=1).output
 
 
+@pytest.mark.parametrize(("state", "code"), [("unprotected", 1), ("partly_offline", 2), ("offline", 2)])
+def test_nagios_check_reports_an_outage_as_critical_even_in_maintenance(run, paired, state, code):
+    paired.amend("status", readiness=make_unready_status(MAINTAINED), node={"maintenance_left_s": 60})
+    status = paired.status()
+    paired.end_dictation()
+    paired.dictate(status=status | {"verdict": status["verdict"] | {"state": state}})
+    run("status", "--check", code=code)
+
+
 @pytest.mark.parametrize(("own_fault", "code"), [([], 1), ([alarm("critical")], 2)])
 def test_nagios_check_reports_a_reboot_in_maintenance_as_a_warning(run, paired, own_fault, code):
     paired.amend("status", peer={"role": "unknown", "maintenance": True})
