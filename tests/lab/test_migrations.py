@@ -6,15 +6,19 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.decision.model import MAX_RESTART_S
+from flask_hsmx_cluster.replication.storage.migration_config import RENEW_TIMEOUT_S
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.postgres import MIN_VERSION, binaries
 from sample_app.lab.privileges import NO_CAPABILITIES, WEB_UID
@@ -203,10 +207,21 @@ def start_command(gateway: Gateway, *steps: str, options: tuple[str, ...] = ()) 
 
 
 def run_command(gateway: Gateway, *steps: str, options: tuple[str, ...] = ()) -> dict[str, Any]:
-    process = start_command(gateway, *steps, options=options)
+    return read_result(start_command(gateway, *steps, options=options))
+
+
+def read_result(process: subprocess.Popen[str]) -> dict[str, Any]:
     output, errors = process.communicate(timeout=180)
     assert output, errors
     return json.loads(output) | {"errors": errors}
+
+
+def restart_slowly(gateway: Gateway) -> None:
+    """When the agent ends, start the next one only after a keep-alive has run out."""
+    assert gateway.agent is not None
+    gateway.agent.wait(180)
+    time.sleep(RENEW_TIMEOUT_S + 1)
+    gateway.start_agent()
 
 
 def rows(gateway: Gateway) -> list[tuple[Any, ...]]:
@@ -214,13 +229,19 @@ def rows(gateway: Gateway) -> list[tuple[Any, ...]]:
         return connection.execute("SELECT id, size, colour FROM voucher ORDER BY id").fetchall()
 
 
-def test_migrate_command_applies_a_releases_schema_changes_under_write_load(unformed: Lab, active: Gateway) -> None:
+def test_migrate_command_applies_a_release_under_write_load_and_outlasts_a_slow_restart(
+    unformed: Lab, active: Gateway
+) -> None:
     lab = unformed
     passive = unformed.other(active)
     passive.call("maintenance", on=True)
+    restart = (sys.executable, "-m", "flask", "--app", passive.app, "cluster", "agent", "restart")
+    restart += ("--within-s", str(MAX_RESTART_S))
     with Writers(lab, count=1) as writers:
         wait_until(lambda: len(writers.acknowledged) > 10)
-        first = run_command(passive, *RELEASE)
+        command = start_command(passive, *RELEASE, options=("--then", shlex.join(restart)))
+        restart_slowly(passive)
+        first = read_result(command)
         assert (first.get("mode"), first.get("active")) == ("lead", True), first
         count = len(writers.acknowledged)
         wait_until(lambda: len(writers.acknowledged) > count + 10)

@@ -61,8 +61,10 @@ class Gateway:
         self.server = server
         self.scope = scope
         self.powered = True
+        self.is_restarting = False  # its agent has announced a restart, and has time left
+        heartbeat = Mock(snapshot=lambda: {"is_peer_restarting": self.other.is_restarting})
         self.migrations = MigrationManager(
-            Mock(cluster=self, store=self.store, rpc=Mock(send=self._send_to_peer)), self
+            Mock(cluster=self, store=self.store, rpc=Mock(send=self._send_to_peer), heartbeat=heartbeat), self
         )
         self.peer_handlers = Dispatcher(PeerRequest, self.migrations)
         self.system = self.sql("SELECT system_identifier::text FROM pg_control_system()", user="postgres")[0][0]
@@ -92,7 +94,7 @@ class Gateway:
         return self.ask(request.wire_name, **request.to_json())
 
     def _send_to_peer(self, request: PeerRequest[Any], _timeout_s: float = 0) -> Any:
-        if not self.other.powered:
+        if not self.other.powered or self.other.is_restarting:
             raise PeerUnavailable("The other gateway is off.")
         if isinstance(request, GetPeerForkPoint):
             return request.read_reply(self.other.fork())
@@ -234,9 +236,15 @@ class MigratingPair:
 
     def expire_deadlines(self) -> None:
         """Let a migration or a pause expire."""
-        self._skew_s += RENEW_TIMEOUT_S + 1
+        self.pass_time(RENEW_TIMEOUT_S + 1)
+
+    def pass_time(self, seconds: float) -> None:
+        """Move the replicators' clock, and run the jobs that watch a migration on each gateway that has an agent."""
+        self._skew_s += seconds
         for gateway in (self.a, self.b):
-            gateway.ask("look")
+            if not gateway.is_restarting:
+                gateway.ask("look")
+                gateway.migrations.hold_pause()
 
     def follow(self, stalled: bool = False) -> str:
         """Let the passive gateway start to replicate; return why it cannot."""

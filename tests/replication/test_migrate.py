@@ -14,7 +14,7 @@ from flask_hsmx_cluster.replication.migration.api import Model
 from flask_hsmx_cluster.replication.migration.worker_api import FindMisfits
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.storage.migration_config import SESSION_NAME
+from flask_hsmx_cluster.replication.storage.migration_config import RENEW_TIMEOUT_S, SESSION_NAME
 from tests.support.waiting import wait_until
 
 from ..migrations import Migrations
@@ -101,6 +101,49 @@ def test_interrupted_migration_never_replicates_old_rows_into_migrated_tables(fo
     assert gateways.settle() == ""
     assert prices(a) == prices(b) == ["4.50", "9.50"]
     assert quarantine(gateways) == []
+
+
+def is_paused(gateway: Gateway) -> bool:
+    return gateway.sql("SELECT hsmx_cluster.is_paused()", user="postgres") == [(True,)]
+
+
+def restart_slowly(gateway: Gateway) -> None:
+    """Keep an agent away for longer than a keep-alive lasts."""
+    gateway.stop()
+    gateway.is_restarting = True
+    for _ in range(6):
+        gateway.pair.pass_time(RENEW_TIMEOUT_S - 5)
+    gateway.is_restarting = False
+    gateway.start()
+
+
+def test_pause_lasts_while_the_migrating_gateways_agent_restarts(form: Form) -> None:
+    gateways, history = form(EUROS)
+
+    def restart(phase: str) -> None:
+        if phase == "migrated":
+            restart_slowly(gateways.b)
+            assert is_paused(gateways.a)
+
+    assert gateways.b.migrate(history, at=restart)["active"]
+
+
+def test_pause_ends_after_the_restart_if_the_command_has_died(form: Form) -> None:
+    gateways, _ = form()
+    gateways.b.run_step("begin", "1" * 32)
+    restart_slowly(gateways.b)
+    gateways.expire_deadlines()
+    assert not is_paused(gateways.a)
+    restart_slowly(gateways.b)
+    assert not is_paused(gateways.a)
+
+
+@pytest.mark.thorough
+def test_keep_alive_succeeds_while_the_active_gateways_agent_restarts(form: Form) -> None:
+    gateways, _ = form()
+    gateways.b.run_step("begin", "1" * 32)
+    gateways.a.is_restarting = True
+    assert gateways.b.run_step("renew", "1" * 32)["mode"] == "lead"
 
 
 @pytest.mark.parametrize("phase", ["migrated", pytest.param("published", marks=pytest.mark.thorough)])

@@ -127,6 +127,7 @@ class FakeHeartbeat:
             }
             if peer
             else None,
+            "is_peer_restarting": False,
             "paths": [
                 {"name": kind, "kind": kind, "state": state, "port": f"{kind}0", "local": "", "remote": ""}
                 for kind, state in self.path_states.items()

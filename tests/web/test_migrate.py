@@ -16,14 +16,16 @@ import pytest
 from click.testing import Result
 from flask import Flask
 
+from flask_hsmx_cluster.core.decision.model import MAX_RESTART_S
 from flask_hsmx_cluster.core.node.api import FailOver
 from flask_hsmx_cluster.core.rpc.request import ControlRequest
 from flask_hsmx_cluster.core.values import Json
-from flask_hsmx_cluster.errors import ClusterError, RequestRefused
+from flask_hsmx_cluster.errors import AgentUnavailable, ClusterError, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.installation import host_app
 from flask_hsmx_cluster.installation.web_app import WebApp
 from flask_hsmx_cluster.replication.migration import cli
 from flask_hsmx_cluster.replication.migration.cli_directory import choose_directory
+from flask_hsmx_cluster.replication.storage.migration_config import RENEW_TIMEOUT_S
 
 from .calls import run
 
@@ -127,6 +129,7 @@ def test_migration_is_refused_before_any_step_if_the_pair_stays_unready(
     assert (result.exit_code, steps.calls) == (1, [])
     assert "would not work now. The files are behind." in result.output
     assert "force" not in result.output
+    assert "`hsmx-cluster upgrade --in-place`" in result.output
 
 
 def test_migration_runs_with_an_agent_that_cannot_tell_obstacles(app: Flask, steps: Agent) -> None:
@@ -257,6 +260,54 @@ def test_migration_program_is_stopped_when_the_other_gateway_writes_again(app: F
     result = migrate(app, "exec sleep 600")
     assert "has resumed its writes" in result.output
     assert (result.exit_code, steps.calls) == (1, ["begin", "end"])
+
+
+AWAY = AgentUnavailable("The agent is not running.")
+SILENT = PeerUnavailable("gateway-a does not answer.")
+
+
+def fail_after_close(steps: Agent, monkeypatch: pytest.MonkeyPatch, *errors: ClusterError) -> list[ClusterError]:
+    """After the step ``close``, each of these errors answers one request, and takes a second. Return those left."""
+    left = list(errors)
+
+    def send(request: ControlRequest[Any]) -> Json:
+        if "close" in steps.calls and left:
+            raise left.pop(0)
+        return steps.call(request.wire_name, **request.to_json())
+
+    monkeypatch.setattr(cli, "send", send)
+    monkeypatch.setattr(cli, "boot_time_s", lambda: len(errors) - len(left))
+    monkeypatch.setattr(cli, "POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr(cli, "RENEW_INTERVAL_S", 0.001)
+    return left
+
+
+@pytest.mark.parametrize("then", ["true", "sleep 0.2"])
+def test_migration_outlasts_the_longest_restart_of_the_agent(
+    app: Flask, steps: Agent, monkeypatch: pytest.MonkeyPatch, then: str
+) -> None:
+    fail_after_close(steps, monkeypatch, *[AWAY] * (MAX_RESTART_S + 5))
+    result = migrate(app, "true", "--then", then)
+    assert result.exit_code == 0, result.output
+    assert steps.calls == ["begin", "close", "publish", "maintenance", "failover", "end"]
+
+
+@pytest.mark.parametrize(
+    ("errors", "limit_s"),
+    [
+        ([AWAY] * 200, MAX_RESTART_S + RENEW_TIMEOUT_S),
+        ([SILENT] * 200, RENEW_TIMEOUT_S),
+        ([AWAY] * 30 + [SILENT] * 200, 30 + RENEW_TIMEOUT_S),
+        ([AWAY] * 30 + [RequestRefused("gateway-a has resumed its writes.")] * 200, 30),
+    ],
+)
+def test_command_gives_up_once_the_pair_cannot_be_waiting_for_it(
+    app: Flask, steps: Agent, monkeypatch: pytest.MonkeyPatch, errors: list[ClusterError], limit_s: float
+) -> None:
+    left = fail_after_close(steps, monkeypatch, *errors)
+    result = migrate(app, "true", "--then", "sleep 600")
+    assert (result.exit_code, steps.calls) == (1, ["begin", "close"])
+    assert len(errors) - len(left) == limit_s + 2  # the keep-alive that is too late, and the step "end"
 
 
 def test_program_that_fails_on_the_second_gateway_is_run_again_without_the_shared_rows(

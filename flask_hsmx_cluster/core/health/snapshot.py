@@ -47,6 +47,7 @@ class Snapshot(TypedDict):
 
     node: RoleStatus
     peer: PeerStatus | None
+    is_peer_restarting: bool  #: its agent has announced a restart, and has time left
     paths: list[PathStatus]
     virtual_ips: list[VirtualIPStatus]
     router_advertisements: list[AdvertisementStatus]

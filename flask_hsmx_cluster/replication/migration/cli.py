@@ -25,10 +25,11 @@ from typing import Final, Unpack
 import click
 
 from ...core.cli.base import WEB_APP, HelpSection, Output, command, echo, send
+from ...core.decision.model import MAX_RESTART_S
 from ...core.linux.clock import boot_time_s
 from ...core.linux.interpreter import stop_process
 from ...core.node.api import FailOver, GetStatus, SetMaintenance
-from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
+from ...errors import AgentUnavailable, ClusterError, ConfigError, RequestRefused, cause_of
 from ..api import STATUS, CopyOrRejoinStatus
 from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 from .api import FindMigrationObstacle, RunMigrationStep, Step, StepResult
@@ -74,8 +75,8 @@ def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: 
     Run this on the passive gateway, which takes over afterwards, and then on the other one. PROGRAM migrates the
     database, for example: -- flask db upgrade
     """
-    account = _resolve_app_user_arguments(user)
-    commands = [_split_command(restart) for restart in restarts]
+    account = resolve_app_user_arguments(user)
+    commands = [split_command(restart, "--then") for restart in restarts]
     app_directory = ""
     with nullcontext() if os.geteuid() == 0 else suppress(ClusterError):  # only root may be able to read the unit
         web = click.get_current_context().meta[WEB_APP]()
@@ -100,6 +101,7 @@ class Migration:
         self._ticket = secrets.token_hex(16)
         self._in_progress = False
         self._renewed_at = 0.0
+        self._agent_missed_at = 0.0
         self._maintenance_left_s = 0.0  # what remained of the maintenance that was ended for the takeover
 
     def apply(
@@ -125,6 +127,7 @@ class Migration:
             takes_over = self._send_step("close")["changed"] and plan["mode"] == "lead"
             if takes_over:
                 self._run_programs(restarts)
+                self._keep_migration_alive()  # they may have restarted the agent
             self._send_step("publish")
             if takes_over:
                 self._fail_over()
@@ -153,7 +156,17 @@ class Migration:
             self._run(program, **account)
 
     def _send_step(self, step: Step) -> StepResult:
-        return send(RunMigrationStep(step=step, ticket=self._ticket))
+        """Send a step to the agent. If that is being restarted, wait for it."""
+        has_waited = False
+        while True:
+            try:
+                return send(RunMigrationStep(step=step, ticket=self._ticket))
+            except AgentUnavailable as error:
+                self._raise_unless_transient(error)
+            if not has_waited:
+                echo("Waiting for the agent.", err=True)
+            has_waited = True
+            time.sleep(POLL_INTERVAL_S)
 
     def _end(self) -> StepResult:
         self._in_progress = False
@@ -192,12 +205,23 @@ class Migration:
         if not self._in_progress:
             return
         try:
-            self._send_step("renew")
+            send(RunMigrationStep(step="renew", ticket=self._ticket))
         except ClusterError as error:
-            if isinstance(error, RequestRefused) or boot_time_s() - self._renewed_at > RENEW_TIMEOUT_S:
-                raise
+            self._raise_unless_transient(error)
         else:
             self._renewed_at = boot_time_s()
+
+    def _raise_unless_transient(self, error: ClusterError) -> None:
+        """Raise the error of a request, unless the pair may still be waiting for this migration.
+
+        Only the active gateway knows how long a restart of this one's agent may take. So the longest time counts here.
+        If the pause has ended sooner, the new agent refuses the next keep-alive.
+        """
+        now = boot_time_s()
+        if isinstance(error, AgentUnavailable):
+            self._agent_missed_at = min(now, self._renewed_at + MAX_RESTART_S)
+        if isinstance(error, RequestRefused) or now - max(self._renewed_at, self._agent_missed_at) > RENEW_TIMEOUT_S:
+            raise error
 
     def _run_programs(self, programs: Sequence[Sequence[str]]) -> None:
         for program in programs:
@@ -245,7 +269,7 @@ class Migration:
             echo(f"Maintenance is off: {error.message} Run `flask cluster maintenance on` here.", err=True)
 
 
-def _resolve_app_user_arguments(user: str | None) -> PopenArguments:
+def resolve_app_user_arguments(user: str | None) -> PopenArguments:
     """Return the arguments of ``Popen`` that run a program as the app's user.
 
     :raises ConfigError: that would be root, or a user that this one cannot become.
@@ -271,11 +295,12 @@ def _resolve_app_user_arguments(user: str | None) -> PopenArguments:
     }
 
 
-def _split_command(text: str) -> list[str]:
+def split_command(text: str, option: str) -> list[str]:
+    """Return the words of a command that was given as the value of an option."""
     with suppress(ValueError):
         if arguments := shlex.split(text):
             return arguments
-    raise ConfigError(f"--then {text!r} is not a command.", "Write it as in a shell, without pipes or variables.")
+    raise ConfigError(f"{option} {text!r} is not a command.", "Write it as in a shell, without pipes or variables.")
 
 
 @contextmanager
@@ -302,7 +327,8 @@ def _wait_until_ready(question: FindMigrationObstacle) -> None:
         if boot_time_s() > deadline:
             raise RequestRefused(
                 f"The migration, or the failover that follows it on the first gateway, would not work now. {obstacle}",
-                "Nothing was changed. Mend the cause, and run the command again.",
+                "Nothing was changed. Mend the cause, and run the command again. If the release cannot wait, install "
+                "it on the active gateway with `hsmx-cluster upgrade --in-place`.",
             )
         if obstacle != reported:
             echo(f"Waiting: {obstacle}", err=True)

@@ -31,7 +31,7 @@ _INTERPRETER: Final = re.compile(r"python[\d.]*|sh|bash|dash")
 _PLAIN_SHELL_COMMAND: Final = re.compile(r"(?:sh|bash|dash) -\w*c '([\w./][\w./:= -]*)'")
 #: Keeps the trial run read-only, because an app may migrate as it starts. If the app overrides PGOPTIONS, the second
 #: variable makes its connection fail.
-_READ_ONLY: Final = {"PGOPTIONS": "-c default_transaction_read_only=on", "PGTARGETSESSIONATTRS": "read-only"}
+READ_ONLY: Final = {"PGOPTIONS": "-c default_transaction_read_only=on", "PGTARGETSESSIONATTRS": "read-only"}
 
 
 class PopenArguments(TypedDict, total=False):
@@ -80,9 +80,9 @@ def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | Non
     is_plain_make = os.path.basename(program[0]) == "make" and not any(word.startswith("-") for word in program)
     if is_plain_make and not any(os.path.exists(os.path.join(account["cwd"] or "", name)) for name in _MAKEFILES):
         return "Makefile was not found"  # make itself is not asked, because even --question runs some recipes
-    if not (listing := _build_listing_command(program)):
+    if not (listing := build_listing_command(program)):
         return None
-    account = {**account, "env": account["env"] | _READ_ONLY}
+    account = {**account, "env": account["env"] | READ_ONLY}
     try:
         done = subprocess.run(listing, input=b"", capture_output=True, timeout=LIST_TIMEOUT_S, check=False, **account)
     except subprocess.TimeoutExpired:
@@ -93,11 +93,11 @@ def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | Non
     return said[0] if said and done.returncode else None
 
 
-def _build_listing_command(program: Sequence[str]) -> list[str] | None:
+def build_listing_command(program: Sequence[str]) -> list[str] | None:
     """Return the command that only looks for a program's migrations or routes. A script has none."""
     name = os.path.basename(program[0])
     if plain := _PLAIN_SHELL_COMMAND.fullmatch(shlex.join([name, *program[1:]])):
-        listing = _build_listing_command(plain[1].split())
+        listing = build_listing_command(plain[1].split())
         return listing and [*program[:2], shlex.join(listing)]
     for place, word in enumerate(program):
         if word == "routes" and "flask" in map(os.path.basename, program[:place]):

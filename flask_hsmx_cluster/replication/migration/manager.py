@@ -11,19 +11,24 @@ from contextlib import suppress
 
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
-from ...core.node.manager import Manager
+from ...core.node.manager import DORMANT_INTERVAL_S, Manager
 from ...core.node.part import AgentCore, AgentPart
+from ...core.node.scheduler import Periodic
 from ...core.rpc.dispatch import UnknownRequest, handles
 from ...errors import ClusterError, RequestRefused
 from ..peer_api import GetPeerForkPoint, PeerForkPoint
 from ..process import ReplicatorProcess
-from ..storage.migration_config import RENEW_TIMEOUT_S, Mode
+from ..storage.migration_config import RENEW_INTERVAL_S, RENEW_TIMEOUT_S, Mode
 from ..worker_api import GetReport, StartChecks
 from . import api, peer_api, worker_api
+
+JOB = Sentence("replication: pause for a migration")
 
 
 class MigrationManager(AgentPart, Manager):
     """Coordinates a migration between both gateways. The agent may restart meanwhile."""
+
+    URGENT_JOBS = (JOB,)
 
     def __init__(self, core: AgentCore, worker: ReplicatorProcess) -> None:
         super().__init__(core)
@@ -31,11 +36,17 @@ class MigrationManager(AgentPart, Manager):
         self.confirmations = 0  #: how often this gateway was found to have all migrated rows
         self._stepped_at = float("-inf")
 
+    def periodic_jobs(self) -> Periodic:
+        return {JOB: (lambda: RENEW_INTERVAL_S if self.is_migrating() else DORMANT_INTERVAL_S, self.hold_pause)}
+
     def is_migrating(self) -> bool:
         return boot_time_s() - self._stepped_at < RENEW_TIMEOUT_S
 
     def _note_step(self) -> None:
+        was_migrating = self.is_migrating()
         self._stepped_at = boot_time_s()
+        if not was_migrating:
+            self._wake(JOB)
         self._heartbeat.report_app(works=False)
 
     @handles(api.ReportRestore)
@@ -102,7 +113,8 @@ class MigrationManager(AgentPart, Manager):
 
     def _extend_migration_deadline(self, ticket: str) -> Mode:
         mode = self._worker.send(worker_api.RenewMigration(ticket=ticket))["mode"]
-        if self._is_peer_paused(mode):
+        # The pause is stored in the database, and a new agent gives it a new deadline.
+        if self._is_peer_paused(mode) and not self._is_peer_restarting():
             self._rpc.send(peer_api.PeerRenewPause())
         return mode
 
@@ -121,6 +133,9 @@ class MigrationManager(AgentPart, Manager):
     def _is_peer_paused(self, mode: Mode) -> bool:
         return mode == "lead" and not self._is_active()
 
+    def _is_peer_restarting(self) -> bool:
+        return self._heartbeat.snapshot()["is_peer_restarting"]
+
     def _is_active(self) -> bool:
         return self._cluster.role() == "active"
 
@@ -138,11 +153,18 @@ class MigrationManager(AgentPart, Manager):
     def pause_writes(self) -> None:
         self._note_step()
         self._worker.send(worker_api.PauseWrites())
+        self._note_step()  # the pause has its whole time from now
 
     @handles(peer_api.PeerRenewPause)
     def renew_pause(self) -> None:
-        self._note_step()
         self._worker.send(worker_api.ExtendWritePause())
+        self._note_step()
+
+    def hold_pause(self) -> None:
+        """Renew the pause while the peer's agent restarts, because it cannot pass the command's keep-alives on."""
+        if self.is_migrating() and self._is_active() and self._is_peer_restarting():
+            with suppress(RequestRefused):  # no writes are paused
+                self.renew_pause()
 
     @handles(peer_api.PeerResumeWrites)
     def resume_writes(self, request: peer_api.PeerResumeWrites) -> None:

@@ -10,6 +10,7 @@ from typing import Final, Literal
 Mode = Literal["lead", "follow", "in_place"]
 
 #: The migrate command sends a keep-alive at this interval, in seconds. After the timeout, both gateways abort.
+#: During an announced restart of an agent, the timeout does not begin.
 RENEW_INTERVAL_S: Final = 2.0
 RENEW_TIMEOUT_S: Final = 15.0
 #: A migration is given up when it has waited this many seconds for locks.
