@@ -18,6 +18,7 @@ from flask import Flask
 from flask.cli import ScriptInfo, pass_script_info
 
 from .. import extension
+from ..core.cli.app_use import needs_app
 from ..core.cli.base import (
     Command,
     HelpSection,
@@ -68,6 +69,7 @@ FIRST_REPLY_TIMEOUT_S = 5.0
 _ENVIRONMENT = "hsmx_cluster.environment"
 
 
+@needs_app("to read its configuration")
 @group("agent", HelpSection.INSTALL, order=10, invoke_without_command=True)
 @click.pass_context
 def agent_group(context: click.Context) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from collections.abc import Sequence
 from functools import partial
@@ -10,6 +11,7 @@ from functools import partial
 from flask import Flask
 from flask.cli import ScriptInfo
 
+from ..core.cli.app_use import find_app_use
 from ..errors import ConfigError
 from ..installation import host_app
 from .group import cluster
@@ -25,7 +27,7 @@ def main(args: Sequence[str] | None = None) -> None:
 
 
 def _create_app(args: Sequence[str]) -> Flask:
-    if host_app.command_needs_app(args):
-        raise ConfigError("This command needs the app.", f"Run it as: flask cluster {' '.join(args)}")
+    if purpose := find_app_use(args).needed:
+        raise ConfigError(f"This command needs the app {purpose}.", f"Run it as: flask cluster {shlex.join(args)}")
     hangs = os.environ.pop(host_app.APP_HANGS, "")
     return host_app.make_substitute_app(host_app.TOO_SLOW if hangs else None)

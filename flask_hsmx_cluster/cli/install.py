@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from .. import extension
+from ..core.cli.app_use import needs_app
 from ..core.cli.base import (
     HelpSection,
     Output,
@@ -59,6 +60,7 @@ web_unit_option = click.option(
 pppoe_option = click.option("--pppoe", is_flag=True, help="Allow the agent to dial PPPoE connections.")
 
 
+@needs_app("to read its configuration")
 @subcommand(agent_group)
 @web_unit_option
 @environment_file_option

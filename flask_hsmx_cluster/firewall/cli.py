@@ -8,6 +8,7 @@ from functools import partial
 import click
 
 from ..core.cli import stdout
+from ..core.cli.app_use import needs_app, waits_for_app
 from ..core.cli.base import (
     HelpSection,
     Output,
@@ -35,6 +36,7 @@ _peers_option = click.option(
 )
 
 
+@waits_for_app
 @subcommand(firewall)
 @_peers_option
 @click.option("--format", "output_format", type=click.Choice(["table", "nft", "iptables"]), default="table")
@@ -55,6 +57,7 @@ def _print_rules(output_format: str, report: FirewallReport) -> None:
     echo(text.describe_firmware(report))
 
 
+@needs_app("to read its firewall rules")
 @subcommand(firewall)
 @_peers_option
 def _check(peers: tuple[str, ...]) -> Output:

@@ -12,6 +12,7 @@ from typing import Literal
 import click
 from flask.cli import with_appcontext
 
+from ..core.cli.app_use import needs_app
 from ..core.cli.base import (
     Command,
     HelpSection,
@@ -61,6 +62,7 @@ def _print_event(event: EventJson, style: Literal["seconds", "clock"], sign: str
         echo(f"{'':{indent}}- {line}")
 
 
+@needs_app("to call its receivers")
 @add_to_help_section(HelpSection.STATE, order=30)
 @click.command("watch", cls=Command, short_help="Print events as they happen.")
 @click.option("--after", type=click.IntRange(min=0), help="Start after this event. Default: only new events.")

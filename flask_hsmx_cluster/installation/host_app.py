@@ -25,6 +25,7 @@ from .. import extension
 from ..config import DEFAULT_STATE_DIR, ConfigVars
 from ..core.agent_config import AgentConfig
 from ..core.cli import stdout
+from ..core.cli.app_use import find_app_use
 from ..core.cli.base import AS_APP_KEY, COMMANDS
 from ..core.database_address import parse_database_url
 from ..core.health.status import Status
@@ -45,13 +46,8 @@ from .app_proxy import Answers, make_proxy_app
 from .footprint import Footprint, find_package
 from .web_app import WebApp
 
-#: The commands that work without the app, each with its subcommands.
-WITHOUT_APP = (
-    *("status", "check", "support", "events", "history", "incident", "graphs", "services", "promise", "preflight"),
-    *("create", "pairing-code", "join", "leave", "replace", "failover", "take-over", "maintenance", "settings"),
-    *("verify", "migrate", "agent restart", "agent repair", "agent uninstall"),
-    *("database prepare", "database unprepare", "database status", "database quarantine", "files open"),
-)
+#: How long a command that is marked with ``waits_for_app`` waits, in seconds. Web servers give up on an app sooner.
+SLOW_APP_TIMEOUT_S = 90.0
 #: This variable is set when ``flask cluster`` re-executes as ``hsmx-cluster`` because the app hangs.
 APP_HANGS = "HSMX_APP_HANGS"
 TOO_SLOW = Failure(f"it takes more than {APP_TIMEOUT_S:.0f} s")
@@ -178,11 +174,6 @@ def is_program(args: Sequence[str]) -> bool:
     return sys.argv[-len(last) :] == last
 
 
-def command_needs_app(args: Sequence[str]) -> bool:
-    """Return whether the command with these arguments cannot work without the app."""
-    return " ".join(args[:1]) not in WITHOUT_APP and " ".join(args[:2]) not in WITHOUT_APP
-
-
 def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
     """Return the host's app, or None if it cannot be loaded.
 
@@ -191,7 +182,7 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
     info = context.ensure_object(ScriptInfo)
     state_dir = find_state_dir()
     has_agent = any(os.path.exists(state_dir / name) for name in (LAST_GOOD, "agent.sock"))
-    optional = has_agent and not command_needs_app(args)
+    optional = has_agent and not find_app_use(args).needed
     try:
         is_own = is_own_command(args)
         web = _choose_circumstances(context, args) if is_own else _choose_for_unknown_command(context, args)
@@ -384,7 +375,7 @@ def _limit_load_time(args: Sequence[str]) -> Iterator[None]:
         stdout.release()
         os.execve(sys.executable, command, environment)
 
-    timer = threading.Timer(APP_TIMEOUT_S, give_up)
+    timer = threading.Timer(SLOW_APP_TIMEOUT_S if find_app_use(args).is_awaited else APP_TIMEOUT_S, give_up)
     timer.start()
     try:
         yield

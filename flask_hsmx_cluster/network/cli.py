@@ -8,6 +8,7 @@ from typing import IO, TypeVar
 
 import click
 
+from ..core.cli.app_use import waits_for_app
 from ..core.cli.base import (
     HelpSection,
     Output,
@@ -80,6 +81,7 @@ def _print_entries(entries: list[edit.Entry]) -> None:
         echo(_("No entries."))
 
 
+@waits_for_app
 @subcommand(network)
 @click.argument("address", metavar="ADDRESS/PREFIX")
 @click.argument("port", default="", metavar="INTERFACE")
@@ -99,6 +101,7 @@ def add(address: str, port: str, more: tuple[str, ...], name: str, advertise: st
     return save_settings_change(lambda settings: edit.add_networks(settings, [row]))
 
 
+@waits_for_app
 @subcommand(network)
 @click.argument("address")
 @click.argument("kind", type=click.Choice([*ADVERTISE[1:], "none"]))
@@ -117,6 +120,7 @@ def advertise(address: str, kind: str, dns: str) -> Output:
     )
 
 
+@waits_for_app
 @subcommand(network)
 @click.argument("address", metavar="ADDRESS[/PREFIX]")
 @click.argument("port", default="", metavar="INTERFACE")
@@ -134,6 +138,7 @@ def add_alias(address: str, port: str, more: tuple[str, ...], note: str) -> Outp
     return save_settings_change(lambda settings: edit.add_aliases(settings, rows))
 
 
+@waits_for_app
 @subcommand(network)
 @click.argument("file", type=click.File("rb"))
 @click.option("--port", default="", help="Interface for lines that do not name one.")
@@ -174,6 +179,7 @@ def _print_import_warnings(result: ImportResult) -> None:
         print_finding(finding, err=True)
 
 
+@waits_for_app
 @subcommand(network)
 @click.argument("destination", metavar="NETWORK/PREFIX")
 @click.argument("via", metavar="ROUTER")
@@ -191,6 +197,7 @@ def add_route(destination: str, via: str, more: tuple[str, ...], port: str) -> O
     return save_settings_change(lambda settings: edit.add_routes(settings, [row]))
 
 
+@waits_for_app
 @subcommand(network)
 @click.argument("names", nargs=-1, required=True, metavar="ADDRESS|NETWORK/PREFIX...")
 def remove(names: tuple[str, ...]) -> Output:
@@ -231,6 +238,7 @@ def _print_interfaces(report: InterfaceReport) -> None:
         echo(f"! {error['message']} {error['remedy']}")
 
 
+@waits_for_app
 @subcommand(network)
 @click.argument("port", metavar="INTERFACE")
 @click.argument("gateway")
@@ -256,6 +264,7 @@ def set_interface(port: str, gateway: str, addresses: tuple[str, ...], apart: bo
     return current.save(interfaces_edit.replace_addresses(current.settings, port, {node_ids[gateway]: parsed}, apart))
 
 
+@waits_for_app
 @subcommand(network)
 def fetch_interfaces() -> Output:
     """Import the other gateway's addresses.

@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from ..core.cli.app_use import waits_for_app
 from ..core.cli.base import (
     Function,
     HelpSection,
@@ -60,6 +61,7 @@ def _list() -> Output:
     return list_entries(TARGETS, STATUS, "targets", _format_target, "There are no notification targets.")
 
 
+@waits_for_app
 @subcommand(notify_group)
 @click.argument("kind", type=click.Choice(config.KINDS))
 @click.argument("name")
@@ -73,6 +75,7 @@ def add(**options: Any) -> Output:
     return save_named_entry(TARGETS, options, _parse_target, {**vars(config.Target("", "", "")), "recipients": []})
 
 
+@waits_for_app
 @subcommand(notify_group)
 @click.argument("name")
 @_add_target_options
@@ -85,6 +88,7 @@ def change(**options: Any) -> Output:
     return save_named_entry(TARGETS, options, _parse_target)
 
 
+@waits_for_app
 @subcommand(notify_group)
 @click.argument("name")
 @confirm_option

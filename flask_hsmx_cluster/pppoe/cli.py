@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from ..core.cli.app_use import waits_for_app
 from ..core.cli.base import (
     Function,
     HelpSection,
@@ -54,6 +55,7 @@ def _list() -> Output:
     return list_entries(CONNECTIONS, STATUS, "connections", _format_connection, "There are no PPPoE connections.")
 
 
+@waits_for_app
 @subcommand(pppoe_group)
 @click.argument("name")
 @_connection_options
@@ -68,6 +70,7 @@ def add(**options: Any) -> Output:
     return save_named_entry(CONNECTIONS, options, _parse_connection, vars(config.Connection("", "", "", "")))
 
 
+@waits_for_app
 @subcommand(pppoe_group)
 @click.argument("name")
 @_connection_options
@@ -80,6 +83,7 @@ def change(**options: Any) -> Output:
     return save_named_entry(CONNECTIONS, options, _parse_connection)
 
 
+@waits_for_app
 @subcommand(pppoe_group)
 @click.argument("name")
 @confirm_option

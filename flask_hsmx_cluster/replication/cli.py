@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from ..core.cli.app_use import needs_app
 from ..core.cli.base import (
     HelpSection,
     Output,
@@ -133,6 +134,7 @@ def _print_status(status: Status) -> None:
             echo(f"  {label}: {value}")
 
 
+@needs_app("to read its models and declarations")
 @command(HelpSection.DATA, order=30)
 def coverage() -> Output:
     """Show which tables and columns are shared.

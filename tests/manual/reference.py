@@ -16,11 +16,14 @@ import flask_hsmx_cluster
 from flask_hsmx_cluster import ClusterError, HSMXCluster, features, models, testing
 from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.config import ConfigVars
+from flask_hsmx_cluster.core.cli.app_use import MARKS
 from flask_hsmx_cluster.core.cli.base import HELP_POSITIONS, HelpSection
 from flask_hsmx_cluster.core.health.alarm_kinds import KINDS
 from flask_hsmx_cluster.core.settings import interfaces, model, networks, notify, pppoe
 from flask_hsmx_cluster.core.store import store
+from flask_hsmx_cluster.installation.host_app import SLOW_APP_TIMEOUT_S
 from flask_hsmx_cluster.replication.scope import scope
+from flask_hsmx_cluster.startup.loader import APP_TIMEOUT_S
 from flask_hsmx_cluster.testing import fixtures
 from flask_hsmx_cluster.web.api import OPERATIONS
 from tests.tools.guarantees.markdown import anchor, render_table
@@ -195,7 +198,7 @@ def render_command(path: str, command: click.Command, explained: dict[tuple[str,
 
 
 def render_commands() -> str:
-    overview, sections, explained = [], [], {}
+    overview, sections, explained, needing, waiting = [], [], {}, [], []
     for section in HelpSection:
         names = [name for name, place in HELP_POSITIONS.items() if place[0] is section]
         names.sort(key=lambda name: (HELP_POSITIONS[name][1], name))
@@ -205,15 +208,25 @@ def render_commands() -> str:
             if not cluster.commands[name].hidden
             for each in walk_commands(cluster.commands[name], name)
         ]
-        overview.append([section.value, ", ".join(f"[{path}](#{anchor(path)})" for path, _command in found)])
+        links = {command: f"[{path}](#{anchor(path)})" for path, command in found}
+        uses = {link: MARKS[command] for command, link in links.items() if command in MARKS}
+        needing += [[link, use.needed] for link, use in uses.items() if use.needed]
+        waiting += [link for link, use in uses.items() if use.is_awaited]
+        overview.append([section.value, ", ".join(links.values())])
         sections += [f"## {section.value}", *(render_command(*each, explained) for each in found)]
     return render_page(
         "# Commands",
         """Run `flask cluster COMMAND` on a gateway, as root or as a user who is in `HSMX_CLUSTER_ALLOWED_UIDS` and the
-        group `hsmx-cluster`. `hsmx-cluster COMMAND` does the same without loading your app. `--json` prints the fields
-        and errors of the [API](../api.md). The exit code is 0 on success, 1 for an error, and 2 for wrong
-        arguments.""",
+        group `hsmx-cluster`. `--json` prints the fields and errors of the [API](../api.md). The exit code is 0 on
+        success, 1 for an error, and 2 for wrong arguments.""",
         render_table(["to", "commands"], overview),
+        "## Without the app",
+        """`hsmx-cluster COMMAND` never loads your app, so it also works while the app is broken. Your receivers then
+        get no [signal](signals.md). Only these commands refuse:""",
+        render_table(["command", "needs the app"], needing),
+        f"""`flask cluster` runs the others without the app too, if that fails to load or takes more than
+        {APP_TIMEOUT_S:.0f} s. These wait {SLOW_APP_TIMEOUT_S:.0f} s for it, because they send a signal or add the
+        app's findings: {", ".join(waiting)}.""",
         *sections,
     )
 

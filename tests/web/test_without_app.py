@@ -26,15 +26,29 @@ from flask_hsmx_cluster import failover_requested
 from flask_hsmx_cluster.cli import agent as agent_cli
 from flask_hsmx_cluster.cli import console
 from flask_hsmx_cluster.core.agent_config import AgentConfig
+from flask_hsmx_cluster.core.cli.app_use import find_app_use
 from flask_hsmx_cluster.installation import checks, host_app
 from flask_hsmx_cluster.replication import commands
 from flask_hsmx_cluster.replication.prepare.prepare import UnprepareResult
 from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig
 from flask_hsmx_cluster.startup.loader import LAUNCH_FD, Launch, Loader, Report
 
-from .real_agent import RealAgent
+from .database import make_change
+from .real_agent import OWN_ID, RealAgent
+from .scenes import list_successes
 
 URL = "postgresql+psycopg://hsmx:password-in-url@/hsmx"
+SLOW_APP = """
+import os, sys, time
+from flask import Flask
+from flask_hsmx_cluster import HSMXCluster, settings_saved
+
+time.sleep(0.5)
+app = Flask(__name__)
+app.config["HSMX_CLUSTER_STATE_DIR"] = os.environ["HSMX_CLUSTER_STATE_DIR"]
+HSMXCluster(app, allow_unprotected=True, firmware_version="hotel-1.0")
+settings_saved.connect(lambda *_, **__: print("the receiver was called", file=sys.stderr), weak=False)
+"""
 # The test process has threads; the real ``flask cluster agent`` has none.
 pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork.*:DeprecationWarning")
 
@@ -220,10 +234,39 @@ def test_cluster_command_works_with_only_the_agents_socket(paired: RealAgent, tm
     assert LAST_GOOD in hsmx_cluster("check").stderr
 
 
-@pytest.mark.parametrize("command", ["coverage", "agent install", "watch --once"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        *("coverage", "agent install", "setup", "watch --once", "firewall check", "database backup saved.dump"),
+        *("database restore saved.dump --yes", "database restore --yes --on gateway-b -"),
+    ],
+)
 def test_command_that_requires_the_flask_app_reports_that_it_is_missing(command: str) -> None:
-    assert f"Run it as: flask cluster {command}" in hsmx_cluster(*command.split()).stderr
+    refusal = hsmx_cluster(*command.split()).stderr
+    assert "This command needs the app to " in refusal
+    assert f"Run it as: flask cluster {command}" in refusal
     assert "Error: The app cannot be loaded" in flask(broken, *command.split()).stderr
+
+
+@pytest.mark.parametrize("command", ["tidy", "network tidy", "settings tidy"])
+def test_a_command_that_the_host_may_add_needs_the_app(command: str) -> None:
+    assert find_app_use(command.split()).needed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("run", [hsmx_cluster, lambda *command: flask(broken, *command)], ids=["console", "flask"])
+def test_each_features_commands_need_only_the_agent(with_database: RealAgent, run: Any) -> None:
+    with_database.keep(OWN_ID, make_change(1), make_change(2))
+    with_database.dictate(**{verb: list_successes()[verb] for verb in ("pppoe", "files_allow", "files_sync")})
+    for command in (
+        *("network add 10.6.0.1/24 lan0", "network list", "network interfaces", "network remove 10.6.0.1"),
+        *("notify add syslog log --address 127.0.0.1", "notify list", "notify remove log"),
+        *("pppoe list", "pppoe connect dsl", "firewall rules", "rehearsal status", "renewal status"),
+        *("files status", "files allow-deletions portal", "files sync-now", "database aside"),
+        *("database discard 1", "database restore 1", "database discard 2", "database delete 2 --yes"),
+    ):
+        result = run(*command.split(), "--json")
+        assert result.exit_code == 0, f"{command}: {result.output}"
 
 
 def test_database_unprepare_command_finds_the_database_without_the_flask_app(
@@ -259,3 +302,16 @@ def test_a_command_does_not_wait_for_an_app_that_hangs(paired: RealAgent, tmp_pa
     result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=90)
     assert json.loads(result.stdout)["node"]["role"] == "active"
     assert "it takes more than" in result.stderr
+
+
+@pytest.mark.slow
+def test_a_command_that_sends_a_signal_waits_for_a_slow_app(editable: RealAgent, tmp_path: Path) -> None:
+    (tmp_path / "slow.py").write_text(SLOW_APP)
+    code = (
+        "import flask.cli; from flask_hsmx_cluster.installation import host_app; "
+        "host_app.APP_TIMEOUT_S = 0.01; flask.cli.main()"
+    )
+    command = [sys.executable, "-c", code, "--app", str(tmp_path / "slow.py"), "cluster"]
+    command += ["network", "add", "10.6.0.1/24", "lan0"]
+    result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=90)
+    assert "the receiver was called" in result.stderr

@@ -17,6 +17,7 @@ import click
 from flask.cli import ScriptInfo
 
 from ...core.cli import stdout
+from ...core.cli.app_use import needs_app
 from ...core.cli.base import AS_APP_KEY, Output, echo, send, subcommand
 from ...errors import ClusterError, RequestRefused, cause_of
 from ..cli import database
@@ -40,6 +41,7 @@ class IdOrFile(click.IntRange):
         return value if os.path.exists(str(value)) else super().convert(value, param, ctx)
 
 
+@needs_app("to log in to the database as the app does")
 @subcommand(database)
 @click.argument("file", type=click.Path(allow_dash=True, readable=False))
 @click.option("--force", is_flag=True, help="Take it although this gateway may lack the newest rows.")

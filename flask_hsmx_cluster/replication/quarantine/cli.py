@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from dataclasses import replace
-from typing import TypedDict, Unpack
+from typing import Any, TypedDict, Unpack
 
 import click
 
 from ...core.cli import stdout
+from ...core.cli.app_use import needs_app, waits_for_app
 from ...core.cli.base import Function, HelpSection, Output, command, echo, send, subcommand, wants_json
 from ...core.cli.options import make_int_range
 from ...core.i18n.translate import format_time
@@ -174,6 +176,7 @@ def _bulk_options(function: Function) -> Function:
     return function
 
 
+@waits_for_app
 @subcommand(database)
 @click.argument("row_ids", type=_CHANGE_ID, nargs=-1)
 @click.option("--overwrite", is_flag=True, help="Overwrite a row that has changed since. For a single change only.")
@@ -199,6 +202,7 @@ def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, **options: Unp
     return Output(reply, text.describe_reapply_result(reply))
 
 
+@waits_for_app
 @subcommand(database)
 @click.argument("row_ids", type=_CHANGE_ID, nargs=-1)
 @_bulk_options
@@ -216,6 +220,11 @@ def discard(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]
     return Output(reply, text.describe_processed_change_count("discard", reply["discarded"]))
 
 
+def _names_file(params: Mapping[str, Any]) -> bool:
+    return any(isinstance(each, str) for each in params["row_ids"] or ())
+
+
+@needs_app("to restore a file, for which it reads the app's declarations", when=_names_file)
 @subcommand(database)
 @click.argument("row_ids", type=IdOrFile(_CHANGE_ID.min, _CHANGE_ID.max), nargs=-1, metavar="FILE | ID...")
 @click.option("--local", is_flag=True, help="With FILE: also replace this gateway's local tables, rows and columns.")
