@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from ..arbiter import api as arbiter_api
 from ..core.decision.bounds import Bound, Fault, Site, addresses_gone_after_s, bound
+from ..core.decision.fault_rules import CARRIER_GRACE_S
 from ..core.decision.health import DATABASE_GRACE_S
 from ..core.decision.model import NEVER, ArbiterUse
 from ..core.i18n.translate import gettext as _
@@ -103,6 +104,16 @@ def list_guarantee_assumptions(site: Site) -> list[str]:
         _("Only one fault occurs at a time. Each randomly lost frame adds a few milliseconds."),
         _("The machines are not overloaded. A gateway that gets no processor time reacts later."),
         _("A fault that leaves the carrier up gets a trial of the other gateway. Repeated trials wait."),
+        _(
+            "A port reports a lost carrier within %(ms)s ms. On gigabit copper, add up to 0.75 s for an "
+            "unplugged cable.",
+            ms=round(site.carrier_s * 1000),
+        ),
+        _(
+            "Messages take at most %(message)s ms in each direction, and timers fire at most %(late)s ms late.",
+            message=round(site.message_s * 1000),
+            late=round(site.late_s * 1000),
+        ),
         *((_("The arbiter answers both gateways."),) if site.arbiter else ()),
     ]
 
@@ -152,7 +163,10 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         ),
         Fault.POWER_OFF_DIRECT: (
             _("Power loss, with a direct cable between the gateways"),
-            _("The cable loses its carrier, so the passive gateway probes immediately."),
+            _(
+                "The cable loses its carrier, so the passive gateway probes immediately. If its port reports that "
+                "late, as on gigabit copper, the time for any power loss applies."
+            ),
         ),
         Fault.POWER_BLINK: (
             _("Power loss, and the gateway is back before the failure was detected"),
@@ -174,7 +188,11 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         ),
         Fault.LAN_CABLE: (
             _("The active gateway's cable to the guests is unplugged"),
-            _("The cluster fails over at once, every time."),
+            _(
+                "The cluster fails over as soon as the port reports it. Add %(grace)s s if only other ports have had "
+                "guests lately.",
+                grace=f"{CARRIER_GRACE_S:g}",
+            ),
         ),
         Fault.DEAD_LAN: (
             _("That cable is connected, but the active gateway cannot send (wrong VLAN, broken switch)"),
@@ -226,7 +244,8 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
             _("Any of these faults occurs on the passive gateway"),
             _(
                 "There is no failover, except that a dead switch port may cause one failover and one back if no "
-                "device in that network answers. A write waits at most 0.6 s for the passive gateway."
+                "device in that network answers. At the default settings, a write normally waits less than a second "
+                "for the passive gateway."
             ),
         ),
         Fault.BOOT_TOGETHER: (

@@ -31,7 +31,7 @@ def test_failover_guarantees_page_is_linked_and_lists_each_fault(client: FlaskCl
     assert all(f'id="{fault.value}"' in text for fault in Fault)
     assert "a heartbeat every 100 ms and a lease of 2 s" in text
     assert text.count("until the fault ends") == 3
-    assert "0.1 s for the database" not in text
+    assert "waits for the database" not in text
     assert "services and hooks" not in text
 
 
@@ -87,3 +87,16 @@ def test_cli_prints_the_failover_guarantees(app: Flask, paired: RealAgent) -> No
     assert "! Every connection between the gateways fails, and both reach guests" in text
     assert "longest outage: 0.20 s; longest split-brain: none" in text
     assert len(json.loads(run(args=["cluster", "promise", "--json"]).output)["promises"]) == len(Fault)
+
+
+@pytest.mark.parametrize(
+    "assumption",
+    [
+        "A port reports a lost carrier within 5 ms. On gigabit copper, add up to 0.75 s",
+        "Add 5 s if only other ports have had guests",
+        "Messages take at most 5 ms in each direction, and timers fire at most 2 ms late.",
+    ],
+)
+def test_the_page_and_the_command_state_what_the_times_assume(app: Flask, paired: RealAgent, assumption: str) -> None:
+    assert assumption in app.test_client().get(PAGE).get_data(as_text=True)
+    assert assumption in app.test_cli_runner().invoke(args=["cluster", "promise"]).output

@@ -34,9 +34,7 @@ just then, writes, services and PPPoE pause for that second, and the failover is
 wait only 0.2 s, so their longest outage is 0.8 s shorter.
 """
 
-ASSUMPTIONS = """\
-- Messages take at most {message} ms in each direction, and timers fire at most {late} ms late.
-
+TAIL = """\
 See also the [known limits](../how-it-works.md#known-limits). The drawing shows a takeover without the database and the
 services.
 
@@ -65,6 +63,5 @@ def render_bounds() -> str:
 
 
 def render_page() -> str:
-    assumptions = ASSUMPTIONS.format(message=f"{HOTEL.message_s * 1000:.0f}", late=f"{HOTEL.late_s * 1000:.0f}")
     conditions = "".join(f"- {each}\n" for each in words.list_guarantee_assumptions(HOTEL))
-    return generated(HEAD, render_bounds(), NOTES, "The times assume:", conditions + assumptions)
+    return generated(HEAD, render_bounds(), NOTES, "The times assume:", conditions, TAIL)
