@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.manual.pages import DOCS, PAGES, REPOSITORY, blocks, name
+from tests.support.chromium import CHROMIUM, chromium
 
 
 @pytest.fixture(scope="module")
@@ -38,3 +39,13 @@ def test_no_page_loads_anything_from_another_host(site: Path) -> None:
     loaded = find_in_pages(site, r'<(?:script|link|img)\b[^>]*\b(?:src|href)="(.*?)"')
     assert loaded
     assert not [url for url in loaded if url.startswith(("http:", "https:", "//"))]
+
+
+@pytest.mark.skipif(CHROMIUM is None, reason="chromium is not installed")
+def test_the_page_for_whoever_is_on_duty_prints_on_one_sheet(site: Path) -> None:
+    margin = dict.fromkeys(("top", "right", "bottom", "left"), "1cm")
+    with chromium() as browser:
+        page = browser.new_page()
+        page.goto((site / "docs/on-duty.html").as_uri())
+        printed = {paper: page.pdf(format=paper, margin=margin) for paper in ("A4", "Letter")}
+    assert {paper: len(re.findall(rb"/Type /Page\b", pdf)) for paper, pdf in printed.items()} == {"A4": 1, "Letter": 1}
