@@ -272,7 +272,7 @@ def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp
             if installed and web_app.may_serve(installed, named):
                 web = installed
             elif os.geteuid() == 0:
-                web = web_app.find(named, options.web_unit or "", files)
+                web = _find_web_app(args, named, options.web_unit or "", files)
         units_own = set(map(os.path.realpath, environment_file.list_paths(web.files))) if web.service else set()
         web = web.with_files([environment_file.choose_for_unit(file, file in units_own) for file in new_files])
         web.read_environment()
@@ -284,6 +284,27 @@ def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp
         return replace(web if web.uid is None else WebApp(), app=given)
     # FLASK_APP may come from a developer's .flaskenv, so it counts less than what the server serves.
     return replace(web, app=web_app.find_app_path(named) if named else web.app or web_app.find_app_path(given))
+
+
+def _find_web_app(args: Sequence[str], named: str, service: str, files: Sequence[str]) -> WebApp:
+    """Return the app's web server. If several units could be meant, advise what this command accepts."""
+    try:
+        return web_app.find(named, service, files)
+    except web_app.SeveralUnits as error:
+        apps = {web.served for web in error.units}
+        is_one_app = len({(web.served, web.directory) for web in error.units}) == 1 and all(apps)
+        if _installs(args):
+            command = "setup" if "setup" in args[:1] else "agent install"
+            remedy = f"Name the one that serves the app: flask cluster {command} --web-unit NAME"
+        elif "coverage" in args[:1]:
+            if named or is_one_app:  # It only reads the models, so any will do. One that names another app comes last.
+                return web_app.find(named, min(error.units, key=lambda web: bool(web.app)).service, files)
+            remedy = "Name the app: flask --app MODULE cluster coverage"
+        elif named or len(apps) == 1:  # their databases may differ
+            remedy = "Run this command as the app's user, with its variables."
+        else:
+            raise
+        raise ConfigError(error.message, remedy) from None
 
 
 def _load_as_web_server(info: ScriptInfo, web: WebApp) -> Flask:

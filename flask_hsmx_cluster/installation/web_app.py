@@ -196,6 +196,15 @@ class WebApp:
         return is_private_current and all(unit.read_file(path) == text for path, text in texts.items())
 
 
+class SeveralUnits(ConfigError):
+    """More than one service may be the app's web server."""
+
+    def __init__(self, units: Sequence[WebApp]) -> None:
+        message = f"Several services use this Python environment: {', '.join(each.service for each in units)}."
+        super().__init__(message, "Name the app as its unit does, with `flask --app`.")
+        self.units = units
+
+
 def _replace_environment(variables: Mapping[str, str]) -> None:
     os.environ.clear()
     os.environ.update(variables)
@@ -249,7 +258,8 @@ def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebAp
     :param named: the app that the caller has named with ``--app``.
     :param service: the web server's unit. By default it is the one of the last installation, or the one that runs.
     :param files: more environment files.
-    :raises ConfigError: there is no such unit, several ones could be meant, or its user is not known.
+    :raises ConfigError: there is no such unit, or its user is not known.
+    :raises SeveralUnits: several ones could be meant.
     """
     servers = read_running()
     former = read_installed()
@@ -258,12 +268,10 @@ def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebAp
         candidates = [servers.get(_read_unit(service).service) or _read_unit(service, former.uid)]
     else:
         candidates = [web for web in servers.values() if may_serve(web, named)] or [former]
-    web, *others = candidates
+    closest = max(_compare_apps(web.app, named) for web in candidates)
+    web, *others = (web for web in candidates if _compare_apps(web.app, named) == closest)
     if others:
-        raise ConfigError(
-            f"Several services use this Python environment: {', '.join(each.service for each in candidates)}.",
-            "Name the one that serves the app: flask cluster setup --web-unit NAME",
-        )
+        raise SeveralUnits([web, *others])
     former = former if former.service == web.service else WebApp()
     was_chosen = web.served == former.served != unit.hide_arguments(former.app)
     directory = _choose_directory(web, former.directory, named) if web.service else web.directory
@@ -273,6 +281,23 @@ def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebAp
         directory=directory,
         is_directory_chosen=directory != web.directory,
     )
+
+
+def _compare_apps(served: str, named: str) -> tuple[int, bool, bool]:
+    """Rate how well a unit's app fits the caller's: by its module, then its object, then its factory's arguments.
+
+    The caller may name the module by its file. Of two modules that this path ends with, the longer one fits better.
+    """
+
+    def split(app: str) -> tuple[str, str]:
+        path, _colon, name = app.partition(":")
+        return path.removesuffix(".py").removesuffix("/__init__").replace("/", "."), name
+
+    (module, name), (wanted, wanted_name) = split(served), split(find_app_path(named))
+    is_file = wanted.startswith(".")
+    if not module or not (wanted == module or (is_file and wanted.endswith(f".{module}"))):
+        return 0, False, False
+    return len(module), name.partition("(")[0] == wanted_name.partition("(")[0], name == wanted_name
 
 
 def _choose_directory(web: WebApp, former: str, named: str) -> str:

@@ -290,6 +290,57 @@ def test_one_of_several_servers_must_be_named(systemd: Systemd, tmp_path: Path) 
         web_app.find(service="c")
 
 
+@pytest.mark.parametrize(
+    ("served", "other", "named"),
+    [
+        ("shop.api:app", "shop.events:app", "shop.api:app"),
+        ("shop.api:app", "shop.events:app", "shop.api"),
+        ("shop.api:app", "api:app", "shop/api.py"),
+        ("shop:app", "shop.events:app", "shop/__init__.py:app"),
+        ("shop:api", "shop:events", "shop:api"),
+        ("shop:create_app()", "shop:create_events()", "shop:create_app"),
+        ("shop:create_app('api')", "shop:create_app('events')", "shop:create_app('api')"),
+        ("installed.api:app", "api:app", "installed.api"),
+    ],
+)
+def test_the_named_app_chooses_among_several_servers(
+    systemd: Systemd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, served: str, other: str, named: str
+) -> None:
+    (tmp_path / "shop").mkdir()
+    monkeypatch.chdir(tmp_path)
+    for name, app in (("a", other), ("b", served), ("c", other)):
+        systemd.add(name, f"gunicorn {app}", f"WorkingDirectory={tmp_path}")
+    assert web_app.find(named).service == "b"
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("served", "typed", "said"),
+    [
+        (("events:app", "wsgi:app"), "--app wsgi cluster coverage", "voucher"),
+        (("events:app", "--config web.py"), "--app wsgi cluster coverage", "voucher"),
+        (("wsgi:app", "wsgi:app"), "cluster coverage", "voucher"),
+        (("events:app", "wsgi:app"), "cluster coverage", "flask --app MODULE cluster coverage"),
+        (("events:app", "wsgi:app"), "cluster database backup -", "with `flask --app`"),
+        (("wsgi:app", "wsgi:app"), "--app wsgi cluster database restore -", "as the app's user"),
+        (("events:app", "wsgi:app"), "cluster agent install", "agent install --web-unit NAME"),
+    ],
+)
+@pytest.mark.own_process
+def test_two_units_do_not_block_coverage_and_each_command_advises_what_it_accepts(
+    systemd: Systemd, home: Path, monkeypatch: pytest.MonkeyPatch, served: tuple[str, str], typed: str, said: str
+) -> None:
+    (home / "wsgi.py").write_text(APP)
+    monkeypatch.setattr(unit, "SYSTEMD", home)
+    monkeypatch.setattr(unit, "INSTALLED", home / unit.NAME)
+    monkeypatch.chdir(home)
+    for name, app in zip("ab", served, strict=True):
+        systemd.add(name, f"gunicorn {app}", "User=nobody", f"WorkingDirectory={home}")
+    result = CliRunner().invoke(FlaskGroup(), typed.split())
+    assert said in result.output
+    assert ("--web-unit" in result.output) == ("install" in typed)
+
+
 @needs_root
 @pytest.mark.parametrize(
     ("has_run", "options", "uses_service"), [(True, [], False), (True, ["--web-unit", "a"], True), (False, [], True)]
