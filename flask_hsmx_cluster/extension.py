@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from functools import partial, wraps
 from inspect import iscoroutinefunction
 from pathlib import Path
+from types import EllipsisType
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 from urllib.parse import urlsplit
 
@@ -66,6 +67,7 @@ class _State(AppState):
     config: Config
     declared_hooks: AppDeclarations[Registered]
     get_role: Callable[[], Role]
+    get_active_term: Callable[[], int | None]
     #: True if the blueprint's registration has set the app up. ``init_app`` may still follow.
     is_implicit: bool = False
 
@@ -211,6 +213,7 @@ class HSMXCluster:
             local_interfaces=config.local_interfaces,
         )
         client = ControlClient(config.control_socket)
+        roles = RoleCache(config.control_socket)
         return _State(
             config=config,
             client=client,
@@ -221,7 +224,8 @@ class HSMXCluster:
             agent_config=lambda: agent_config(hook_runner=None),
             receiver_context=partial(writers.run_as, Writer.VIEW_OR_RECEIVER),
             declared_hooks=self._hooks.begin_app(),
-            get_role=RoleCache(config.control_socket).get,
+            get_role=roles.get,
+            get_active_term=roles.get_active_term,
         )
 
     def _attach(self, app: Flask, app_state: _State) -> None:
@@ -315,10 +319,25 @@ class HSMXCluster:
         This method never raises, and its result may be one second old. An app context is needed only if this object
         serves several gateways.
         """
+        app_state = self._find_state()
+        return app_state.get_role() if app_state else "unknown"
+
+    def active_term(self) -> int | None:
+        """Return a number that changes at each takeover, or None while the other gateway may change the shared data.
+
+        So what a process has cached under the same number is still valid. The result is None on a passive gateway,
+        while writes wait, and if the role is ``unknown``. Like :meth:`role`, this method never raises, and its result
+        may be one second old.
+        """
+        app_state = self._find_state()
+        return app_state.get_active_term() if app_state else None
+
+    def _find_state(self) -> _State | None:
+        """Return the state of the current app, or else that of this object's only gateway."""
         app_state: _State | None = current_app.extensions.get(EXTENSION_KEY) if current_app else None
         if app_state is not None and app_state.config.control_socket in self._gateways:
-            return app_state.get_role()
-        return next(iter(self._gateways.values()))[EXTENSION_KEY].get_role() if len(self._gateways) == 1 else "unknown"
+            return app_state
+        return next(iter(self._gateways.values()))[EXTENSION_KEY] if len(self._gateways) == 1 else None
 
     def is_active(self) -> bool:
         """Return whether :meth:`role` is ``active``."""
@@ -367,13 +386,13 @@ class HSMXCluster:
             send_event(get_app(), event)
         return cursor
 
-    def refused_write(self, error: BaseException) -> Response | None:
-        """Return the page for a write refused on a passive gateway, for the host's handler of database errors.
+    def refused_write(self, error: BaseException | EllipsisType = ...) -> Response | None:
+        """Return the answer to a write that was refused on a passive gateway or during a migration, or else None.
 
-        :param error: an exception of SQLAlchemy or of the database driver. If it is not such a refused write, the
-            result is None.
+        :param error: an exception of SQLAlchemy or of the database driver, as an error handler gets it. Without it,
+            the answer is for a refusal that SQLAlchemy has raised in this request, even if a view has caught it.
         """
-        return read_only.refused_write(error)
+        return read_only.answer_caught_refusal() if error is ... else read_only.refused_write(error)
 
     def agent_config(self) -> AgentConfig:
         """Return the configuration that ``flask cluster agent`` passes to the agent."""

@@ -47,6 +47,8 @@ SQLSTATE = "25006"
 MESSAGE_PREFIX = "This gateway is not the active one"
 #: The key of the WSGI environment under which a refused write is recorded.
 _REFUSAL = "hsmx_cluster.refusal"
+#: The key that is true once SQLAlchemy has raised a refusal in this request. The error would keep its frames alive.
+_MET_REFUSAL = "hsmx_cluster.met_refusal"
 #: The key for the response of one of the cluster's views. It stands, whatever the host's database does afterwards.
 _ANSWER = "hsmx_cluster.answer"
 #: The key that is true if a view of the host goes on running while its response is sent.
@@ -87,6 +89,21 @@ def refused_write(error: BaseException) -> Response | None:
         return None
     roll_back()
     refusal_answered.send(get_app(), error=error)
+    return _build_answer()
+
+
+def answer_caught_refusal() -> Response | None:
+    """Return the response for a write that was refused earlier in this request, or None if there was none.
+
+    The cluster's own views keep their answers: a write of the host is only a side effect there.
+    """
+    if not has_request_context() or not request.environ.get(_MET_REFUSAL) or is_cluster_view():
+        return None
+    roll_back()
+    return _build_answer()
+
+
+def _build_answer() -> Response:
     status = _fetch_status()
     refused = _build_not_active_error(status)
     send_safely(write_refused, get_app(), active=refused.active)
@@ -148,15 +165,12 @@ def _record_unhandled_write_refusal(_app: Flask, exception: BaseException, **_ex
 
 
 def _record_caught_write_refusal(context: ExceptionContext) -> None:
-    """Record a refused write that a catch-all error handler will handle. Flask sends no signal in that case."""
+    """Record a refused write that a view or a catch-all error handler may catch. Flask sends no signal then."""
     error = context.sqlalchemy_exception
-    if (
-        error
-        and has_request_context()
-        and is_refused_write(error)
-        and (_is_flask_restful_view() or _blueprint_has_catch_all_handler(error))
-    ):
-        request.environ[_REFUSAL] = error
+    if error and has_request_context() and is_refused_write(error):
+        request.environ[_MET_REFUSAL] = True
+        if _is_flask_restful_view() or _blueprint_has_catch_all_handler(error):
+            request.environ[_REFUSAL] = error
 
 
 def _blueprint_has_catch_all_handler(error: Exception) -> bool:

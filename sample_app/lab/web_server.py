@@ -3,7 +3,7 @@
 A thread takes in a request as a whole and sends its answer; gunicorn bounds neither. A guest that sends half a request,
 or a client whose virtual IP has moved meanwhile, would hold the thread for ever: four of them, and the other gateway's
 requests are answered no more. A firmware has a web server in front that takes in requests as a whole
-(docs/your-app.md).
+(docs/reference/embedding.md).
 """
 
 from __future__ import annotations

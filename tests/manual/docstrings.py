@@ -38,7 +38,7 @@ def convert(text: str) -> str:
 
 def render_parameter(parameter: inspect.Parameter) -> str:
     bare = parameter.replace(annotation=parameter.empty, default=parameter.empty)
-    default = "" if parameter.default is parameter.empty else f" = {parameter.default!r}"
+    default = "" if parameter.default is parameter.empty else f" = {parameter.default!r}".replace("Ellipsis", "...")
     return f"{bare}: {parameter.annotation}{default}"
 
 

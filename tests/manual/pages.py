@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from textwrap import dedent
+from typing import Any
 
 from tests.machines.page import FENCE
 
@@ -47,6 +48,13 @@ def blocks(*languages: str) -> Iterator[Block]:
             language = match[1].partition(" ")[0]
             if language in languages or not languages:
                 yield Block(page, text.count("\n", 0, match.start()) + 1, language, dedent(match[2]))
+
+
+def run_recipe(words: str, **names: object) -> dict[str, Any]:
+    """Run the one block of Python that has these words, with these global names. Return its globals."""
+    (recipe,) = (block for block in blocks("python") if words in block.text)
+    exec(recipe.text, names)
+    return names
 
 
 @cache

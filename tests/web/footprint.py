@@ -36,6 +36,7 @@ def describe(app: flask.Flask) -> dict[str, object]:
     parts |= {f"jinja {name}": value for name, value in vars(app.jinja_env).items() if name != "cache"}
     parts |= {name: len(each.receivers) for name, each in vars(flask.signals).items() if isinstance(each, Signal)}
     parts |= {str(kind): dict(vars(kind)) for kind in (psycopg.Cursor, psycopg.Connection, flask.Flask, flask.Request)}
+    parts["sys.meta_path"] = [type(each) for each in sys.meta_path if "flask_hsmx_cluster" in type(each).__module__]
     engine = create_engine("sqlite://")
     for events in (engine.dispatch, engine.dialect.dispatch, Session().dispatch):
         parts |= {name: len(getattr(events, name)) for name in events._event_names}

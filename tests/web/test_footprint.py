@@ -23,10 +23,10 @@ from .refused_writes import host, refused
 
 @pytest.mark.slow
 def test_init_app_adds_exactly_what_the_manual_lists(tmp_path: Path) -> None:
-    table = (DOCS / "your-app.md").read_text().partition("## What `init_app` adds")[2].partition("\n## ")[0]
+    table = (DOCS / "reference/embedding.md").read_text().partition("## What `init_app` adds")[2].partition("\n## ")[0]
     command = [sys.executable, "-m", "tests.web.footprint", str(tmp_path)]
     changed = subprocess.check_output(command, cwd=REPOSITORY, text=True).splitlines()
-    assert set(changed) == set(spans(table)) - {"static"}
+    assert set(changed) == set(spans(table)) - {"static", "sqlalchemy.orm", "alembic.autogenerate"}
 
 
 @pytest.mark.slow

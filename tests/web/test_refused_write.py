@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import gzip
 import re
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import pytest
-from flask import Flask, abort, after_this_request
+from flask import Flask, Response, abort, after_this_request, request
+from flask_cors import CORS
 from jinja2 import DictLoader
 from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 
 from flask_hsmx_cluster import HSMXCluster, signals
 from flask_hsmx_cluster.web.read_only import is_refused_write
+from tests.manual.pages import run_recipe
 
 from .real_agent import RealAgent
-from .refused_writes import GUARD, DriverError, host, raise_, refused
+from .refused_writes import GUARD, DriverError, host, raise_, refused, write_through_an_engine
 
 pytestmark = pytest.mark.usefixtures("own_app")
 
@@ -285,3 +290,67 @@ def test_the_link_back_stays_on_this_site_and_needs_no_post(make_app: Callable[.
     ):
         assert list_links(client.post("/pay", headers={"Referer": source}).text) == ["/"]
         assert list_links(client.post("/voucher?room=7", headers={"Referer": source}).text) == ["/voucher?room=7"]
+
+
+def add_catching_view(app: Flask) -> None:
+    @app.post("/rooms/<int:status>")
+    def add(status: int) -> Any:
+        with suppress(SQLAlchemyError):
+            if "valid" in request.json:
+                write_through_an_engine()
+        return {"message": "Check your input."}, status
+
+
+@pytest.mark.parametrize("cors_first", [False, True])
+def test_the_manuals_function_reports_a_refusal_that_a_view_has_caught(
+    app: Flask, passive: RealAgent, cors_first: bool
+) -> None:
+    steps = [lambda: CORS(app), lambda: run_recipe("def report_refused_write", app=app, cluster=HSMXCluster())]
+    for step in steps if cors_first else reversed(steps):
+        step()
+    add_catching_view(app)
+    post = partial(app.test_client().post, headers={"Origin": "https://desk.example"})
+    for status in (400, 500):
+        answer = post(f"/rooms/{status}", json={"valid": True})
+        assert (answer.status_code, answer.json["error"]["code"]) == (409, "not_active")
+        assert answer.headers["Access-Control-Allow-Origin"] == "https://desk.example"
+        assert (answer.headers["Cache-Control"], answer.content_length) == ("no-store", len(answer.data))
+        assert post(f"/rooms/{status}", json={}).status_code == status, "the next request has met no refusal"
+    for status in (200, 401, 404, 422):
+        assert post(f"/rooms/{status}", json={"valid": True}).status_code == status
+
+
+def test_the_manuals_function_replaces_a_compressed_answer(app: Flask, passive: RealAgent) -> None:
+    run_recipe("def report_refused_write", app=app, cluster=HSMXCluster())
+    add_catching_view(app)
+
+    @app.after_request
+    def compress(response: Response) -> Response:
+        response.data, response.content_encoding = gzip.compress(response.data), "gzip"
+        return response
+
+    answer = app.test_client().post("/rooms/400", json={"valid": True})
+    assert (answer.content_encoding, answer.json["error"]["code"]) == (None, "not_active")
+
+
+@pytest.mark.parametrize("status", [400, 500])
+def test_an_app_that_does_not_ask_for_a_caught_refusal_keeps_its_answer(
+    app: Flask, passive: RealAgent, status: int
+) -> None:
+    add_catching_view(app)
+    answer = app.test_client().post(f"/rooms/{status}", json={"valid": True})
+    assert (answer.status_code, answer.json) == (status, {"message": "Check your input."})
+
+
+def test_a_caught_refusal_is_answered_only_if_no_error_is_given_and_only_in_the_hosts_views(
+    app: Flask, passive: RealAgent
+) -> None:
+    cluster = HSMXCluster()
+    assert cluster.refused_write() is None
+    for path, is_answered in (("/rooms", True), ("/network/cluster/api/status", False)):
+        with app.test_request_context(path):
+            assert cluster.refused_write() is None
+            with pytest.raises(SQLAlchemyError):
+                write_through_an_engine()
+            assert (cluster.refused_write(None), cluster.refused_write(ValueError())) == (None, None)
+            assert (cluster.refused_write() is not None) == is_answered

@@ -118,3 +118,21 @@ def test_a_job_that_is_skipped_for_want_of_an_agent_says_so(
 ) -> None:
     assert cluster.on_active_gateway(len)("four") is None
     assert "len is skipped" in caplog.text
+
+
+def test_the_active_term_shares_the_roles_request(
+    cluster: HSMXCluster, paired: RealAgent, clock: SimpleNamespace
+) -> None:
+    assert (cluster.role(), cluster.active_term()) == ("active", paired.status()["node"]["term"])
+    assert len(paired.list_arguments("status")) == 1
+    paired.amend("status", node={"role": "passive"})
+    clock.now += role_cache.MAX_AGE_S
+    assert cluster.active_term() is None
+
+
+def test_without_an_agent_or_an_app_there_is_no_active_term(cluster: HSMXCluster) -> None:
+    assert (cluster.active_term(), HSMXCluster().active_term()) == (None, None)
+
+
+def test_a_gateway_in_no_cluster_has_an_active_term(cluster: HSMXCluster, standalone: RealAgent) -> None:
+    assert cluster.active_term() is not None
