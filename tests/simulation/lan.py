@@ -323,5 +323,5 @@ class Lan:
             is_reached = to in (BROADCAST, guest.mac) and self.reaches_guests(sender, guest.place)
             if is_reached and world.dice.random() >= world.loss:
                 guest.hear_announcement(sender, address)
-        if to == BROADCAST and self.connects_gateways() and world.dice.random() >= world.loss:
+        if to == BROADCAST and self.carries_to_peer(sender) and world.dice.random() >= world.loss:
             world.at(FRAME_S, sender.peer.receive_frame, AddressClaim(sender.mac, address))

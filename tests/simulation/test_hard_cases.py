@@ -285,6 +285,7 @@ def test_paused_machine_with_a_stopped_clock_steps_down_within_a_heartbeat(world
 
 def test_address_conflict_triggers_one_announcement_in_ten_seconds(world: World) -> None:
     """Hard case ``announcements``."""
+    world.run(60)  # the follow-ups of the first takeover are over
     announced: list[float] = []
     world.observers.append(
         lambda machine, effect: announced.append(world.now) if isinstance(effect, events.Announce) else None

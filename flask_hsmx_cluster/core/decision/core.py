@@ -15,10 +15,11 @@ from collections.abc import Mapping
 from ..i18n.sentence import Sentence
 from . import events, reasons
 from .active import Active
+from .announcements import Announcements
 from .arbiter import Arbiter
 from .commit_mode import CommitMode
 from .comparison import Comparison
-from .events import Announce, Effect, Event, ProbeAddresses, Send
+from .events import Effect, Event, ProbeAddresses, Send
 from .evidence import PathEvidence, PortEvidence
 from .failback import Failback
 from .failover_history import FailoverHistory
@@ -76,6 +77,7 @@ class Core(GatewayState):
         # These parts observe and advise. Each reads the state, and the earlier parts that it is given.
         state: GatewayState = self
         self.terms = Terms(state)
+        self.announcements = Announcements(state)
         self.port_monitor = PortMonitor(state)
         self.stalls = StallTracker(state)
         self.peer_restart = PeerRestart(state)
@@ -370,6 +372,7 @@ class Core(GatewayState):
             return
         if path.silent_s(self.now) > self.plan.timing.path_down_s:
             path.beats.clear()  # an outage does not count as packet loss
+            self.announcements.on_link_back()
         if not event.stale:
             self._excuse_silence()
         path.record_message(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
@@ -403,7 +406,7 @@ class Core(GatewayState):
                 ),
             )
             if self.role is Role.ACTIVE:
-                self.emit(Announce())  # announce the addresses whenever contact is regained (keepalived issue 166)
+                self.announcements.announce()  # whenever contact is regained (keepalived issue 166)
         if self.restart.on_heartbeat(beat):
             return  # a shutdown notice is not a sign of life
         self.passive.stop_suspecting_peer_failure(event.path)
@@ -445,6 +448,7 @@ class Core(GatewayState):
             self.port_monitor.on_address_conflict(port, event)
 
     def _on_carrier(self, event: events.Carrier) -> None:
+        self.announcements.on_carrier(event)
         self.port_monitor.on_carrier(event)
         self._update_carrier_faults()
         if not event.up and any(path.direct and path.port == event.port for path in self.plan.paths):

@@ -50,8 +50,6 @@ class PortMonitor:
         else:
             self._carrier_lost_at.setdefault(event.port, state.now)
         if port := state.ports.get(event.port):
-            if event.up and not port.carrier and state.role is Role.ACTIVE:
-                state.emit(Announce())
             port.set_carrier(event.up, state.now)
 
     def check_carriers(self) -> dict[Cause, bool]:
