@@ -12,19 +12,21 @@ import pytest
 
 from sample_app.lab.privileges import REPOSITORY
 from tests.tools.judge.sites.__main__ import FILE_NAME
+from tests.tools.judge.sites.cells import OUTAGES
 from tests.tools.judge.sites.report import fails, loses_more
 from tests.tools.judge.sites.run import Table
 
+SILENCES = ["lasting", "repair", "pause"]
 #: The cells that continuous integration plays, by site. Each site meets all its faults, on every wiring.
 SITES = [
-    "*/one_vlan/old_host_at_a/surfing/*",
-    "*/one_vlan/recent_host_at_[ab]/call/*",
-    "*/empty_vlan/no_idle_host/old_call/*",
-    "*/vacated_vlan/no_idle_host/old_call/*",
-    "*/idle_vlan/*/old_call/*/lasting",
-    "*/idle_vlan/*/unheard/*/lasting",
+    ("*/one_vlan/old_host_at_a/surfing/*", SILENCES),
+    ("*/one_vlan/recent_host_at_[ab]/call/*", SILENCES),
+    ("*/empty_vlan/no_idle_host/old_call/*", SILENCES),
+    ("*/vacated_vlan/no_idle_host/old_call/*", SILENCES),
+    ("*/idle_vlan/*/old_call/*", ["lasting"]),
+    ("*/idle_vlan/*/unheard/*", ["lasting"]),
 ]
-#: The cells that still fail, as they do with version 0.9.0. In each, a dead trunk or cable parts an idle host from the
+#: The cells that still fail, as they do with version 0.10.0. In each, a dead trunk or cable parts an idle host from the
 #: guests. Those are a single call, or guests whom the spare doesn't know.
 MISSES = (
     "trunk_guests_at_b/one_vlan/*_host_at_a/unheard/trunk*/lasting",
@@ -36,7 +38,7 @@ MISSES = (
     "trunk_guests_at_a/idle_vlan/old_host_at_b/*call/trunk/lasting",
     "virtual_machines/idle_vlan/old_host_at_b/*call/cable_b/lasting",
 )
-VERSION_0_8, VERSION_0_9 = "ae959a1f", "fba5f8f8"
+VERSION_0_8, VERSION_0_9, VERSION_0_10 = "ae959a1f", "fba5f8f8", "dcab0e07"
 
 
 def play(out: Path, *patterns: str, former: str = "") -> Table:
@@ -53,11 +55,23 @@ def check_misses(table: Table) -> None:
     assert [name for name, outcome in table.items() if fails(outcome)] == misses
 
 
-@pytest.mark.parametrize("site", SITES)
-def test_role_ends_with_the_guests_who_lose_no_more_than_with_version_0_9(site: str, tmp_path: Path) -> None:
-    new, old = play(tmp_path / "new", site), play(tmp_path / "old", site, former=VERSION_0_9)
+@pytest.mark.parametrize(("site", "courses"), SITES, ids=[site for site, _ in SITES])
+def test_role_ends_with_the_guests_who_lose_no_more_than_with_version_0_10(site, courses, tmp_path: Path) -> None:
+    patterns = [f"{site}/{course}" for course in courses]
+    new, old = play(tmp_path / "new", *patterns), play(tmp_path / "old", *patterns, former=VERSION_0_10)
     check_misses(new)
     assert not [name for name in new if loses_more(new[name], old[name])]
+
+
+def test_guests_are_served_soon_after_each_outage_of_a_switch_unlike_with_version_0_10(tmp_path: Path) -> None:
+    patterns = [f"*/one_vlan/no_idle_host/long_caches/*/{course}" for course in OUTAGES]
+    assert not any(map(fails, play(tmp_path / "new", *patterns).values()))
+    stranded = [
+        "one_switch/one_vlan/no_idle_host/long_caches/switch/pause_13_s",
+        "one_switch/one_vlan/no_idle_host/long_caches/switch/restart_a_first",
+        "guests_behind_trunk/one_vlan/no_idle_host/long_caches/switch/late_trunk",
+    ]
+    assert all(map(fails, play(tmp_path / "old", *stranded, former=VERSION_0_10).values()))
 
 
 @pytest.mark.thorough

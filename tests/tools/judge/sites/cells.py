@@ -1,6 +1,6 @@
 """The sites and the faults, and the cells in which they meet.
 
-A is the active gateway. Every port keeps its carrier, and the direct cable works.
+A is the active gateway, and the direct cable works. Every port keeps its carrier, unless its switch restarts.
 """
 
 from __future__ import annotations
@@ -74,6 +74,35 @@ class Course(StrEnum):
     LASTING = auto()
     REPAIR = auto()  #: what follows a lasting fault's repair
     PAUSE = auto()  #: the fault ends after 2 s
+    # The others are a switch's outages.
+    PAUSE_13_S = auto()
+    PAUSE_60_S = auto()
+    RESTART_A_FIRST = auto()
+    RESTART_B_FIRST = auto()
+    LATE_TRUNK = auto()
+
+
+class Outage(NamedTuple):
+    """A switch passes nothing for some time. All times are in seconds from its beginning.
+
+    :param order: the gateways that are plugged into it lose their carriers in this order.
+    :param carriers_s: when those carriers return.
+    :param trunk_s: when spanning tree opens the trunk, if that is later.
+    """
+
+    silent_s: float
+    order: str = ""
+    carriers_s: float = 0.0
+    trunk_s: float = 0.0
+
+
+OUTAGES = {
+    Course.PAUSE_13_S: Outage(13.0),
+    Course.PAUSE_60_S: Outage(60.0),
+    Course.RESTART_A_FIRST: Outage(30.0, "ab", 15.0),
+    Course.RESTART_B_FIRST: Outage(30.0, "ba", 15.0),
+    Course.LATE_TRUNK: Outage(10.0, "ab", 10.0, trunk_s=40.5),  # it just misses the announcement after 30 s
+}
 
 
 class Layout(NamedTuple):
@@ -108,6 +137,7 @@ LAYOUTS = {
     "trunk_guests_at_b": Layout(_APART, (Place.RIGHT,), _TRUNK),
     "trunk_guests_at_both": Layout(_APART, _APART, _TRUNK),
     "virtual_machines": Layout(_APART, (Place.MIDDLE,), _HYPERVISORS),
+    "guests_behind_trunk": Layout((Place.LEFT, Place.LEFT), (Place.RIGHT,), {"switch": Fault(Place.LEFT)}),
 }
 _IDLE_HOSTS = {
     Vlans.ONE_VLAN: [Idle(), *map(Idle, ("a", "b", "ab")), *(Idle(beside, True) for beside in ("a", "b", "ab", "bb"))],
@@ -157,8 +187,17 @@ def _is_worth_playing(cell: Cell, layout: Layout) -> bool:
     fault = layout.faults[cell.fault]
     if (cell.idle.beside == "b" and layout.gateways != _APART) or cell.habit.guests < len(layout.guests):
         return False  # another cell is the same
-    if fault.part in (Place.LEFT, Place.MIDDLE, Place.RIGHT):
+    is_switch = fault.part in (Place.LEFT, Place.MIDDLE, Place.RIGHT)
+    if cell.course in OUTAGES:
+        return is_switch and cell.idle in (Idle(), Idle("a")) and _can_happen(OUTAGES[cell.course], fault, layout)
+    if is_switch:
         return cell.course is Course.PAUSE  # a switch that dies for good loses its carriers, which is no silent fault
     if fault.direction is not Direction.BOTH:
         return cell.course is not Course.PAUSE and cell.vlans is Vlans.ONE_VLAN and cell.idle in (Idle(), Idle("a"))
     return cell.course is not Course.PAUSE or (fault.part is not None and not cell.idle.is_recent)
+
+
+def _can_happen(outage: Outage, fault: Fault, layout: Layout) -> bool:
+    if outage.trunk_s:
+        return fault.part is not Place.MIDDLE
+    return outage.order != "ba" or layout.gateways == (fault.part, fault.part)

@@ -12,7 +12,9 @@ TOLERANCE_S = 2.0
 
 
 def fails(outcome: Outcome) -> bool:
-    """Return whether a single gateway reaches the sending guests, and gets the role late or not at all."""
+    """Return whether guests stay offline after an outage, or the only gateway that reaches them gets the role late."""
+    if "limit_s" in outcome:
+        return outcome["lost_s"] > outcome["limit_s"]
     return bool(outcome["right"]) and (outcome["holders"] != outcome["right"] or outcome["lost_s"] > MAX_LOSS_S)
 
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Hashable
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import Role, Traffic
 from tests.simulation.machine import Machine
 from tests.simulation.wiring import Place
 
-from .cells import LAYOUTS, Cell, Course, Direction, Fault, Habit, History, Vlans
+from .cells import LAYOUTS, OUTAGES, Cell, Course, Direction, Fault, Habit, History, Outage, Vlans
 from .clients import Client
 from .gateways import SiteWorld
 
@@ -24,6 +24,11 @@ SLEEP_S = (0.3, 0.9, 1.5, 3.0)
 #: Where nobody sends, a guest begins this long after the fault, s.
 WAKES_S = 20.0
 PAUSE_S = 2.0
+#: A restarting switch's ports lose their carriers this far apart, as copper allows, s.
+CARRIER_DELAY_S = 0.3
+#: After a switch's outage, guests may lose this long, and longer behind a late trunk, s. A single gateway loses 1 s.
+MAX_LOSS_AFTER_OUTAGE_S = 2.5
+LATE_TRUNK_S = 5.0
 #: A cell ends once nothing has happened for this long: on a repaired network, and after a failover or a lasting fault.
 #: It ends after the third time at the latest, s.
 CALM_S = 8.0
@@ -40,6 +45,7 @@ class Outcome(TypedDict):
     :param lost_s: for how long sending guests weren't served although a gateway could have. Half of them count half.
     :param right: the gateway that alone reaches the sending guests, if one does.
     :param log: the gateways' events.
+    :param limit_s: the most that a switch's outage may cost. Its loss counts from when the switch is back.
     """
 
     lost_s: float
@@ -47,6 +53,7 @@ class Outcome(TypedDict):
     holders: str
     right: str
     log: list[str]
+    limit_s: NotRequired[float]
 
 
 class Site:
@@ -86,7 +93,10 @@ class Site:
             client.place = place
         for host, name in zip(self._idle, cell.idle.beside, strict=True):
             host.place = lan.wiring.gateways[name]
-        self._break(layout.faults[cell.fault])
+        self._fault = layout.faults[cell.fault]
+        self._break(self._fault)
+        if cell.course in OUTAGES:
+            return cell
         return cell.course is Course.PAUSE, *map(self._list_ways, self.world.machines.values())
 
     def play(self, course: Course) -> dict[Course, Outcome]:
@@ -94,9 +104,31 @@ class Site:
         if course is Course.PAUSE:
             self.world.at(PAUSE_S, self._repair)
             return {course: self._settle(is_lasting=False)}
+        if course in OUTAGES:
+            return {course: self._play_outage(OUTAGES[course])}
         lasting = self._settle(is_lasting=True)
         self._repair()
         return {Course.LASTING: lasting, Course.REPAIR: self._settle(is_lasting=False)}
+
+    def _play_outage(self, outage: Outage) -> Outcome:
+        world, wiring = self.world, self.world.lan.wiring
+        began_at, terms, notes = world.now, len(world.terms), len(world.log)
+        plugged_in = [name for name in outage.order if wiring.gateways[name] is self._fault.part]
+        for (turn, name), port in itertools.product(enumerate(plugged_in, 1), world.ports):
+            world.at(turn * CARRIER_DELAY_S, world.set_carrier, name, port, False)
+            world.at(outage.carriers_s, world.set_carrier, name, port, True)
+        world.run(outage.silent_s)
+        self._repair()
+        if outage.trunk_s:
+            wiring.silence(Place.LEFT_CABLE)
+            world.run(outage.trunk_s - outage.silent_s)
+            self._repair()
+        if not any(guest.is_sending for guest in self._guests):
+            self._wake_guest()
+        outcome = self._settle(is_lasting=False)
+        outcome["failovers"], outcome["log"] = len(world.terms) - terms, self._read_log(notes, began_at)
+        outcome["limit_s"] = MAX_LOSS_AFTER_OUTAGE_S + (LATE_TRUNK_S if outage.trunk_s else 0.0)
+        return outcome
 
     def _break(self, fault: Fault) -> None:
         lan = self.world.lan
@@ -129,8 +161,7 @@ class Site:
         self._lost_s = 0.0
         if is_lasting and not any(guest.is_sending for guest in self._guests):
             world.run(WAKES_S)
-            self._guests[0].sleep_s = 0.0
-            self._guests[0].wake()
+            self._wake_guest()
         self._eventful_at = world.now
         while world.now < began_at + LONGEST_S:
             world.run(1.0)
@@ -142,10 +173,16 @@ class Site:
             failovers=len(world.terms) - terms,
             holders="".join(world.holders()),
             right=reaching[0] if len(reaching) == 1 else "",
-            log=[
-                f"{float(at) - began_at:.1f} {text}" for at, text in (line.split(" ", 1) for line in world.log[notes:])
-            ],
+            log=self._read_log(notes, began_at),
         )
+
+    def _wake_guest(self) -> None:
+        self._guests[0].sleep_s = 0.0
+        self._guests[0].wake()
+
+    def _read_log(self, first: int, began_at: float) -> list[str]:
+        lines = (line.split(" ", 1) for line in self.world.log[first:])
+        return [f"{float(at) - began_at:.1f} {text}" for at, text in lines]
 
     def _find_last_change(self) -> float:
         return max(self._eventful_at, *(gateway.began_at for gateway in self.world.machines.values()))
