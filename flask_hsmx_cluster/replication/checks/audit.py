@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from psycopg import sql
+from psycopg import OperationalError, sql
 
 from ...core.backoff import Backoff
 from ...core.i18n.sentence import Sentence
@@ -129,7 +130,7 @@ class ServerAudit:
         with self._lock, translate_errors(_FAILED):
             if self._setup is None:
                 return
-            if self._connection is None or self._connection.closed:
+            if self._connection is None or not _is_alive(self._connection):
                 self._connection = self._open_own("hsmx_cluster audit")
             self._continuity.record_nonempty_tables(self._connection, self._setup)
             self._findings = blocking_first(self._collect_findings(self._connection, self._setup))
@@ -148,6 +149,8 @@ class ServerAudit:
             yield from errors
         elif peer := setup.peer:
             yield from _repair(connection, lambda: self._restore_peer_access(connection, peer))
+        else:
+            yield from _repair(connection, lambda: _restore_hba_block(connection, ()))
         yield from drift.check_certificate_files(connection)
         yield from drift.check_settings_that_hinder_writes(connection, self._host_login.role)
         yield from self._host_login.findings()
@@ -155,9 +158,7 @@ class ServerAudit:
         yield from requirements.warn_if_server_version_untested(connection)
 
     def _restore_peer_access(self, connection: Connection, peer: PeerDatabase) -> list[str]:
-        restored = []
-        if access.restore_hba_block(connection, access.parse_addresses([*peer.addresses, *peer.former])):
-            restored.append("the block in pg_hba.conf")
+        restored = _restore_hba_block(connection, [*peer.addresses, *peer.former])
         if peer.certificate:
             access.pin_certificate(connection, peer.certificate)
         if fetch_first_value(connection, _PEER_LOGIN_VERSION, PEER_ROLE) != self._peer_login_version:
@@ -204,6 +205,18 @@ class ServerAudit:
                 blocking=False,
             )
         return None
+
+
+def _is_alive(connection: Connection) -> bool:
+    """Return whether a session still works. The driver learns of the server's restart only when it sends something."""
+    with suppress(OperationalError):
+        connection.execute("SELECT")
+    return not connection.closed
+
+
+def _restore_hba_block(connection: Connection, peer_addresses: Sequence[str]) -> list[str]:
+    was_changed = access.restore_hba_block(connection, access.parse_addresses(peer_addresses))
+    return ["the block in pg_hba.conf"] if was_changed else []
 
 
 def _restore_roles(connection: Connection) -> list[str]:

@@ -11,13 +11,14 @@ import re
 import shlex
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Any, Final
 
 import psycopg
 from psycopg import sql
+from psycopg.conninfo import conninfo_to_dict
 from psycopg.rows import TupleRow
 
 from ...core.i18n.sentence import Sentence, join_sentences, replace_unprintable
@@ -102,6 +103,16 @@ FAST_KEEPALIVES: dict[str, Any] = {
     "keepalives_count": 3,
     "tcp_user_timeout": 3000,
 }
+#: A path that cannot exist. It keeps libpq from reading ``~/.postgresql``, which fails if access is denied.
+NO_FILE: Final = "/dev/null/none"
+#: The agent's second way in. Any program may listen there, so channel binding makes it prove that it is the server.
+_LOOPBACK: Final[dict[str, Any]] = {
+    "host": "127.0.0.1",
+    "sslmode": "require",
+    "channel_binding": "require",
+    "gssencmode": "disable",
+    **dict.fromkeys(("sslcert", "sslkey", "sslrootcert", "sslcrl"), NO_FILE),
+}
 #: Timeout for waiting on a slot or on the active gateway's WAL flush.
 SLOT_TIMEOUT_S: Final = 15.0
 #: Largest file that is read or written, in bytes.
@@ -180,7 +191,7 @@ def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **p
         ordinary role has created the cluster's schema.
     """
     with translate_errors(Sentence("PostgreSQL cannot be reached")):
-        connection = psycopg.connect(
+        connection = _log_in(
             dsn,
             autocommit=True,
             connect_timeout=CONNECT_TIMEOUT_S,
@@ -196,6 +207,25 @@ def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **p
             connection.close()
             raise
         return connection
+
+
+def _log_in(dsn: str, **parameters: Any) -> Connection:
+    """Connect. If the Unix socket refuses the agent, try the loopback address.
+
+    That works only while ``pg_hba.conf`` lacks the cluster's block, which the agent's audit then restores.
+    """
+    try:
+        return psycopg.connect(dsn, **parameters)
+    except psycopg.OperationalError as error:
+        if _refuses_agent(error) and conninfo_to_dict(dsn).get("user") == AGENT_ROLE:
+            with suppress(psycopg.OperationalError):  # the socket's refusal says more
+                return psycopg.connect(dsn, **(parameters | _LOOPBACK))
+        raise
+
+
+def _refuses_agent(error: psycopg.OperationalError) -> bool:
+    """Return whether the agent's login was refused. That has no SQLSTATE, but it names the role in any language."""
+    return not error.sqlstate and AGENT_ROLE in str(error)
 
 
 def use_plain_cursors(connection: Connection) -> None:
@@ -222,8 +252,7 @@ def translate_errors(what: str) -> Iterator[None]:
     except psycopg.OperationalError as error:
         line = _first_line(error)
         remedy = Sentence("Check that PostgreSQL is running, and check its log.")
-        # The agent's password can be wrong after a power cut during a password change.
-        if f'password authentication failed for user "{AGENT_ROLE}"' in line:
+        if _refuses_agent(error):  # pg_hba.conf was replaced, or a power cut interrupted a change of the password
             remedy = Sentence("Run `flask cluster database prepare` as root.")
         raise DatabaseFailure(
             _format_failure(what, line) if error.sqlstate else _build_connection_error(what, line), remedy

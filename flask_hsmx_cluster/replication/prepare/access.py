@@ -25,6 +25,7 @@ from ...errors import RequestRefused
 from ..postgres.catalog import read_shared_tables
 from ..postgres.connections import (
     CONNECT_TIMEOUT_S,
+    NO_FILE,
     Connection,
     DatabaseFailure,
     fetch_first_value,
@@ -46,8 +47,6 @@ MAX_CERTIFICATE = 16 * 1024
 _BEGIN = b"# hsmx_cluster: begin. Kept by the cluster, do not edit. It must stay at the head of this file."
 _END = b"# hsmx_cluster: end."
 _LOCK = 0x68736D78  # This advisory lock ("hsmx" in ASCII) lets only one session at a time change the access rules.
-#: A path that cannot exist. It keeps libpq from reading ``~/.postgresql``, which fails if access is denied.
-_NO_FILE = "/dev/null/none"
 
 
 @dataclass(frozen=True)
@@ -413,10 +412,10 @@ def build_peer_dsn(addresses: Sequence[str], port: int, database: str, password:
         sslmode="verify-ca",
         sslrootcert=certificate,
         channel_binding="require",
-        sslcert=_NO_FILE,
-        sslkey=_NO_FILE,
-        sslcrl=_NO_FILE,
-        passfile=_NO_FILE,
+        sslcert=NO_FILE,
+        sslkey=NO_FILE,
+        sslcrl=NO_FILE,
+        passfile=NO_FILE,
         gssencmode="disable",
     )
 
