@@ -274,6 +274,18 @@ def test_real_traffic_decides_how_many_guests_an_alarm_costs(
 
 
 @pytest.mark.parametrize("failure", [Failure("refused", refused_write=True), Failure("broken"), None])
+@pytest.mark.parametrize("prefix", ["", "peer_"])
+@pytest.mark.parametrize(
+    ("remedy", "is_shown"), [("Run `flask cluster database prepare` as root.", True), ("Check its log.", False)]
+)
+def test_a_database_that_only_refuses_the_agent_gets_the_remedy_for_that(
+    formed_pair: SimulatedPair, prefix: str, remedy: str, is_shown: bool
+) -> None:
+    status = build_status(formed_pair, (f"{prefix}database", "critical"), served_s={"lan0": 1})
+    status["alarms"].append(alarm(f"{prefix}data_problem", "critical", "No.", remedy) | {"cause": f"{prefix}database"})
+    assert (remedy in judge(status)["remedy"]) == is_shown
+
+
 def test_a_spare_whose_app_fails_to_start_is_no_protection_but_a_slow_one_is(
     formed_pair: SimulatedPair, failure: Failure | None
 ) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 
 from ..i18n.sentence import Sentence
 from ..settings.model import DIRECT_LINKS
-from .alarm_kinds import NO_CABLE, PEER_ABSENT, PEER_PREFIX, identify
+from .alarm_kinds import DATABASE_DOWN, NO_CABLE, PEER_ABSENT, PEER_DATABASE_DOWN, PEER_PREFIX, identify
 from .alarms import WEB_APP, select_root_causes
 from .cause_wording import describe_cause
 from .status import AlarmStatus, GuestPathStatus, Status, VerdictState, VerdictStatus, list_idle_ports
@@ -235,6 +235,7 @@ def _explain(state: VerdictState, status: Status, alarm: AlarmStatus | None) -> 
     # Maintenance folds a gateway's alarms, but explains no outage.
     causes = {other["key"]: other for other in status["alarms"] if other["key"] != "maintenance"}
     cause = causes.get(alarm.get("cause") or "", alarm)
+    cause = _find_refused_login(cause["key"], causes) or cause
     active = status.get("active")
     since_s = alarm["since_s"]
     if state in OUTAGES and active and active["since_s"] is not None:  # the fault may be older than the role
@@ -244,6 +245,12 @@ def _explain(state: VerdictState, status: Status, alarm: AlarmStatus | None) -> 
         cause, get_gateway_name(status, key), is_on_both_gateways(status, key), status.get("guest_path")
     )
     return _build(state, *words, key, since_s)
+
+
+def _find_refused_login(key: str, alarms: Mapping[str, AlarmStatus]) -> AlarmStatus | None:
+    """Return the alarm that a database which seems down only refuses the agent. Starting it would not help then."""
+    problem = alarms.get(dict([DATABASE_DOWN, PEER_DATABASE_DOWN]).get(key, ""))
+    return problem if problem and "database prepare" in problem["remedy"] else None
 
 
 def get_gateway_name(status: Status, alarm_key: str) -> str:
