@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import psycopg
 import pytest
 from flask import Flask, request
 from flask_sqlalchemy import SQLAlchemy
 from psycopg import sql
 from sqlalchemy import Engine, create_engine, text
+from sqlalchemy.exc import DBAPIError
 from werkzeug.security import check_password_hash, generate_password_hash
 
 from flask_hsmx_cluster import HSMXCluster
@@ -18,7 +21,7 @@ from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.scope.host_app import host_database
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
-from tests.manual.pages import blocks
+from tests.manual.pages import blocks, run_recipe
 from tests.support import writing_host
 from tests.support.writing_host import db
 
@@ -75,6 +78,26 @@ def test_refused_write_renders_an_error_page(pair: Pair, tmp_path: Path) -> None
         write_fence.grant_lease(agent, 1, boot_time_s() + 60)
         assert client.post("/voucher/1").text == "added"
         assert agent.execute("SELECT count(*) FROM voucher").fetchone() == (1,)
+    engine.dispose()
+
+
+def test_the_manuals_function_sees_a_caught_refusal_of_sqlalchemy_only(pair: Pair, tmp_path: Path) -> None:
+    engine = create_engine("postgresql+psycopg://", creator=lambda: pair.b.connect(autocommit=False))
+    client = app_on(engine, tmp_path)
+    run_recipe("def report_refused_write", app=client.application, cluster=HSMXCluster())
+
+    @client.application.post("/caught/<how>/<value>")
+    def add_and_catch(how: str, value: str) -> tuple[str, int]:
+        with suppress(DBAPIError, psycopg.Error), engine.begin() as connection:
+            execute = connection.exec_driver_sql if how == "sqlalchemy" else connection.connection.cursor().execute
+            execute("INSERT INTO voucher VALUES (%s::int)", (value,))
+        return "Check your input.", 400
+
+    with pair.b.connect() as agent:
+        agent.execute("CREATE TABLE voucher (id int PRIMARY KEY); CREATE TABLE note (id int PRIMARY KEY)")
+    make_passive(pair, SCOPE)
+    paths = ("sqlalchemy/1", "sqlalchemy/no-number", "psycopg/1")
+    assert [client.post(f"/caught/{path}").status_code for path in paths] == [409, 400, 400]
     engine.dispose()
 
 
