@@ -1,8 +1,6 @@
 """A node store with something in every table but those of an unfinished join.
 
-A release's is recorded once, from its own tree::
-
-    python -m tests.compatibility.node_store > tests/compatibility/node-store-VERSION.sql
+``python -m tests.compatibility.node_store`` prints its dump. :mod:`.recorder` runs that in a release's tree.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""Records the requests of the latest release, with the peer's replies, while that version's own tests run::
+"""Records the latest release in :mod:`.releases`, from a copy of its own tree::
 
     python -m tests.compatibility.recorder VERSION tests/lab/test_cluster.py ...
 
-One message of each shape is added to ``messages-VERSION.jsonl``. The recorder is appended to a copy of the release.
+The release's programs print its interfaces and stored files. Then the named tests of that version run, with taps that
+are appended to its source. They note its requests, with the peer's replies. One message of each shape is kept, and a
+run with other tests adds to them.
 """
 
 from __future__ import annotations
@@ -17,8 +19,16 @@ from pathlib import Path
 
 from sample_app.lab.privileges import REPOSITORY
 
+from . import releases
 from .installation import PACKAGE, read_releases, write_entry_points
 
+#: The module of ``tests.compatibility`` that prints each file, and its arguments.
+PRINTERS = {
+    releases.INTERFACES: ["surface"],
+    "node-store.sql": ["node_store"],
+    "history.sql": ["records", "history"],
+    "rehearsals.json": ["records", "rehearsals"],
+}
 #: Longer messages are left out, bytes.
 MAX_MESSAGE_SIZE = 12_000
 #: The module and class that serve or send the requests of each channel, in the latest release.
@@ -90,25 +100,42 @@ def select_new_shapes(lines: list[str]) -> list[str]:
 
 
 def record(version: str, tests: list[str]) -> None:
-    target = Path(__file__).with_name(f"messages-{version}.jsonl")
     with tempfile.TemporaryDirectory(prefix="release-") as directory:
         source = Path(directory)
         source.chmod(0o755)  # the gateways' users must be able to read the directory
-        records = source / "records"
-        records.mkdir()
-        records.chmod(0o1777)
         archive = subprocess.check_output(["git", "-C", REPOSITORY, "archive", read_releases()[version]])
         subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
         write_entry_points(source, source)
-        for channel, (module, owner) in ENDPOINTS.items():
-            with (source / PACKAGE / module).open("a") as file:
-                file.write(WRITER.format(directory=records, owner=owner) + TAPS[channel] + "\n")
-        subprocess.run([sys.executable, "-m", "compileall", "-q", PACKAGE, "sample_app"], cwd=source, check=True)
-        environment = {**os.environ, "PYTHONPATH": directory}
-        subprocess.run([sys.executable, "-m", "pytest", "-q", "--tb=line", *tests], cwd=source, env=environment)
-        text = "".join(path.read_text() for path in (target, *records.iterdir()) if path.exists())
-        lines = re.sub(r"/tmp/[\w-]+", "/srv/lab", text.replace(sys.executable, "/usr/bin/python3")).splitlines()
-    target.write_text("".join(f"{line}\n" for line in select_new_shapes(lines)))
+        for name, (module, *arguments) in PRINTERS.items():
+            printed = run_module(source, f"tests.compatibility.{module}", *arguments, stdout=subprocess.PIPE).stdout
+            releases.save(version, name, printed)
+        if tests:
+            target = releases.DIRECTORY / version / releases.MESSAGES
+            former = target.read_text().splitlines() if target.exists() else []
+            releases.save(version, releases.MESSAGES, "\n".join(select_new_shapes(former + tap_tests(source, tests))))
+
+
+def run_module(
+    source: Path, *arguments: str, check: bool = True, stdout: int | None = None
+) -> subprocess.CompletedProcess[str]:
+    environment = {**os.environ, "PYTHONPATH": str(source)}
+    return subprocess.run(
+        [sys.executable, "-m", *arguments], cwd=source, env=environment, check=check, stdout=stdout, text=True
+    )
+
+
+def tap_tests(source: Path, tests: list[str]) -> list[str]:
+    """Run a release's tests, and return the messages that they have caused."""
+    records = source / "records"
+    records.mkdir()
+    records.chmod(0o1777)
+    for channel, (module, owner) in ENDPOINTS.items():
+        with (source / PACKAGE / module).open("a") as file:
+            file.write(WRITER.format(directory=records, owner=owner) + TAPS[channel] + "\n")
+    run_module(source, "compileall", "-q", PACKAGE, "sample_app")
+    run_module(source, "pytest", "-q", "--tb=line", *tests, check=False)
+    text = "".join(path.read_text() for path in records.iterdir())
+    return re.sub(r"/tmp/[\w-]+", "/srv/lab", text.replace(sys.executable, "/usr/bin/python3")).splitlines()
 
 
 if __name__ == "__main__":

@@ -1,9 +1,7 @@
 """A history file and a logbook of rehearsals with every kind of value. Version 0.2.0 is the first that has them.
 
-A release's are recorded once, from its own tree::
-
-    python -m tests.compatibility.records history > tests/compatibility/history-VERSION.sql
-    python -m tests.compatibility.records rehearsals > tests/compatibility/rehearsals-VERSION.json
+``python -m tests.compatibility.records history`` prints the one, and ``rehearsals`` the other. :mod:`.recorder` runs
+that in a release's tree.
 """
 
 from __future__ import annotations

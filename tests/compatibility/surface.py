@@ -1,7 +1,7 @@
 """A release's compatibility surface, one fact a line: public names, and bytes that all versions must compute alike.
 
-``python -m tests.compatibility.surface`` prints it for the source tree in which it runs. A release is recorded once,
-from its own tree: see :mod:`.test_surface`.
+``python -m tests.compatibility.surface`` prints it for the source tree in which it runs. :mod:`.recorder` runs that
+in a release's tree.
 """
 
 from __future__ import annotations
@@ -26,7 +26,6 @@ from unittest import mock
 import click
 from flask import Flask
 from jinja2 import nodes
-from packaging.version import Version
 
 import flask_hsmx_cluster
 from flask_hsmx_cluster import HSMXCluster, models
@@ -64,7 +63,6 @@ from tests.web.renewing import DictatedRenewal
 from tests.web.replies import data_status
 
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent
-RECORDS = sorted(Path(__file__).parent.glob("released-*.txt"), key=lambda path: Version(path.stem.partition("-")[2]))
 MODULES = (
     "errors",
     "signals",
@@ -83,10 +81,6 @@ OWN = "0a" * 16
 PEER = "0b" * 16
 WHEN = "2030-05-06T07:08:09+00:00"
 Lines = Iterator[tuple[str, object]]
-
-
-def read_record(path: Path) -> dict[str, str]:
-    return dict(line.split("\t", 1) for line in path.read_text().splitlines())
 
 
 def describe_public_interface() -> dict[str, str]:

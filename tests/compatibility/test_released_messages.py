@@ -4,16 +4,14 @@
 """
 
 import json
-from pathlib import Path
 
 import pytest
 
 from flask_hsmx_cluster.core import values
 from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest
-from tests.compatibility.installation import read_releases
+from tests.compatibility.releases import MESSAGES, get_version, list_files
 from tests.support.declarations import list_request_classes
 
-RECORDS = Path(__file__).parent
 #: The sender adds this key to a rehearsal's logbook, and the receiver turns it into translatable texts.
 TRANSLATION_KEYS = "sentences"
 CHANNELS = {"control": ControlRequest, "peer": PeerRequest}
@@ -22,10 +20,10 @@ IGNORED = {"files_state": {"late"}, "pull": {"late_since_ns"}, "late": {"version
 
 
 def read_recorded_messages():
-    for version in read_releases():
-        for line in (RECORDS / f"messages-{version}.jsonl").read_text().splitlines():
+    for path in list_files(MESSAGES):
+        for line in path.read_text().splitlines():
             message = json.loads(line)
-            yield pytest.param(message, id=f"{version} {message['channel']} {message['verb']}")
+            yield pytest.param(message, id=f"{get_version(path)} {message['channel']} {message['verb']}")
 
 
 def find_declaration(message):

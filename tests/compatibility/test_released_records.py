@@ -14,11 +14,10 @@ import pytest
 from flask_hsmx_cluster.history.archive import Archive
 from flask_hsmx_cluster.rehearsal.logbook import Logbook
 from tests.compatibility.records import CAUSE, CLUSTER, fill_history, make_example_rehearsals, read_history
+from tests.compatibility.releases import get_version, list_files
 
-RECORDS = Path(__file__).parent
 
-
-@pytest.mark.parametrize("release", sorted(RECORDS.glob("history-*.sql")), ids=lambda path: path.stem)
+@pytest.mark.parametrize("release", list_files("history.sql"), ids=get_version)
 def test_history_written_by_a_released_version_is_read_back_unchanged(release: Path, tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "released.sqlite")) as connection:
         connection.executescript(release.read_text())
@@ -30,7 +29,7 @@ def test_history_written_by_a_released_version_is_read_back_unchanged(release: P
     assert {event["text"].key for event in history["events"].values()} == {CAUSE.key}, "it can still be translated"
 
 
-@pytest.mark.parametrize("release", sorted(RECORDS.glob("rehearsals-*.json")), ids=lambda path: path.stem)
+@pytest.mark.parametrize("release", list_files("rehearsals.json"), ids=get_version)
 def test_rehearsal_records_written_by_a_released_version_are_read_back_unchanged(release: Path) -> None:
     book = Logbook(release, lambda: CLUSTER).book
     assert book == make_example_rehearsals()

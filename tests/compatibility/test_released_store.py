@@ -13,11 +13,12 @@ from flask_hsmx_cluster import models
 from flask_hsmx_cluster.core.store.store import NodeStore
 from tests.compatibility.installation import extract_release
 from tests.compatibility.node_store import BOOT, fill_store, read_contents
+from tests.compatibility.releases import get_version, list_files
 
-RELEASED = sorted((Path(__file__).parent).glob("node-store-*.sql"))
+RELEASED = list_files("node-store.sql")
 
 
-@pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.stem)
+@pytest.mark.parametrize("release", RELEASED, ids=get_version)
 def test_everything_in_a_released_node_store_is_read_as_it_was_written(release: Path, tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "released.sqlite")) as connection:
         connection.executescript(release.read_text())
@@ -27,7 +28,7 @@ def test_everything_in_a_released_node_store_is_read_as_it_was_written(release: 
         fill_store(present)
         released.check_integrity()
         assert read_contents(released) == read_contents(present)
-    knows_guests = Version(release.stem.rpartition("-")[2]) >= Version("0.6.0")
+    knows_guests = Version(get_version(release)) >= Version("0.6.0")
     assert released.ports_with_guests() == ({"lan0"} if knows_guests else set())
     for store in (released, present):
         store.close()

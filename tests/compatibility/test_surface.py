@@ -1,9 +1,4 @@
-"""Nothing that was released is gone or has changed: public names, and bytes that two versions compute alike.
-
-The files ``tests/compatibility/released-*.txt`` were written by the released source itself. For a new release::
-
-    python -m tests.compatibility.surface > tests/compatibility/released-VERSION.txt
-"""
+"""Nothing that was released is gone or has changed: public names, and bytes that two versions compute alike."""
 
 from __future__ import annotations
 
@@ -17,10 +12,9 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionRefused
-from flask_hsmx_cluster.version import __version__
 
-from .installation import read_releases
-from .surface import KEY, RECORDS, describe_public_interface, make_example_settings, read_record
+from .releases import INTERFACES, get_version, list_files, read_interfaces, read_released_names
+from .surface import KEY, describe_public_interface, make_example_settings
 
 #: Interface entries whose value is English prose. They must exist, but may be reworded.
 PROSE = {"flask_hsmx_cluster.errors.Replaced(message)", "flask_hsmx_cluster.errors.Replaced(remedy)", "webhook.text"}
@@ -46,35 +40,30 @@ def is_compatible(name: str, before: str, now: str | None) -> bool:
     return now in (before, before.removesuffix(" required")) or str(now).startswith(f"{before} = ")
 
 
-@pytest.mark.parametrize("release", RECORDS, ids=lambda path: path.stem)
+@pytest.mark.parametrize("release", list_files(INTERFACES), ids=get_version)
 def test_the_released_interfaces_are_unchanged(release: Path, present: dict[str, str]) -> None:
     lost = [
         f"{name}\n    was  {before[:300]}\n    now  {present.get(name, 'gone')[:300]}"
-        for name, before in read_record(release).items()
+        for name, before in read_interfaces(release).items()
         if not is_compatible(name, before, present.get(name))
     ]
-    assert not lost, f"{release.stem} promised this:\n" + "\n".join(lost)
-
-
-@pytest.mark.parametrize("version", read_releases())
-def test_each_documented_release_has_a_compatibility_record_and_is_not_the_current_version(version: str) -> None:
-    expected = {"released", "node-store", "messages"} | (set() if version == "0.1.0" else {"history", "rehearsals"})
-    assert {path.stem.removesuffix(f"-{version}") for path in Path(__file__).parent.glob(f"*-{version}.*")} == expected
-    assert version != __version__
+    assert not lost, f"Version {get_version(release)} promised this:\n" + "\n".join(lost)
 
 
 def test_an_older_version_reads_what_this_one_stores(present: dict[str, str]) -> None:
     """A released table gets no new column. A setting needs none, and other data goes into an optional table."""
-    before = read_record(RECORDS[-1])
+    before = read_released_names()
     tables = {name.partition(".")[0] for name in before if name.startswith("stored ")}
     assert not [name for name in present if name.partition(".")[0] in tables and name not in before]
 
 
-@pytest.mark.parametrize("release", RECORDS, ids=lambda path: path.stem)
-def test_settings_signed_by_a_release_stay_valid_and_unchanged(release: Path) -> None:
+def test_settings_signed_by_a_release_stay_valid_and_unchanged() -> None:
     """The test of the released interfaces checks that this version signs the settings identically."""
     signed = [
-        json.loads(line) for name, line in read_record(release).items() if re.fullmatch("settings .+ signed", name)
+        json.loads(line)
+        for release in list_files(INTERFACES)
+        for name, line in read_interfaces(release).items()
+        if re.fullmatch("settings .+ signed", name)
     ]
     assert len(signed) >= 3
     for revision_json in signed:

@@ -25,7 +25,7 @@ from flask_hsmx_cluster.settings.cli import apply_key_value_edit
 from flask_hsmx_cluster.settings.differences import list_differences
 from flask_hsmx_cluster.settings.forms import InterfaceForm, SettingsForm, build_form_data
 from flask_hsmx_cluster.version import PROTOCOL
-from tests.compatibility import surface
+from tests.compatibility.releases import read_released_names
 from tests.compatibility.surface import KEY, OWN, PEER, WHEN, make_example_settings
 
 from .conftest import PREFIX
@@ -52,8 +52,8 @@ ENTRY_FORMS = {
 #: The form fields that are not named like their setting. A target's kind is chosen with its form.
 FIELD_NAMES = {"advanced.stale_wait_s": "stale_wait", "interfaces[].addresses": "mine", "notify[].kind": None}
 
-LAST_RELEASE = surface.read_record(surface.RECORDS[-1])
-RELEASED_PROTOCOL = max(int(name.split()[1]) for name in LAST_RELEASE if name.startswith("protocol "))
+RELEASED_NAMES = read_released_names()
+RELEASED_PROTOCOL = max(int(name.split()[1]) for name in RELEASED_NAMES if name.startswith("protocol "))
 
 
 @dataclass(frozen=True)
@@ -74,7 +74,7 @@ class Change:
 
     @property
     def is_released(self) -> bool:
-        return f"REST Settings.{self.path}".replace("Settings.links[].ends", "LinkEnd") in LAST_RELEASE
+        return f"REST Settings.{self.path}".replace("Settings.links[].ends", "LinkEnd") in RELEASED_NAMES
 
     def is_in(self, data: SettingsJson) -> bool:
         return self.path in {path.replace(f".{OWN}", "") for path in list_paths(data)}
