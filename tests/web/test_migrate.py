@@ -17,6 +17,7 @@ from click.testing import Result
 from flask import Flask
 
 from flask_hsmx_cluster.core.decision.model import MAX_RESTART_S
+from flask_hsmx_cluster.core.health.proofs import DECLARATIONS
 from flask_hsmx_cluster.core.node.api import FailOver
 from flask_hsmx_cluster.core.rpc.request import ControlRequest
 from flask_hsmx_cluster.core.values import Json
@@ -40,6 +41,7 @@ class Agent:
         self.changed = True
         self.refusals: dict[str, ClusterError] = {}
         self.obstacles: Iterator[str] = iter(())
+        self.proofs: list[Json] = []
         self.calls: list[str] = []
         self.node: Json = {"role": "passive", "maintenance_left_s": None}
 
@@ -50,7 +52,8 @@ class Agent:
         if name == "migration_obstacle":
             return {"text": next(self.obstacles, "")}
         if name == "status":
-            return {"node": dict(self.node), "data": {"follows": True, "following": {"under_way": False}}}
+            data = {"follows": True, "following": {"under_way": False}}
+            return {"node": dict(self.node), "data": data, "readiness": {"proofs": self.proofs}}
         if name == "maintenance":
             self.node["maintenance_left_s"] = arguments["duration_s"] if arguments["on"] else None
         if name != "renew":
@@ -130,6 +133,28 @@ def test_migration_is_refused_before_any_step_if_the_pair_stays_unready(
     assert "would not work now. The files are behind." in result.output
     assert "force" not in result.output
     assert "`hsmx-cluster upgrade --in-place`" in result.output
+
+
+UNDECLARED = "Only the active gateway declares these: Directory receipts."
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "script", "begins"),
+    [
+        pytest.param(UNDECLARED, "true", True, id="nothing to migrate"),
+        pytest.param(UNDECLARED, 'case "$PGOPTIONS" in *read_only=on) exit 1;; esac', False, id="a migration"),
+        pytest.param("b does not have every row of a yet.", "true", False, id="another obstacle comes first"),
+    ],
+)
+def test_gateway_that_lacks_declarations_is_refused_only_if_it_would_take_over(
+    app: Flask, steps: Agent, monkeypatch: pytest.MonkeyPatch, obstacle: str, script: str, begins: bool
+) -> None:
+    monkeypatch.setattr(cli, "READY_TIMEOUT_S", -1)
+    steps.changed = False
+    steps.obstacles = repeat(obstacle)
+    steps.proofs = [{"key": DECLARATIONS, "text": UNDECLARED}]
+    result = migrate(app, script)
+    assert (result.exit_code, steps.calls) == ((0, ["begin", "close", "publish", "end"]) if begins else (1, []))
 
 
 def test_migration_runs_with_an_agent_that_cannot_tell_obstacles(app: Flask, steps: Agent) -> None:

@@ -14,6 +14,8 @@ from .status import ProofState, ProofStatus, ReadinessStatus
 MAX_AGE_S = 30.0
 #: How long a requested failover waits for the readiness checks, in seconds.
 READY_TIMEOUT_S = 5.0
+#: The key of the check that the passive gateway declares all services, hooks and directories of the active one.
+DECLARATIONS = "declarations"
 
 
 @dataclass(frozen=True)

@@ -20,7 +20,7 @@ from ..health.alarms import WEB_APP, Alarm, sort_by_severity
 from ..health.carriers import list_unplugged_guest_ports
 from ..health.cause_wording import advise_journal
 from ..health.last_served import LastServed
-from ..health.proofs import READY_TIMEOUT_S, Evidence, Proof, Readiness
+from ..health.proofs import DECLARATIONS, READY_TIMEOUT_S, Evidence, Proof, Readiness
 from ..health.snapshot import Snapshot
 from ..health.status import AlarmStatus, GuestPathStatus, PeerStatus, RoleStatus
 from ..heartbeat.proofs import HEALTH, PEER, ROLES
@@ -374,7 +374,7 @@ class ReadinessManager(AgentPart, Manager):
             missing := [part for part in parts.get("active", ()) if part not in parts["passive"]]
         ):
             text = Sentence("Only the active gateway declares these: %(parts)s.", parts=join_sentences(missing, ", "))
-            yield Evidence("declarations", "", Sentence("Services, hooks and directories"), "failed", text, age_s)
+            yield Evidence(DECLARATIONS, "", Sentence("Services, hooks and directories"), "failed", text, age_s)
 
 
 def _describe_term(node: RoleStatus) -> api.ActiveTerm:

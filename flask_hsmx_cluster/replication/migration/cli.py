@@ -18,14 +18,16 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
+from functools import cache
 from typing import Final, Unpack
 
 import click
 
 from ...core.cli.base import WEB_APP, HelpSection, Output, command, echo, send
 from ...core.decision.model import MAX_RESTART_S
+from ...core.health.proofs import DECLARATIONS
 from ...core.linux.clock import boot_time_s
 from ...core.linux.interpreter import stop_process
 from ...core.node.api import FailOver, GetStatus, SetMaintenance
@@ -33,7 +35,7 @@ from ...errors import AgentUnavailable, ClusterError, ConfigError, RequestRefuse
 from ..api import STATUS, CopyOrRejoinStatus
 from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 from .api import FindMigrationObstacle, RunMigrationStep, Step, StepResult
-from .cli_directory import PopenArguments, choose_directory
+from .cli_directory import PopenArguments, choose_directory, run_read_only
 
 #: How long the command waits for the pair to be ready before it begins, in seconds.
 READY_TIMEOUT_S: Final = 60.0
@@ -109,7 +111,8 @@ class Migration:
     ) -> StepResult | None:
         """Migrate, start the new firmware, and fail over or resync. Return None if no database is shared."""
         restarts_agent = any("agent restart" in " ".join(restart) for restart in restarts)
-        _wait_until_ready(FindMigrationObstacle(restarts_agent=restarts_agent))
+        may_migrate = cache(lambda: _may_migrate(program, account))
+        _wait_until_ready(FindMigrationObstacle(restarts_agent=restarts_agent), may_migrate)
         plan = send(RunMigrationStep(step="begin", ticket=self._ticket, in_place=self._in_place))
         if not plan["mode"]:  # There is no cluster, or no shared database.
             self._run(program, **account)
@@ -316,14 +319,19 @@ def _treat_termination_as_interrupt() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def _wait_until_ready(question: FindMigrationObstacle) -> None:
+def _wait_until_ready(question: FindMigrationObstacle, may_migrate: Callable[[], bool]) -> None:
     """Wait until the failover at the end would work, if there will be one.
+
+    To the agent, the second gateway of a release without migrations looks like a first one that lacks declarations.
+    Only the program can tell them apart: without a migration, no failover follows.
 
     :raises RequestRefused: it still would not.
     """
     deadline = boot_time_s() + READY_TIMEOUT_S
     reported = ""
     while obstacle := _find_obstacle(question):
+        if _names_missing_declarations(obstacle) and not may_migrate():
+            return
         if boot_time_s() > deadline:
             raise RequestRefused(
                 f"The migration, or the failover that follows it on the first gateway, would not work now. {obstacle}",
@@ -341,6 +349,20 @@ def _find_obstacle(question: FindMigrationObstacle) -> str:
         return send(question)["text"]
     except RequestRefused:  # the agent has no database, or is older than this command
         return ""
+
+
+def _names_missing_declarations(obstacle: str) -> bool:
+    proofs = send(GetStatus())["readiness"]["proofs"]
+    return any(proof["key"] == DECLARATIONS and proof["text"] in obstacle for proof in proofs)
+
+
+def _may_migrate(program: Sequence[str], account: PopenArguments) -> bool:
+    """Return False if the program succeeds without the right to change the database."""
+    echo("Trying read-only whether there is anything to migrate.", err=True)
+    try:
+        return run_read_only(program, account).returncode != 0
+    except (OSError, subprocess.TimeoutExpired):
+        return True
 
 
 def _wait_for_resync() -> None:

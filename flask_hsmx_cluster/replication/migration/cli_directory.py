@@ -62,6 +62,16 @@ def choose_directory(program: Sequence[str], account: PopenArguments, app_direct
     )
 
 
+def run_read_only(program: Sequence[str], account: PopenArguments) -> subprocess.CompletedProcess[bytes]:
+    """Run a program whose database sessions can only read, and capture its output.
+
+    :raises OSError: it cannot be started.
+    :raises subprocess.TimeoutExpired: it took too long, and was killed.
+    """
+    account = {**account, "env": account["env"] | READ_ONLY}
+    return subprocess.run(program, input=b"", capture_output=True, timeout=LIST_TIMEOUT_S, check=False, **account)
+
+
 def _may_be_in_release(program: Sequence[str]) -> bool:
     """Return False if the working directory is ``/`` or a home directory, and has no files of a release."""
     is_home = os.getcwd() in ("/", os.path.expanduser("~")) or os.path.dirname(os.getcwd()) == "/home"
@@ -82,9 +92,8 @@ def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | Non
         return "Makefile was not found"  # make itself is not asked, because even --question runs some recipes
     if not (listing := build_listing_command(program)):
         return None
-    account = {**account, "env": account["env"] | READ_ONLY}
     try:
-        done = subprocess.run(listing, input=b"", capture_output=True, timeout=LIST_TIMEOUT_S, check=False, **account)
+        done = run_read_only(listing, account)
     except subprocess.TimeoutExpired:
         return None
     except OSError as error:
