@@ -41,8 +41,8 @@ MAX_REPORT_AGE_S = 5.0
 SCOPE_SETTLING_S = 25.0
 #: From this version on, a peer reads the alarms in the readiness report.
 _READS_REPORT = "0.4"
-_AFTER_UPGRADE = Sentence(
-    "Finish the upgrade there. If the release has migrations, run them with `hsmx-cluster migrate`. "
+_SAME_RELEASE = Sentence(
+    "Finish installing the release, or going back, so that both have the same firmware and migrations. "
     "`flask cluster coverage` shows the declarations."
 )
 
@@ -134,7 +134,7 @@ class ReplicationAlarms(AgentPart):
                 "scopes_differ",
                 "critical",
                 mismatch.text,
-                join_sentences([self._suggest_gateway_to_upgrade(), _AFTER_UPGRADE]),
+                join_sentences([self._describe_firmware_versions(), _SAME_RELEASE]),
             )
         )
         self.set_peer_alarms(info["alarms"])
@@ -292,8 +292,8 @@ class ReplicationAlarms(AgentPart):
         peer = self._cluster.peer()
         return self._config.node_name, peer.name if peer else Sentence("the other gateway")
 
-    def _suggest_gateway_to_upgrade(self) -> str:
-        """Return which gateway to upgrade, judging by the firmware versions."""
+    def _describe_firmware_versions(self) -> str:
+        """Return both versions. They don't tell which gateway is next, because a release may be being taken back."""
         own_name, peer_name = self._gateway_names()
         peer_info = self._store.peer()
         own = self._config.firmware_version
@@ -304,14 +304,12 @@ class ReplicationAlarms(AgentPart):
                 "runs the previous firmware.",
                 own=own,
             )
-        older = own_name if _version_sort_key(own) < _version_sort_key(peer) else peer_name
         return Sentence(
-            "Upgrade %(older)s: %(own_name)s runs firmware %(own)s, %(peer_name)s runs %(peer)s.",
-            older=older,
-            own_name=own_name,
-            own=own,
-            peer_name=peer_name,
-            peer=peer,
+            "%(name)s runs firmware %(firmware)s, %(peer)s runs %(peer_firmware)s.",
+            name=own_name,
+            firmware=own,
+            peer=peer_name,
+            peer_firmware=peer,
         )
 
 

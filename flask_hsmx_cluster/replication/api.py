@@ -369,7 +369,7 @@ declare_alarms(
     #: The app has tables, but none is replicated. Fix: ``flask cluster check`` names the cause. If it is intended, set
     #: ``HSMX_CLUSTER_UNSHARED_DATABASE``.
     AlarmKind("data_unshared", Sentence("tables are not replicated"), is_threat=True),
-    #: The gateways declare different shared tables. Fix: Finish the upgrade on both: firmware, migrations, and then
+    #: The gateways declare different shared tables. Fix: Give both the same release: firmware, migrations, and then
     #: the agent's restart.
     AlarmKind(
         "scopes_differ",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import psycopg
 import pytest
@@ -39,6 +40,10 @@ def prices(gateway: Gateway) -> list[str]:
     return [price for (price,) in gateway.sql("SELECT price::text FROM guest ORDER BY id")]
 
 
+def get_remedy(gateway: Gateway) -> str:
+    return gateway.replicator.follower.task.state()["remedy"]
+
+
 def test_migrate_command_migrates_every_row_once_and_keeps_local_columns(form: Form) -> None:
     gateways, history = form(EUROS, guarded(DOUBLE), NEW_DEVICE, sql(FILL_DEVICE))
     a = gateways.a
@@ -58,6 +63,7 @@ def test_migrate_command_migrates_every_row_once_and_keeps_local_columns(form: F
     b.install(WITH_DEVICE)
     b.sql("INSERT INTO guest VALUES (2, NULL, 1.5)")
     assert gateways.settle() == "a has the revision 1, and b has 5."
+    assert get_remedy(a).startswith("b was migrated first. Give a the same release")
     assert a.migrate(history)["mode"] == "follow"
     a.install(WITH_DEVICE)
     assert gateways.settle() == ""
@@ -95,12 +101,35 @@ def test_interrupted_migration_never_replicates_old_rows_into_migrated_tables(fo
     gateways.expire_deadlines()
     a.sql("INSERT INTO guest VALUES (2, NULL, 950)")
     assert gateways.settle() == "b has the revision 2, and a has 1."
-    assert "--in-place" in b.replicator.follower.task.state()["remedy"]
+    assert "--in-place" in get_remedy(b)
     assert prices(b) == ["4.50"]
     assert a.migrate(history, in_place=True)["mode"] == "in_place"
     assert gateways.settle() == ""
     assert prices(a) == prices(b) == ["4.50", "9.50"]
     assert quarantine(gateways) == []
+
+
+@pytest.mark.parametrize("takes_over", [True, pytest.param(False, marks=pytest.mark.thorough)])
+def test_advice_on_the_way_back_names_the_gateway_that_has_not_gone_back(form: Form, takes_over: bool) -> None:
+    add, drop = sql("ALTER TABLE guest ADD colour text"), sql("ALTER TABLE guest DROP colour")
+    gateways, history = form(f"{add}\n\ndef downgrade():\n    {drop}")
+    a, b = gateways.a, gateways.b
+    for gateway in (b, a):
+        gateway.migrate(history)
+    assert gateways.settle() == ""
+
+    def die(phase: str) -> None:
+        if phase == "migrated" and not takes_over:
+            raise Interrupted
+
+    with suppress(Interrupted):
+        a.migrate(history, at=die, revision="-1")
+    gateways.expire_deadlines()
+    assert "has the revision" in gateways.settle()
+    advice = "Give b the same release" if takes_over else "To finish, give b the same release, and add --in-place"
+    assert advice in get_remedy(gateways.passive)
+    b.migrate(history, in_place=not takes_over, revision="-1")
+    assert (gateways.settle(), a.revision(), b.revision()) == ("", 1, 1)
 
 
 def is_paused(gateway: Gateway) -> bool:

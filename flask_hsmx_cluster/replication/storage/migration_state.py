@@ -110,13 +110,25 @@ def require_same_revision(own: Connection, active: Connection, name: str, active
                 active=active_name,
                 active_revision=format_revision(peer_state.revision),
             ),
-            Sentence(
-                "Install the new firmware on %(name)s, and run `hsmx-cluster migrate --in-place` there.",
-                name=active_name,
-            )
-            if peer_state.revision in own_state.taken and own_state.revision not in peer_state.taken
-            else Sentence("Install the new firmware on %(name)s, and run `hsmx-cluster migrate` there.", name=name),
+            _advise_on_revisions(own_state, peer_state, name, active_name),
         )
+
+
+def _advise_on_revisions(own: MigrationState, active: MigrationState, name: str, active_name: str) -> str:
+    """Advise by which gateway the command has migrated. The order of the revisions is reversed on the way back."""
+    if active.migrated and not (own.migrated and active.revision in own.taken):
+        return Sentence(
+            "%(active)s was migrated first. Give %(name)s the same release, with the same commands.",
+            name=name,
+            active=active_name,
+        )
+    return Sentence(
+        "%(name)s was migrated, but has not taken over. To finish, give %(active)s the same release, and add "
+        "--in-place to the command that migrates. To give up, migrate %(name)s to the revision %(revision)s.",
+        name=name,
+        active=active_name,
+        revision=format_revision(active.revision),
+    )
 
 
 def is_pending(*connections: Connection) -> bool:

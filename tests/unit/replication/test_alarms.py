@@ -304,12 +304,12 @@ def test_failed_database_check_makes_the_periodic_job_fail(gateway: Gateway) -> 
 @pytest.mark.parametrize(
     ("own", "peer", "says"),
     [
-        ("5.9", "5.10", "Upgrade gw-b:"),
-        ("5.10", "5.9", "Upgrade gw-a:"),
+        ("5.9", "5.10", "gw-b runs firmware 5.9, gw-a runs 5.10. Finish"),
+        ("5.10", "5.9", "gw-b runs firmware 5.10, gw-a runs 5.9. Finish"),
         ("5.9", "5.9", "Both gateways run firmware 5.9."),
     ],
 )
-def test_scope_mismatch_alarm_names_the_tables_and_the_gateway_to_upgrade(
+def test_scope_mismatch_alarm_names_the_tables_and_the_versions_but_no_gateway_to_upgrade(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own: str, peer: str, says: str
 ) -> None:
     gateway = Gateway(tmp_path, monkeypatch)
