@@ -9,7 +9,10 @@ import pytest
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import PeerRequest
 from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.notify.manager import collect_events
 from flask_hsmx_cluster.replication.migration.newly_shared import NewlySharedTables
+from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
+from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE
 
@@ -97,6 +100,37 @@ def test_spare_with_more_rows_quarantines_what_it_loses(form: Form, releases: tu
         getattr(gateways, name).install(SHARED)
         assert gateways.settle() == ""
     assert read_quarantine(gateways.b) == [("insert", "B-2"), ("insert", "B-3")]
+
+
+@pytest.mark.parametrize("cause", ["release", "migrate"])
+def test_table_with_too_many_rows_is_only_archived_and_reported_once(
+    form: Form, monkeypatch: pytest.MonkeyPatch, cause: str
+) -> None:
+    monkeypatch.setattr(new_tables, "MAX_QUARANTINED_ROWS", 2)
+    gateways, history = form('op.execute("ALTER TABLE guest ADD colour text")')
+    add_plates(gateways, LOCAL)
+    a, b = gateways.a, gateways.b
+    loser = b if cause == "release" else a
+    loser.sql("INSERT INTO plate SELECT generate_series(1, 3), 'Ada'")
+    loser.other.sql("INSERT INTO plate VALUES ('B-1', 'Grace')")
+    b.install(SHARED)
+    if cause == "migrate":
+        b.migrate(history)
+        a.migrate(history)
+        gateways.follow()
+    a.install(SHARED)
+    assert gateways.settle() == ""
+    assert (loser.sql("TABLE plate"), read_quarantine(loser)) == ([("B-1", "Grace")], [])
+    loser.stop()
+    loser.start()
+    core = Mock(config=Mock(node_name=loser.name))
+    manager = QuarantineManager(core, Mock(), Mock(), loser, Mock())
+    for _ in range(2):
+        manager.warn_of_archived_tables()
+    [((kind, severity, text), _)] = core.store.record.call_args_list
+    assert f"public.plate had more rows on {loser.name} (3) than on the other gateway (1)" in text
+    assert len(loser.sql(f"TABLE {text.values['copy']}")) == 3
+    assert collect_events([{"id": 1, "at": "", "kind": kind, "severity": severity, "text": text}], loser.name)
 
 
 @pytest.mark.parametrize("releases", [(LOCAL,), pytest.param((SHARED, LOCAL), marks=thorough)], ids=["first", "again"])

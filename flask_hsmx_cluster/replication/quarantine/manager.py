@@ -39,6 +39,8 @@ PEER_POLL_INTERVAL_S: Final = 10.0
 PEER_POLL_TIMEOUT_S: Final = 5.0
 #: Interval between deletions of changes that are past their retention, in seconds.
 EXPIRE_INTERVAL_S: Final = 3600.0
+#: Interval of the search for tables that were too large for the quarantine, in seconds.
+ARCHIVED_INTERVAL_S: Final = 10.0
 
 
 class QuarantineManager(AgentPart, Manager):
@@ -68,6 +70,7 @@ class QuarantineManager(AgentPart, Manager):
         jobs: Periodic = {
             Sentence("data: other gateway"): (PEER_POLL_INTERVAL_S, self.poll_peer),
             Sentence("data: quarantine"): (EXPIRE_INTERVAL_S, self.expire),
+            Sentence("data: archives"): (ARCHIVED_INTERVAL_S, self.warn_of_archived_tables),
         }
         self._replication.supervisor.when_shared(lambda: schedule(jobs))
 
@@ -110,6 +113,28 @@ class QuarantineManager(AgentPart, Manager):
         if self._worker.shared and self._cluster.role() == "active":
             self._active_gateway.end_reapply()
         return text
+
+    def warn_of_archived_tables(self) -> str:
+        """Record a warning for each newly shared table whose rows were too many for the quarantine."""
+        if self._replication.supervisor.applied is None:
+            return Sentence("not set up yet")
+        try:
+            tables = self._worker.send(worker_api.TakeOnlyArchived())["tables"]
+        except ClusterError as error:  # The database alarms already report this failure.
+            return error.message
+        for table in tables:
+            text = Sentence(
+                "The newly shared table %(table)s had more rows on %(name)s (%(rows)s) than on the other gateway "
+                "(%(peer_rows)s), whose rows replace them. They are too many for the quarantine, and are only in the "
+                "archive %(copy)s",
+                table=table["table"],
+                rows=f"{table['rows']:,}",
+                peer_rows=f"{table['peer_rows']:,}",
+                copy=table["copy"],
+                name=self._config.node_name,
+            )
+            self._store.record("only_archived", "warning", text)
+        return Sentence("OK")
 
     def waiting_counts(self) -> list[QuarantineCount]:
         """Return for each gateway how many changes wait in its quarantine."""

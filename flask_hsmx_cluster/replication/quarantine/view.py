@@ -266,6 +266,10 @@ class QuarantineView:
             database = str(fetch_first_value(connection, "SELECT current_database()::text"))
             return {"sets": archived_copies.list_archives(connection), "database": database}
 
+    @handles(worker_api.TakeOnlyArchived)
+    def take_only_archived(self) -> worker_api.OnlyArchivedTables:
+        return {"tables": archived_copies.take_only_archived(self._connection())}
+
     @handles(worker_api.WorkerDeleteArchive)
     def delete_archive(self, request: worker_api.WorkerDeleteArchive) -> Archive:
         with translate_errors(Sentence("The archived data cannot be deleted")):

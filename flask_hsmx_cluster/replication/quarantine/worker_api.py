@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import NotRequired, TypedDict
 
 from ...core.rpc.request import Arguments, WorkerRequest
-from ..storage.archive_info import Archive
+from ..storage.archive_info import Archive, OnlyArchivedTable
 from ..storage.quarantine_filter import Filter, Ids, Name, Number, State, ValueField
 from .api import ArchiveList, Change, ChangeList, ColumnValueChunk
 
@@ -134,6 +134,14 @@ class ExpireChanges(WorkerRequest[ExpiredCountReply], name="expire_quarantine"):
 
 class WorkerListArchives(WorkerRequest[ArchiveList], name="aside"):
     """List the archives, the newest first."""
+
+
+class OnlyArchivedTables(TypedDict):
+    tables: list[OnlyArchivedTable]
+
+
+class TakeOnlyArchived(WorkerRequest[OnlyArchivedTables], name="take_only_archived"):
+    """Return the tables that were too large for the quarantine. Each is returned once."""
 
 
 class WorkerDeleteArchive(WorkerRequest[Archive], name="drop_aside"):

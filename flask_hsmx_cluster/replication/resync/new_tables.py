@@ -6,6 +6,7 @@ Logical replication carries no DDL, so the periodic checks (:mod:`..checks.check
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 from uuid import uuid4
 
 from psycopg import sql
@@ -24,6 +25,9 @@ from ..storage.schema import read_node_id
 from ..streams import subscriptions, synced_tables
 from .row_resync import RowReplacement
 from .verify import count_rows
+
+#: A table with more rows is only archived. In quarantine, it would take many times its size, and could fill the disk.
+MAX_QUARANTINED_ROWS: Final = 100_000
 
 
 def resync_recreated_tables(connection: Connection, peer: Connection) -> list[str]:
@@ -91,9 +95,18 @@ def quarantine_fuller_tables(own: Connection, peer: Connection, tables: Iterable
     """Quarantine what a table that was local will lose, if the peer's copy has fewer rows.
 
     The hotel's rows are on the gateway that served when they were written, and that may be this one. An archive raises
-    no alarm, so nobody would look for them.
+    no alarm, so nobody would look for them. A large table gets a warning instead. The caller must archive the tables
+    in the same transaction.
     """
-    fuller = [table for table in tables if table.schema != SCHEMA and _has_more_rows(own, peer, table)]
+    fuller = []
+    for table in tables:
+        here = _count_own_rows(own, table) if table.schema != SCHEMA else 0
+        if not here or here <= (there := count_rows(peer, SharedRowsSql(table))):
+            continue
+        if here > MAX_QUARANTINED_ROWS:
+            archived_copies.record_only_archived(own, table, here, there)
+        else:
+            fuller.append(table)
     if not fuller:
         return
     with owner_rights.transaction(own) as owners:
@@ -112,10 +125,9 @@ def quarantine_fuller_tables(own: Connection, peer: Connection, tables: Iterable
         )
 
 
-def _has_more_rows(own: Connection, peer: Connection, table: SharedTable) -> bool:
+def _count_own_rows(own: Connection, table: SharedTable) -> int:
     [local] = describe_local_copies_of_peer_tables(own, [table]).values()
-    here = count_rows(own, SharedRowsSql(table, local))
-    return here > 0 and here > count_rows(peer, SharedRowsSql(table))
+    return count_rows(own, SharedRowsSql(table, local))
 
 
 def archive_and_clear_table(connection: Connection, table: SharedTable) -> None:

@@ -23,6 +23,15 @@ class ArchivedTable(TypedDict):
     bytes: int
 
 
+class OnlyArchivedTable(TypedDict):
+    """A newly shared table whose rows were too many for the quarantine. ``copy`` is its archived copy, as in SQL."""
+
+    table: str
+    copy: str
+    rows: int
+    peer_rows: int
+
+
 @named("AsideSet")
 @keeps_unknown_keys
 class Archive(TypedDict):

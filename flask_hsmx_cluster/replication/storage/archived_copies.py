@@ -18,7 +18,7 @@ from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables
 from ..postgres.connections import Connection, fetch_first_value, table
 from ..postgres.row_sql import join_identifiers, join_with_commas
-from .archive_info import Archive, ArchivedTable
+from .archive_info import Archive, ArchivedTable, OnlyArchivedTable
 from .schema import grant_read_to_owners
 
 #: The schema of the current archive. The schemas of older archives have a timestamp suffix.
@@ -57,7 +57,7 @@ def archive_tables(connection: Connection, names: Iterable[Name], stamp: str = "
 
 def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None:
     qualified_name = f"{source.schema}.{source.name}"
-    copy = table(ASIDE, _shorten_name(f"{stamp} {qualified_name}" if stamp else qualified_name))
+    copy = _name_copy(qualified_name, stamp)
     if not fetch_first_value(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
         connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(ASIDE)))
         at = fetch_first_value(
@@ -75,6 +75,23 @@ def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None
         connection.execute(sql.SQL("CREATE TABLE {} ({}) AS {}").format(copy, join_identifiers(source.every), rows))
     connection.execute(sql.SQL("COMMENT ON TABLE {} IS {}").format(copy, sql.Literal(qualified_name)))
     connection.execute(sql.SQL("ANALYZE {}").format(copy))  # This gives the archive list its row estimate.
+
+
+def _name_copy(qualified_name: str, stamp: str) -> sql.Identifier:
+    return table(ASIDE, _shorten_name(f"{stamp} {qualified_name}" if stamp else qualified_name))
+
+
+def record_only_archived(connection: Connection, source: SharedTable, rows: int, peer_rows: int) -> None:
+    """Note that the operator must be told of a table that this transaction archives under its timestamp."""
+    name = f"{source.schema}.{source.name}"
+    copy = _name_copy(name, make_timestamp(connection)).as_string(connection)
+    connection.execute("INSERT INTO hsmx_cluster.only_archived VALUES (%s, %s, %s, %s)", (name, copy, rows, peer_rows))
+
+
+def take_only_archived(connection: Connection) -> list[OnlyArchivedTable]:
+    """Return and forget the tables of :func:`record_only_archived`."""
+    taken = connection.execute("DELETE FROM hsmx_cluster.only_archived RETURNING name, copy, own_rows, peer_rows")
+    return [OnlyArchivedTable(table=name, copy=copy, rows=own, peer_rows=peer) for name, copy, own, peer in taken]
 
 
 def rotate_archive(connection: Connection) -> None:

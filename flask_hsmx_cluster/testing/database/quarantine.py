@@ -179,6 +179,10 @@ class Quarantine:
     def list_archives(self) -> ArchiveList:
         return {"sets": [], "database": "simulated"}
 
+    @handles(worker_api.TakeOnlyArchived)
+    def take_only_archived(self) -> worker_api.OnlyArchivedTables:
+        return {"tables": []}
+
     @handles(worker_api.WorkerDeleteArchive)
     def delete_archive(self) -> Archive:
         raise RequestRefused(Sentence("A simulated pair archives no data."), Sentence("Reload the list."))
