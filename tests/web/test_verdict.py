@@ -273,7 +273,6 @@ def test_real_traffic_decides_how_many_guests_an_alarm_costs(
     assert judge(build_status(formed_pair, (key, severity), served_s=served_s))["state"] == state
 
 
-@pytest.mark.parametrize("failure", [Failure("refused", refused_write=True), Failure("broken"), None])
 @pytest.mark.parametrize("prefix", ["", "peer_"])
 @pytest.mark.parametrize(
     ("remedy", "is_shown"), [("Run `flask cluster database prepare` as root.", True), ("Check its log.", False)]
@@ -286,6 +285,7 @@ def test_a_database_that_only_refuses_the_agent_gets_the_remedy_for_that(
     assert (remedy in judge(status)["remedy"]) == is_shown
 
 
+@pytest.mark.parametrize("failure", [Failure("refused", refused_write=True), Failure("broken"), None])
 def test_a_spare_whose_app_fails_to_start_is_no_protection_but_a_slow_one_is(
     formed_pair: SimulatedPair, failure: Failure | None
 ) -> None:
