@@ -7,12 +7,14 @@ from ..core.agent_config import AgentConfig
 from ..core.node.agent import Agent
 from ..core.store.store import NodeStore
 from ..renewal.store import RenewalStore
+from ..upgrade.manager import UpgradeHandlers
 
 
 def register_features(agent: Agent) -> None:
     features.load("api")
     for feature in features.load("agent"):
         feature.register(agent)
+    agent.add(UpgradeHandlers(agent))
 
 
 def open_store(config: AgentConfig) -> NodeStore:

@@ -11,8 +11,8 @@ from . import agent
 from .group import cluster
 
 if hasattr(os, "fork"):  # Windows cannot load these, and cannot be a gateway
-    from . import install, setup
+    from . import install, setup, upgrade
 
-__all__ = ["agent", "cluster", "install", "setup"]
+__all__ = ["agent", "cluster", "install", "setup", "upgrade"]
 
 features.load("cli")

@@ -39,6 +39,8 @@ PPPOE = Path(f"/etc/systemd/system/{unit.NAME}.d/50-pppoe.conf")
 PPP_PEER = pppd.PEER_PATH
 SYSCTL = Path("/etc/sysctl.d/50-hsmx-cluster.conf")
 DHCLIENT_RULES = Path("/etc/apparmor.d/local/hsmx-cluster-dhclient")
+#: What ``hsmx-cluster upgrade`` stores. The agent could write its own state directory.
+UPGRADE_DIRECTORY = Path("/var/lib/hsmx-cluster-upgrade")
 NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
 #: Time limit for starting or stopping the agent, in seconds.
 START_TIMEOUT_S = 60.0
@@ -171,7 +173,7 @@ class Installer:
         self.renewed = was_running and any(what.startswith(str(unit.INSTALLED)) for what, _now in self.changes)
 
     def uninstall(self, purge: bool = False, force: bool = False) -> None:
-        """Stop the agent and remove the files that :meth:`install` wrote.
+        """Stop the agent and remove the files that :meth:`install` and ``hsmx-cluster upgrade`` wrote.
 
         :param purge: True also removes the agent's user, group and state directory. Archived files are kept.
         :param force: purge even if this gateway is still in a cluster, which it then cannot resume.
@@ -196,7 +198,8 @@ class Installer:
                 self._record_change(
                     str(path), "removed" + ("; still in effect until the next boot" if path == SYSCTL else "")
                 )
-        shutil.rmtree(environment_file.get_copies_directory(), ignore_errors=True)
+        for directory in (environment_file.get_copies_directory(), UPGRADE_DIRECTORY):
+            shutil.rmtree(directory, ignore_errors=True)
         with contextlib.suppress(OSError):  # the directory is missing, or holds the site's own settings
             PPPOE.parent.rmdir()
         self._run("systemctl", "daemon-reload")

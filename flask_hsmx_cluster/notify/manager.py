@@ -150,11 +150,14 @@ def collect_events(rows: Iterable[EventJson], gateway: str) -> list[Notice]:
 
 
 def _rate_event(event: EventJson) -> str:
-    """Return an event's severity for the targets. A failover is a warning, unless maintenance has requested it."""
+    """Return an event's severity for the targets.
+
+    A failover is a warning, unless maintenance or an upgrade asked for it.
+    """
     if event["kind"] != "active":
         return event["severity"]
-    is_for_maintenance = event.get("facts", {}).get("reason") == "maintenance"
-    return "info" if is_for_maintenance else "warning"
+    facts = event.get("facts", {})
+    return "info" if facts.get("reason") == "maintenance" or facts.get("upgrade") else "warning"
 
 
 def _is_worth_notifying(event: EventJson) -> bool:

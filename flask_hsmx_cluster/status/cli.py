@@ -19,6 +19,7 @@ from ..core.cli.base import (
     wants_json,
 )
 from ..core.cli.options import make_int_range, yes_option
+from ..core.cli.waiting import WaitReport
 from ..core.decision.bounds import Site
 from ..core.health.status import Status
 from ..core.health.text import describe_failover
@@ -137,6 +138,14 @@ def maintenance(switch: str, duration_s: int, force: bool, wait: bool) -> Output
         request = SetMaintenance(on=True, duration_s=duration_s, force=True)
     else:
         request = SetMaintenance(on=True, duration_s=duration_s)
+    reply = set_maintenance(request, wait)
+    if not reply["on"]:
+        return Output(reply, "Maintenance is off.")
+    return Output(reply, f"Maintenance is on for {format_duration(reply['left_s'])}.")
+
+
+def set_maintenance(request: SetMaintenance, wait: bool) -> MaintenanceResult:
+    """Send the request. With ``wait``, repeat it while it is refused, and wait for the fetch of the last files."""
     deadline = boot_time_s() + WAIT_TIMEOUT_S
     reply = _send_until_accepted(request, deadline) if wait else send(request)
     if reply.get("fetch_pending"):
@@ -144,24 +153,20 @@ def maintenance(switch: str, duration_s: int, force: bool, wait: bool) -> Output
             del reply["fetch_pending"]
         else:
             echo(f"Warning: {FETCH_PENDING} {FETCH_ADVICE}", err=True)
-    if not reply["on"]:
-        return Output(reply, "Maintenance is off.")
-    return Output(reply, f"Maintenance is on for {format_duration(reply['left_s'])}.")
+    return reply
 
 
 def _send_until_accepted(request: SetMaintenance, deadline: float) -> MaintenanceResult:
     """Repeat a request while the pair is not ready for it, and say why."""
     refuse_development_pair()
-    reason = ""
+    report = WaitReport(for_spare=request.on)
     while True:
         try:
             return send(request)
         except (RequestRefused, AgentUnavailable, PeerUnavailable) as error:
             if boot_time_s() > deadline or (isinstance(error, RequestRefused) and not send(GetStatus())["peer"]):
                 raise
-            if error.message != reason:
-                echo(f"Waiting: {error.message}", err=True)
-            reason = error.message
+            report.tell(error.message)
         time.sleep(WAIT_INTERVAL_S)
 
 

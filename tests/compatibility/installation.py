@@ -15,7 +15,7 @@ from sample_app.lab import Gateway
 from sample_app.lab.privileges import REPOSITORY
 
 PACKAGE = "flask_hsmx_cluster"
-MANUAL = REPOSITORY / "docs" / "upgrading.md"
+MANUAL = REPOSITORY / "docs" / "upgrade-notes.md"
 
 
 def read_releases() -> dict[str, str]:

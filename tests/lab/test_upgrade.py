@@ -235,7 +235,7 @@ def version_of(gateway: Gateway) -> str:
 
 
 def follow_recipe(lab: Lab, gateway: Gateway, source: Path) -> None:
-    """Install a version on a gateway as docs/upgrading.md says, and change the settings on both."""
+    """Install a version on a gateway by the single steps of the manual, and change the settings on both."""
     wait_until(lambda: goes_into_maintenance(gateway))
     wait_until(lambda: lab.other(gateway).role() == "active")
     install(gateway, source)

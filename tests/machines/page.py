@@ -23,7 +23,10 @@ class Page:
 
     def read_program(self) -> str:
         """The page's first block of Python."""
-        return next(text for kind, text in FENCE.findall(self._text) if kind == "python")
+        return self.read_first_block("python")
+
+    def read_first_block(self, language: str) -> str:
+        return next(text for kind, text in FENCE.findall(self._text) if kind == language)
 
     def blocks(self, heading: str) -> list[Block]:
         """The commands of a section of the page, and of the steps in it, in their order."""

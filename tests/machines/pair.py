@@ -106,6 +106,7 @@ class Pair:
         self.page = Page(REPOSITORY / "docs/getting-started.md")
         self.reference = Page(REPOSITORY / "docs/installation.md")
         self.upgrading = Page(REPOSITORY / "docs/upgrading.md")
+        self.single_steps = Page(REPOSITORY / "docs/reference/upgrade-steps.md")
         self.steps: list[tuple[str, str, float]] = []  # title, gateway, seconds
 
     @property
@@ -137,9 +138,9 @@ class Pair:
     def put_wheel(self, version: str = "", source: Path = REPOSITORY) -> str:
         """Make a wheel of a checkout, copy it to both gateways, and return its path there."""
         with tempfile.TemporaryDirectory() as directory:
-            return self._copy_to_gateways(build_wheel(Path(directory), version, source))
+            return self.copy_to_gateways(build_wheel(Path(directory), version, source))
 
-    def _copy_to_gateways(self, wheel: Path) -> str:
+    def copy_to_gateways(self, wheel: Path) -> str:
         for gateway in self.gateways.values():
             gateway.put(wheel, f"/root/{wheel.name}")
         return f"/root/{wheel.name}"
@@ -166,7 +167,7 @@ class Pair:
             booting = pool.map(lambda gateway: gateway.start(gateway.system), self.gateways.values())
             built = build_wheel(Path(directory), "", REPOSITORY)
             list(booting)
-            return self._copy_to_gateways(built)
+            return self.copy_to_gateways(built)
 
     def boot(self, program: str) -> list[Block]:
         """Boot two bare systems, and give them the wheel and an app. Return the blocks that deploy it."""
@@ -185,14 +186,28 @@ class Pair:
     def upgrade(self) -> None:
         """Replace the extension by this checkout's."""
         version = f"{__version__}.post{time.time():.0f}"  # pip takes the same version for installed
-        self.in_turn("Upgrading the extension or the firmware", WHEEL=self.put_wheel(version))
+        self.run_in_turn(self.build_upgrade_command(self.put_wheel(version)))
+
+    def build_upgrade_command(self, package: str) -> str:
+        """Return the manual's command, for another package."""
+        return re.sub(r"\S+\.whl", package, self.upgrading.read_first_block("sh"))
+
+    def build_single_steps(self, wheel: str, migrates: bool = False) -> str:
+        """Return the single steps of an upgrade, as their page puts them together."""
+        values, steps = self.single_steps.blocks("Any release")
+        text = with_values(values, {"WHEEL": wheel}) + steps.text
+        [migration] = self.single_steps.blocks("With migrations")
+        return re.sub(r".*agent install.*\nsystemctl .*\n", migration.text, text) if migrates else text
+
+    def run_in_turn(self, script: str) -> None:
+        """Run a script on the passive gateway, then on the active gateway."""
+        for gateway in (self.passive, self.active):
+            gateway.run(f"set -e\n{script}", timeout=600)
 
     def in_turn(self, heading: str, **values: str) -> None:
         """Type a section of the manual on the passive gateway, then on the active gateway."""
         first, *others = (self.reference if heading == "Uninstalling" else self.upgrading).blocks(heading)
-        text = with_values(first, values) + "".join(block.text for block in others)
-        for gateway in (self.passive, self.active):
-            gateway.run(f"set -e\n{text}", timeout=600)
+        self.run_in_turn(with_values(first, values) + "".join(block.text for block in others))
 
     def follow(self, blocks: list[Block]) -> None:
         """Do what the page says: on both gateways, or on the one that it names. Answer with yes and the code."""

@@ -19,9 +19,8 @@ import pytest
 from sample_app.lab.measure import Sale
 from tests.machines.guests import Guests
 from tests.machines.machine import clear
-from tests.machines.page import Page
 from tests.machines.pair import VIRTUAL_IP, Gateway, Pair
-from tests.machines.site import REPOSITORY, Site
+from tests.machines.site import Site
 from tests.support.waiting import within
 
 WRAPPERS = Path(__file__).parent / "wrappers"
@@ -161,9 +160,8 @@ def power_cycle(pair: Pair) -> None:
 
 
 def upgrade(pair: Pair, app: App) -> None:
-    """Type the manual's block for a release with migrations, on the passive gateway and then on the other one."""
-    [block] = Page(REPOSITORY / "docs/upgrading.md").blocks("A firmware with migrations")
-    script = block.text.replace("/root/firmware-2.0-py3-none-any.whl", f"{app.name}=={app.newest}")
+    """Type the manual's command, on the passive gateway and then on the other one."""
+    script = pair.build_upgrade_command(f"{app.name}=={app.newest}")
     for gateway in (pair.passive, pair.active):
         gateway.run(script, timeout=UPGRADE_TIMEOUT_S)
 

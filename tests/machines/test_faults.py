@@ -100,7 +100,7 @@ def on_active(command: str) -> Fault:
 def back_a_version(pair: Pair) -> None:
     with tempfile.TemporaryDirectory() as directory:
         former = extract_release(list_released_commits()[-1], Path(directory, "former"))
-        pair.in_turn("Going back a version", FORMER=pair.put_wheel(source=former))
+        pair.run_in_turn(pair.build_upgrade_command(pair.put_wheel(source=former)))
 
 
 FAULTS: dict[str, Fault] = {
@@ -116,7 +116,9 @@ FAULTS: dict[str, Fault] = {
     "both off, one on": both_off_and_one_on,
     "extension upgraded": during(Pair.upgrade),
     "back to the former version": during(back_a_version),
-    "upgraded from the former version": during(Pair.upgrade),
+    "upgraded from the former version": during(
+        lambda pair: pair.run_in_turn(pair.build_single_steps(pair.put_wheel()))
+    ),
     "Debian packages upgraded by the manual": during(lambda pair: pair.in_turn("Upgrading Debian packages")),
     # Installed again, PostgreSQL's package does what it does in an upgrade.
     "PostgreSQL's package upgraded": on_active(

@@ -2,12 +2,11 @@
 
 import re
 import shlex
-import zipfile
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
+from tests.machines.firmware import USE_WHEEL, build_firmware
 from tests.machines.guests import Guests
 from tests.machines.machine import clear
 from tests.machines.page import Page, with_values
@@ -25,17 +24,10 @@ ip address flush dev eth0; ip address add 10.0.0.100/24 dev eth0
 ip address flush dev eth3; ip address add 203.0.113.4/29 dev eth3; ip route replace default via {PROVIDER}
 """
 #: Release 2 of the firmware adds a table, a column and a shared directory.
-RELEASE = """
-import flask_migrate
-
-VERSION = "hotel-{version}.0"
-
-def extend(app, db):
-    flask_migrate.Migrate(app, db, directory=__path__[0])
-    if {version} == 2:
-        db.Table("room", db.Column("id", db.Integer, primary_key=True))
-        db.metadata.tables["voucher"].append_column(db.Column("colour", db.Text))
-        app.config["HSMX_CLUSTER_FILES"] = [dict(name="receipts", path="/srv/firmware/receipts")]
+MODELS = """
+db.Table("room", db.Column("id", db.Integer, primary_key=True))
+db.metadata.tables["voucher"].append_column(db.Column("colour", db.Text))
+app.config["HSMX_CLUSTER_FILES"] = [dict(name="receipts", path="/srv/firmware/receipts")]
 """
 RECEIPTS = "/srv/firmware/receipts"
 PREPARE_RECEIPTS = f"""set -e
@@ -43,22 +35,8 @@ apt-get install -y rsync openssh-server openssh-client acl
 install -d -o firmware -g hsmx-cluster -m 2775 {RECEIPTS}
 setfacl -R -m u:firmware:rwX,u:hsmx-cluster:rwX,d:u:firmware:rwX,d:u:hsmx-cluster:rwX {RECEIPTS}
 """
-ENVIRONMENT = """
-from alembic import context
-from flask import current_app
-
-with current_app.extensions["migrate"].db.engine.connect() as connection:
-    context.configure(connection=connection)
-    with context.begin_transaction():
-        context.run_migrations()
-"""
-FIRST_REVISION = "revision, down_revision = 'one', None\ndef upgrade(): pass\n"
+FIRST_REVISION = {"one": "def upgrade(): pass\n"}
 SECOND_REVISION = """
-import sqlalchemy as sa
-from alembic import op
-
-revision, down_revision = "two", "one"
-
 def upgrade():
     op.create_table("room", sa.Column("id", sa.Integer, primary_key=True))
     op.add_column("voucher", sa.Column("colour", sa.Text))
@@ -67,26 +45,6 @@ def downgrade():
     op.drop_column("voucher", "colour")
     op.drop_table("room")
 """
-
-
-def build_firmware(directory: Path, version: int) -> Path:
-    info = f"firmware-{version}.0.dist-info"
-    files = {
-        "release/__init__.py": RELEASE.format(version=version),
-        "release/env.py": ENVIRONMENT,
-        "release/alembic.ini": "[alembic]\n",
-        "release/versions/one.py": FIRST_REVISION,
-        **({"release/versions/two.py": SECOND_REVISION} if version == 2 else {}),
-        f"{info}/METADATA": f"Metadata-Version: 2.1\nName: firmware\nVersion: {version}.0\n"
-        "Requires-Dist: flask-migrate\n",
-        f"{info}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
-    }
-    files[f"{info}/RECORD"] = "".join(f"{name},,\n" for name in (*files, f"{info}/RECORD"))
-    wheel = directory / f"firmware-{version}.0-py3-none-any.whl"
-    with zipfile.ZipFile(wheel, "w") as archive:
-        for name, text in files.items():
-            archive.writestr(name, text)
-    return wheel
 
 
 def query(gateway: Gateway, statement: str) -> str:
@@ -111,14 +69,16 @@ def hotel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
         pair = Pair(site, "12")
         pair.follow(pair.boot(pair.page.read_program()))
         pair.log_out()
-        wheels = [build_firmware(tmp_path_factory.mktemp("firmware"), version) for version in (1, 2)]
+        directory = tmp_path_factory.mktemp("firmware")
+        wheels = [
+            build_firmware(directory, 1, "", FIRST_REVISION),
+            build_firmware(directory, 2, MODELS, {**FIRST_REVISION, "two": SECOND_REVISION}),
+        ]
         for name, gateway in pair.gateways.items():
             for wheel in wheels:
                 gateway.put(wheel, f"/root/{wheel.name}")
             gateway.run(
-                f"set -e; cd /opt/firmware; pip install /root/{wheels[0].name}\n"
-                "sed -i '/^cluster = /i import release; release.extend(app, db)' firmware.py\n"
-                "sed -i 's/\"hotel-1.0\"/release.VERSION/' firmware.py\n"
+                f"set -e; cd /opt/firmware; pip install /root/{wheels[0].name}{USE_WHEEL}"
                 "runuser -u firmware -- flask db upgrade; systemctl restart firmware",
                 timeout=TIMEOUT_S,
             )
@@ -153,9 +113,9 @@ def test_archived_rows_come_back_on_both_gateways(hotel: Pair) -> None:
 
 
 def test_the_former_firmware_returns_with_the_rows_of_the_newer_one(hotel: Pair) -> None:
-    [upgrade] = hotel.upgrading.blocks("A firmware with migrations")
+    upgrade = hotel.build_single_steps("/root/firmware-2.0-py3-none-any.whl", migrates=True)
     values, downgrade = hotel.upgrading.blocks("Going back to a former firmware")
-    scripts = {"two": upgrade.text, "one": with_values(values, {"REVISION": "one"}) + downgrade.text}
+    scripts = {"two": upgrade, "one": with_values(values, {"REVISION": "one"}) + downgrade.text}
     for gateway in hotel.gateways.values():
         gateway.run(PREPARE_RECEIPTS, timeout=TIMEOUT_S)
     for revision, script in scripts.items():

@@ -1,6 +1,7 @@
-"""A firmware that shares a table, a column and a directory that were local, installed as the manual says."""
+"""A firmware that shares a table, a column and a directory that were local, installed by the single steps."""
 
 import json
+import re
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -43,17 +44,19 @@ LATER = {
     "adds a table": RELEASE.format(files=FILES, note={}, plate="shared", more=SPA),
     "makes a table local": RELEASE.format(files=FILES, note={}, plate="local", more=SPA),
 }
-USUAL = "Upgrading the extension or the firmware"
 
 
 def sql(gateway: Gateway, statement: str) -> list[str]:
     return gateway.run(f'runuser -u firmware -- psql -Atq firmware -c "{statement}"').stdout.split()
 
 
-def install(pair: Pair, gateway: Gateway, release: str, heading: str = USUAL) -> None:
-    """Paste a block of the manual, with a script in place of the wheel."""
-    block = pair.upgrading.blocks(heading)[-1]
-    gateway.run(f"set -e\npip() {{\n{release}\n}}\n{block.text}", timeout=300)
+def install(pair: Pair, gateway: Gateway, release: str, keeps_role: bool = False) -> None:
+    """Paste the single steps, with a script in place of the wheel."""
+    steps = pair.build_single_steps("none")
+    if keeps_role:
+        [repair] = pair.single_steps.blocks("A release that shares more")
+        steps = re.sub(r".* maintenance .*\n", "", steps) + repair.text
+    gateway.run(f"set -e\npip() {{\n{release}\n}}\n{steps}", timeout=300)
 
 
 def read(gateway: Gateway) -> list[str]:
@@ -85,7 +88,7 @@ def test_newly_shared_data_comes_from_the_gateway_that_served(hotel: Pair, repor
         install(hotel, passive, SHARED)
         for gateway, command in ((active, "maintenance on"), (passive, "failover")):
             assert "plate" in gateway.run(f"flask cluster {command}", check=False).stderr
-        install(hotel, active, SHARED, "A firmware that shares more")
+        install(hotel, active, SHARED, keeps_role=True)
         assert within(20, lambda: read(passive) == served), read(passive)
     assert (hotel.active, read(active)) == (active, served)
     assert "plate" in passive.run("flask cluster database aside --json").stdout

@@ -41,9 +41,12 @@ def add_plates(gateways: MigratingPair, *releases: Scope) -> None:
         assert gateways.settle() == ""
 
 
-def find_refusal(gateways: MigratingPair, passive_firmware: str = "hotel-1.10") -> str:
+def find_refusal(gateways: MigratingPair, passive_firmware: str = "hotel-1.10", leads: bool = False) -> str:
     """Return why the active gateway, which has hotel-1.9, refuses an operator's failover."""
-    passive = Dispatcher(PeerRequest, NewlySharedTables(Mock(), gateways.passive))
+    tables = NewlySharedTables(Mock(), gateways.passive)
+    if leads:
+        tables.waive()
+    passive = Dispatcher(PeerRequest, tables)
     core = Mock(cluster=gateways.active, rpc=Mock(send=passive.dispatch), config=Mock(firmware_version="hotel-1.9"))
     core.store.peer().firmware = passive_firmware
     try:
@@ -176,6 +179,7 @@ def test_failover_is_refused_only_while_the_spare_lacks_rows_of_a_newly_shared_t
     b.install(SHARED)
     assert "b newly shares these tables, but lacks their rows: plate." in find_refusal(gateways)
     assert find_refusal(gateways, passive_firmware="hotel-1.8") == "", "a rollback"
+    assert find_refusal(gateways, leads=True) == "", "the operator has said where the rows are"
     assert "plate" in find_refusal(gateways, passive_firmware="hotel-1.9-0f3a"), "a suffix has no order"
     b.install(LOCAL)
     assert find_refusal(gateways) == "", "the release is given up"

@@ -53,7 +53,7 @@ def test_a_feature_imports_only_the_core_and_the_features_before_it():
 
 
 def test_the_parts_of_the_assembly_import_each_other_in_one_direction():
-    order = ("testing", "cli", "installation", "extension", "web", "entry_point", "host")
+    order = ("testing", "cli", "upgrade", "installation", "extension", "web", "entry_point", "host")
     folders = {(get_folder(module), get_folder(imported)) for module, imported in IMPORTS}
     assert [(a, b) for a, b in folders if a in order and b in order[: order.index(a)]] == []
 

@@ -46,6 +46,7 @@ PROMISE_TESTS = {
     "setup pairs two gateways": "machines/test_existing_app.py",
     "Getting started builds a hotel": "machines/test_installation.py::test_getting_started",
     "the upgrade from the last release": "lab/test_upgrade.py",
+    "one command installs a release": "machines/test_releases.py",
     "the released schemas": "replication/test_released_schema.py",
     "the released backups": "replication/test_backup.py::test_backup_of_a_released_version",
 }

@@ -18,7 +18,7 @@ class EventFacts(TypedDict, total=False):
     ``reason`` is a code for why the role changed. ``gap_ms`` is the time since the last sign that the other gateway was
     active. ``drained`` says whether that gateway went on forwarding. ``began_at`` and ``ended_at`` are the limits of an
     outage, in seconds since the epoch. It is ``suspected`` if no verdict has named its cause. A ``routine`` event is
-    not notified, because an alarm follows if the trouble lasts.
+    not notified, because an alarm follows if the trouble lasts. ``upgrade`` marks the takeover of an upgrade.
     """
 
     reason: Annotated[str, max_length(32)]
@@ -28,6 +28,7 @@ class EventFacts(TypedDict, total=False):
     ended_at: _Time
     suspected: bool
     routine: bool
+    upgrade: bool
 
 
 @named("Event")

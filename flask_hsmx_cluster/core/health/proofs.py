@@ -16,6 +16,8 @@ MAX_AGE_S = 30.0
 READY_TIMEOUT_S = 5.0
 #: The key of the check that the passive gateway declares all services, hooks and directories of the active one.
 DECLARATIONS = "declarations"
+#: The key of the readiness check that the roles allow a failover.
+ROLES = "roles"
 
 
 @dataclass(frozen=True)

@@ -7,13 +7,11 @@ from collections.abc import Iterator
 from ..decision import tables
 from ..decision.core import Core
 from ..decision.model import CauseKind, Heartbeat, Phase, Role
-from ..health.proofs import Proof
+from ..health.proofs import ROLES, Proof
 from ..i18n.sentence import Sentence, join_sentences
 
 #: The key of the readiness check that a second gateway exists; no failover can be forced if this check fails.
 PEER = "peer"
-#: The key of the readiness check that the roles allow a failover.
-ROLES = "roles"
 #: The key of the readiness check that the passive gateway reports no fault.
 HEALTH = "health"
 #: Heartbeats over a guest network may pause this many seconds beyond their timeout.

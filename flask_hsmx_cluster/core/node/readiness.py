@@ -20,10 +20,10 @@ from ..health.alarms import WEB_APP, Alarm, sort_by_severity
 from ..health.carriers import list_unplugged_guest_ports
 from ..health.cause_wording import advise_journal
 from ..health.last_served import LastServed
-from ..health.proofs import DECLARATIONS, READY_TIMEOUT_S, Evidence, Proof, Readiness
+from ..health.proofs import DECLARATIONS, READY_TIMEOUT_S, ROLES, Evidence, Proof, Readiness
 from ..health.snapshot import Snapshot
 from ..health.status import AlarmStatus, GuestPathStatus, PeerStatus, RoleStatus
-from ..heartbeat.proofs import HEALTH, PEER, ROLES
+from ..heartbeat.proofs import HEALTH, PEER
 from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import UnknownRequest, handles

@@ -554,6 +554,7 @@ class NodeStore:
         :param at: when the event happened; empty for now.
         """
         name = self.attribution.find_user(kind, facts or {})
+        facts = self.attribution.mark_upgrade(kind, facts)
         text = sanitise_line(text)
         evidence = [sanitise_line(item) for item in evidence]
         row = m.Event(

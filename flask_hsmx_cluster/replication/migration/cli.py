@@ -26,6 +26,7 @@ from typing import Final, Unpack
 import click
 
 from ...core.cli.base import WEB_APP, HelpSection, Output, command, echo, send
+from ...core.cli.waiting import WaitReport
 from ...core.decision.model import MAX_RESTART_S
 from ...core.health.proofs import DECLARATIONS
 from ...core.linux.clock import boot_time_s
@@ -54,6 +55,10 @@ _ANNOUNCEMENTS: Final = {
     "follow": "Migrating this gateway's tables. Their shared rows will come from the active gateway.",
     "in_place": "Migrating this gateway while it serves.",
 }
+
+
+class NotReady(RequestRefused):
+    """This passive gateway could not take over."""
 
 
 class _ProgramFailed(RequestRefused):
@@ -98,9 +103,10 @@ def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: 
 class Migration:
     """One run of ``flask cluster migrate``. The agent aborts the migration unless the command keeps renewing it."""
 
-    def __init__(self, in_place: bool) -> None:
+    def __init__(self, in_place: bool, before_failover: Callable[[], None] = lambda: None) -> None:
         self._in_place = in_place
-        self._ticket = secrets.token_hex(16)
+        self._before_failover = before_failover
+        self.ticket = secrets.token_hex(16)
         self._in_progress = False
         self._renewed_at = 0.0
         self._agent_missed_at = 0.0
@@ -113,7 +119,7 @@ class Migration:
         restarts_agent = any("agent restart" in " ".join(restart) for restart in restarts)
         may_migrate = cache(lambda: _may_migrate(program, account))
         _wait_until_ready(FindMigrationObstacle(restarts_agent=restarts_agent), may_migrate)
-        plan = send(RunMigrationStep(step="begin", ticket=self._ticket, in_place=self._in_place))
+        plan = send(RunMigrationStep(step="begin", ticket=self.ticket, in_place=self._in_place))
         if not plan["mode"]:  # There is no cluster, or no shared database.
             self._run(program, **account)
             self._run_programs(restarts)
@@ -163,7 +169,7 @@ class Migration:
         has_waited = False
         while True:
             try:
-                return send(RunMigrationStep(step=step, ticket=self._ticket))
+                return send(RunMigrationStep(step=step, ticket=self.ticket))
             except AgentUnavailable as error:
                 self._raise_unless_transient(error)
             if not has_waited:
@@ -199,8 +205,8 @@ class Migration:
         options = f"-c lock_timeout={LOCK_TIMEOUT_S + 10}s {environment.get('PGOPTIONS', '')}".strip()
         return {
             **environment,
-            "PGOPTIONS": f"{options} -c {TICKET_SETTING}={self._ticket}",
-            "PGAPPNAME": SESSION_NAME + self._ticket,
+            "PGOPTIONS": f"{options} -c {TICKET_SETTING}={self.ticket}",
+            "PGAPPNAME": SESSION_NAME + self.ticket,
         }
 
     def _keep_migration_alive(self) -> None:
@@ -208,7 +214,7 @@ class Migration:
         if not self._in_progress:
             return
         try:
-            send(RunMigrationStep(step="renew", ticket=self._ticket))
+            send(RunMigrationStep(step="renew", ticket=self.ticket))
         except ClusterError as error:
             self._raise_unless_transient(error)
         else:
@@ -254,6 +260,7 @@ class Migration:
                 node = send(GetStatus())["node"]
                 if node["role"] != "active":
                     self._maintenance_left_s = node["maintenance_left_s"] or self._maintenance_left_s
+                    self._before_failover()
                     send(SetMaintenance(on=False))
                     send(FailOver())
                 return
@@ -325,22 +332,20 @@ def _wait_until_ready(question: FindMigrationObstacle, may_migrate: Callable[[],
     To the agent, the second gateway of a release without migrations looks like a first one that lacks declarations.
     Only the program can tell them apart: without a migration, no failover follows.
 
-    :raises RequestRefused: it still would not.
+    :raises NotReady: it still would not.
     """
     deadline = boot_time_s() + READY_TIMEOUT_S
-    reported = ""
+    report = WaitReport(for_spare=True)
     while obstacle := _find_obstacle(question):
         if _names_missing_declarations(obstacle) and not may_migrate():
             return
         if boot_time_s() > deadline:
-            raise RequestRefused(
+            raise NotReady(
                 f"The migration, or the failover that follows it on the first gateway, would not work now. {obstacle}",
                 "Nothing was changed. Mend the cause, and run the command again. If the release cannot wait, install "
                 "it on the active gateway with `hsmx-cluster upgrade --in-place`.",
             )
-        if obstacle != reported:
-            echo(f"Waiting: {obstacle}", err=True)
-        reported = obstacle
+        report.tell(obstacle)
         time.sleep(READY_INTERVAL_S)
 
 

@@ -102,11 +102,14 @@ def _find_obstacle(program: Sequence[str], account: PopenArguments) -> str | Non
     return said[0] if said and done.returncode else None
 
 
-def build_listing_command(program: Sequence[str]) -> list[str] | None:
-    """Return the command that only looks for a program's migrations or routes. A script has none."""
+def build_listing_command(program: Sequence[str], action: str = "heads") -> list[str] | None:
+    """Return the command that only looks for a program's migrations or routes. A script has none.
+
+    :param action: the command of Alembic that takes the place of ``upgrade`` or ``downgrade``.
+    """
     name = os.path.basename(program[0])
     if plain := _PLAIN_SHELL_COMMAND.fullmatch(shlex.join([name, *program[1:]])):
-        listing = build_listing_command(plain[1].split())
+        listing = build_listing_command(plain[1].split(), action)
         return listing and [*program[:2], shlex.join(listing)]
     for place, word in enumerate(program):
         if word == "routes" and "flask" in map(os.path.basename, program[:place]):
@@ -117,5 +120,5 @@ def build_listing_command(program: Sequence[str]) -> list[str] | None:
                 for before, each in pairwise(program[place:])
                 if each.startswith(("-d", "--directory")) or before in ("-d", "--directory")
             ]
-            return [*program[:place], "heads", *folder]
+            return [*program[:place], action, *folder]
     return None

@@ -139,6 +139,10 @@ class Migrator:
             log.warning("Writes resume, because the other gateway's migration has gone")
             self.resume(cut_off=True)
 
+    @handles(worker_api.ReadRevision)
+    def read_revision(self) -> worker_api.Revision:
+        return {"revision": self._read_local_migration_state().revision}
+
     # -- on the gateway that migrates ---------------------------------------------------------------------------
 
     @handles(worker_api.PlanMigration)

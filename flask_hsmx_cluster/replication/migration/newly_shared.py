@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 
 from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s
+from ...core.node.api import FAILOVER_TIMEOUT_S
 from ...core.node.manager import Manager
 from ...core.node.part import AgentCore, AgentPart
 from ...core.rpc.dispatch import handles
@@ -25,10 +27,16 @@ class NewlySharedTables(AgentPart, Manager):
     def __init__(self, core: AgentCore, worker: ReplicatorProcess) -> None:
         super().__init__(core)
         self._worker = worker
+        self._waived_until = 0.0
+
+    def waive(self) -> None:
+        """Let the next failover to this gateway pass, because the operator has said that the hotel's rows are here."""
+        self._waived_until = boot_time_s() + FAILOVER_TIMEOUT_S
 
     @handles(PeerListNewlyShared)
     def list_newly_shared(self) -> NewlyShared:
-        return self._worker.send(worker_api.ListNewlyShared()) if self._worker.shared else {"tables": []}
+        is_asked = self._worker.shared and boot_time_s() > self._waived_until
+        return self._worker.send(worker_api.ListNewlyShared()) if is_asked else {"tables": []}
 
     def check_requested_failover(self) -> None:
         peer = self._cluster.peer()

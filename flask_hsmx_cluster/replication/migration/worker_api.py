@@ -22,6 +22,14 @@ class MigrationTicketArguments(Arguments):
     ticket: str
 
 
+class Revision(TypedDict):
+    revision: str
+
+
+class ReadRevision(WorkerRequest[Revision], name="migration_revision", timeout_s=4.0):
+    """Read the database's Alembic revision. It is empty without one."""
+
+
 # -- on the gateway that migrates -------------------------------------------------------------------------------
 
 

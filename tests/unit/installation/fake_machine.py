@@ -147,7 +147,7 @@ class FakeMachine:
             raise KeyboardInterrupt
 
     def _replace_system(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        for name in ("POLKIT", "PPPOE", "PPP_PEER", "SYSCTL", "DHCLIENT_RULES"):
+        for name in ("POLKIT", "PPPOE", "PPP_PEER", "SYSCTL", "DHCLIENT_RULES", "UPGRADE_DIRECTORY"):
             monkeypatch.setattr(machine, name, self.root / getattr(machine, name).relative_to("/"))
         for name in ("INSTALLED", "APP_SOCKET", "APP_SERVICE"):
             monkeypatch.setattr(unit, name, self.root / getattr(unit, name).relative_to("/"))

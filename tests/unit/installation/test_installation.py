@@ -171,6 +171,7 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (unit, "APP_SOCKET"),
         (unit, "APP_SERVICE"),
         (machine, "POLKIT"),
+        (machine, "UPGRADE_DIRECTORY"),
         (machine, "PPPOE"),
         (machine, "PPP_PEER"),
         (machine, "SYSCTL"),
@@ -247,6 +248,8 @@ def test_install_is_idempotent_and_uninstall_reverts_it(root: Path) -> None:
     assert again.renewed
     assert unit.INSTALLED.with_name(f"{unit.NAME}.before").read_text() == "an older one"
 
+    machine.UPGRADE_DIRECTORY.mkdir(parents=True)
+    (machine.UPGRADE_DIRECTORY / "log").touch()
     gone = machine.Installer(configured, run)
     gone.uninstall()
     assert [path for path in root.rglob("*") if path.is_file()] == []

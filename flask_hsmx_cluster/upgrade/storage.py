@@ -1,0 +1,116 @@
+"""What ``hsmx-cluster upgrade`` keeps on disk: its progress, its log and its lock. Only root can read them."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import BinaryIO, Literal
+
+from ..core.cli.base import echo
+from ..core.i18n.formats import escape_controls
+from ..core.linux import file_io
+from ..core.values import JsonConfig
+from ..errors import ConfigError
+from ..installation import machine
+from .api import Running
+
+_SHOW_INTERVAL_S = 0.1
+
+
+@dataclass(frozen=True)
+class Progress(JsonConfig):
+    """An upgrade that has not ended on this gateway.
+
+    :param former: what the gateway ran before. After a reboot, the agent no longer knows that.
+    :param installer: the installer of the last run.
+    :param stage: ``started`` once the app runs the release, and only the agent may still be the former one.
+    :param ticket: that of the last migration, so that a repeated command can end it.
+    """
+
+    former: Running
+    installer: tuple[str, ...]
+    stage: Literal["installing", "installed", "started"] = "installed"
+    ticket: str = ""
+
+
+def get_log_path() -> Path:
+    return machine.UPGRADE_DIRECTORY / "log"
+
+
+def _get_progress_path() -> Path:
+    return machine.UPGRADE_DIRECTORY / "progress.json"
+
+
+def read_progress() -> Progress | None:
+    with suppress(FileNotFoundError, ConfigError):
+        return Progress.from_json(_get_progress_path().read_bytes())
+    return None
+
+
+def save_progress(progress: Progress) -> None:
+    file_io.write(_get_progress_path(), progress.to_json())
+
+
+def forget_progress() -> None:
+    with suppress(FileNotFoundError):
+        file_io.remove(_get_progress_path())
+
+
+def append_to_log(line: str) -> None:
+    with suppress(OSError), _open_log() as log:  # the terminal gets the line in any case
+        log.write(f"{escape_controls(line)}\n".encode(errors="replace"))
+
+
+def _open_log() -> BinaryIO:
+    file_io.make_directory(machine.UPGRADE_DIRECTORY, 0o700)
+    return open(get_log_path(), "ab", buffering=0, opener=lambda path, flags: os.open(path, flags, 0o600))
+
+
+@contextmanager
+def lock() -> Iterator[None]:
+    """Wait until no other upgrade runs on this gateway."""
+    with _open_log() as log:
+        try:
+            fcntl.flock(log, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            echo("Waiting for the upgrade that is running on this gateway.", err=True)
+            fcntl.flock(log, fcntl.LOCK_EX)
+        yield
+
+
+@contextmanager
+def outlive_terminal() -> Iterator[None]:
+    """Send the error output to the log, and show that. No step then depends on the terminal.
+
+    SIGTERM counts as Ctrl-C. The programs that this one starts ignore SIGHUP too.
+    """
+    with _open_log() as log, get_log_path().open("rb") as reader, open(os.dup(2), "wb", buffering=0) as terminal:
+        reader.seek(0, os.SEEK_END)
+        has_ended = threading.Event()
+        showing = threading.Thread(target=_show, args=(reader, terminal, has_ended), daemon=True)
+        on_hangup = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        on_termination = signal.signal(signal.SIGTERM, signal.default_int_handler)
+        os.dup2(log.fileno(), 2)
+        showing.start()
+        try:
+            yield
+        finally:
+            os.dup2(terminal.fileno(), 2)
+            has_ended.set()
+            showing.join()
+            signal.signal(signal.SIGHUP, on_hangup)
+            signal.signal(signal.SIGTERM, on_termination)
+
+
+def _show(log: BinaryIO, terminal: BinaryIO, has_ended: threading.Event) -> None:
+    is_last = False
+    with suppress(OSError):  # the terminal is closed
+        while not is_last:
+            is_last = has_ended.wait(_SHOW_INTERVAL_S)
+            terminal.write(log.read())

@@ -1,0 +1,103 @@
+"""A real app with real Alembic migrations is examined in processes of its own."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.installation.web_app import WebApp
+from flask_hsmx_cluster.upgrade.installed_app import InstalledApp, NotLoaded, UnknownRevision, build_path
+from flask_hsmx_cluster.version import __version__
+
+ALEMBIC = ("alembic", "upgrade", "head")
+APP = """
+import os, flask, flask_hsmx_cluster
+{at_start}
+app = flask.Flask(__name__)
+app.config.update(HSMX_CLUSTER_STATE_DIR=os.getcwd(), HSMX_CLUSTER_FILES=[dict(name="photos", path="/srv/photos")])
+flask_hsmx_cluster.HSMXCluster(app, allow_unprotected=True, firmware_version="2.0")
+"""
+#: SQLite ignores the variable that keeps PostgreSQL from writing.
+ENVIRONMENT = """
+import os, sqlalchemy
+from alembic import context
+mode = "ro" if "read_only=on" in os.environ.get("PGOPTIONS", "") else "rw"
+with sqlalchemy.create_engine(f"sqlite:///file:db?mode={mode}&uri=true").begin() as connection:
+    context.configure(connection=connection)
+    context.run_migrations()
+"""
+MIGRATES = "from alembic import command, config; command.upgrade(config.Config('alembic.ini'), 'head')"
+
+
+def install(directory: Path, revision: str, migrate: tuple[str, ...] = (), at_start: str = "") -> InstalledApp:
+    """Write a release with the migrations "one" and "two", and a database at some revision."""
+    (directory / "versions").mkdir()
+    for name, text in {
+        "hotel.py": APP.format(at_start=at_start),
+        "alembic.ini": "[alembic]\nscript_location = .\n",
+        "env.py": ENVIRONMENT,
+        "versions/one.py": "revision, down_revision = 'one', None",
+        "versions/two.py": "revision, down_revision = 'two', 'one'\ndef upgrade(): pass",
+    }.items():
+        (directory / name).write_text(text)
+    with closing(sqlite3.connect(directory / "db")) as database, database:
+        database.execute("CREATE TABLE alembic_version AS SELECT ?1 AS version_num WHERE ?1 <> ''", [revision])
+    return InstalledApp(WebApp(os.geteuid(), directory=str(directory), variables={"FLASK_APP": "hotel"}), migrate)
+
+
+def test_the_apps_programs_come_first_whatever_the_path_is() -> None:
+    first, *others = build_path("/elsewhere::/bin").split(":")
+    assert first == os.path.dirname(sys.executable)
+    assert {"/elsewhere", "/usr/sbin"} <= set(others)
+    assert "" not in others
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("revision", "migrate", "is_migrated"),
+    [("two", ALEMBIC, True), ("one", ALEMBIC, False), ("one", (), False), ("", (), None), ("two", ("true",), None)],
+)
+def test_the_release_and_its_migrations_are_found(
+    tmp_path: Path, revision: str, migrate: tuple[str, ...], is_migrated: bool | None
+) -> None:
+    found = install(tmp_path, revision, migrate).examine()
+    assert found.release is not None
+    assert (found.release.versions, found.is_migrated) == (("2.0", __version__), is_migrated)
+    assert [directory.path for directory in found.release.directories] == ["/srv/photos"]
+
+
+@pytest.mark.slow
+def test_a_revision_that_the_release_lacks_is_named(tmp_path: Path) -> None:
+    with pytest.raises(UnknownRevision, match="three"):
+        install(tmp_path, "three", ALEMBIC).examine()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("at_start", "revision", "cause"), [("import absent", "one", "absent"), ("1 / 0", "two", "ZeroDivision")]
+)
+def test_a_fault_that_no_migration_cures_is_named(tmp_path: Path, at_start: str, revision: str, cause: str) -> None:
+    with pytest.raises(NotLoaded, match=cause):
+        install(tmp_path, revision, ALEMBIC, at_start).examine()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("at_start", "migrate"), [(MIGRATES, ()), ("raise SystemExit('Migrate first.')", ALEMBIC)])
+def test_an_app_that_needs_its_migration_to_load_is_not_migrated_by_the_look(
+    tmp_path: Path, at_start: str, migrate: tuple[str, ...]
+) -> None:
+    app = install(tmp_path, "one", migrate, at_start)
+    before = (tmp_path / "db").read_bytes()
+    found = app.examine()
+    assert (found.release, found.is_migrated, (tmp_path / "db").read_bytes()) == (None, False, before)
+
+
+@pytest.mark.slow
+def test_an_app_that_writes_local_rows_as_it_starts_is_loaded(tmp_path: Path) -> None:
+    found = install(tmp_path, "two", ALEMBIC, "assert 'PGOPTIONS' not in os.environ").examine()
+    assert (found.release is not None, found.is_migrated) == (True, True)
