@@ -417,11 +417,10 @@ class RenewalManager(AgentPart, Manager):
 
     def _check_failover(self, renewal: Renewal, target: GatewayReport | None, other: GatewayReport) -> list[Finding]:
         findings = list(steps.check_failover(renewal.kind, target, other, renewal.before, time.time()))
-        return (
-            findings
-            if renewal.kind == "certificate"
-            else [*findings, *find_replication_obstacles_to_failover(self._list_alarms())]
-        )
+        # The tables differ during a migration, which has its own checks before it fails over.
+        if renewal.kind == "certificate" or any(manager.is_migrating() for manager in self._managers):
+            return findings
+        return [*findings, *find_replication_obstacles_to_failover(self._list_alarms())]
 
     # -- status -------------------------------------------------------------------------------------------------
 

@@ -194,7 +194,7 @@ def _list_gateway_steps(
 ) -> Iterator[Step]:
     """Yield the steps on one gateway.
 
-    An installation is detected only when it takes effect, after the reboot.
+    An installation is detected only when it takes effect. A certificate needs a reboot for that.
 
     :param has_turn: whether it is this gateway's turn.
     """
@@ -207,7 +207,7 @@ def _list_gateway_steps(
     )
     reboot_done = restarted and note != "same"
     yield Step("install", before.node_id, "done" if changed else pending, "same" if note == "same" else "")
-    if kind != "extension":
+    if kind == "certificate":
         yield Step("reboot", before.node_id, "done" if reboot_done else pending)
     yield Step(
         "seen",
@@ -230,7 +230,12 @@ def _explain_why_gateway_is_not_renewed(kind: Kind, report: GatewayReport | None
 
 
 def _has_gateway_rebooted(kind: Kind, before: GatewayStateBeforeRenewal, report: GatewayReport | None) -> bool:
-    return report is not None and (kind == "extension" or report.boot != before.boot)
+    """Return whether the gateway has started what was installed. New versions prove that without a reboot."""
+    if report is None:
+        return False
+    return (
+        report.boot != before.boot or kind == "extension" or (kind == "firmware" and report.firmware != before.firmware)
+    )
 
 
 def _has_certificate_or_version_changed(

@@ -77,7 +77,7 @@ def explain_renewal_kind(kind: str) -> str:
         "certificate": _(
             "Each gateway has its own SSL certificate. Certificates are never copied to the other gateway."
         ),
-        "firmware": _("Each gateway is upgraded and rebooted separately."),
+        "firmware": _("One command installs it, on one gateway after the other."),
         "extension": _("Upgrades only the extension, if the firmware allows that."),
     }[kind]
 
@@ -144,17 +144,18 @@ def _describe_step_instruction(kind: str, key: str, name: str, other: str) -> tu
         "firmware": (
             _("Install the new firmware on %(name)s", name=name),
             _(
-                "Start maintenance on %(name)s, and install it there. End the maintenance after the reboot. If the "
-                "firmware changes the database, end this guide and use hsmx-cluster migrate instead.",
+                "Run this as root on %(name)s, with your own installer, and do what its last line says: `%(command)s`. "
+                "Leave out --migrate if the firmware never has migrations.",
                 name=name,
+                command="hsmx-cluster upgrade --migrate 'flask db upgrade' -- pip install WHEEL",
             ),
         ),
         "extension": (
             _("Install the new extension on %(name)s", name=name),
             _(
-                "Start maintenance on %(name)s, install it there, and run flask cluster agent install. Restart the "
-                "agent and the web app, and end the maintenance.",
+                "Run this as root on %(name)s, with the new wheel, and do what its last line says: `%(command)s`.",
                 name=name,
+                command="hsmx-cluster upgrade -- pip install WHEEL",
             ),
         ),
     }
@@ -181,7 +182,7 @@ def _describe_obstacle(renewal: RenewalStatus, step: StepStatus) -> str:
                 "%(name)s was rebooted but still serves the old certificate. Install the new one, then reboot.",
                 name=name,
             )
-        return _("%(name)s was rebooted but still runs the old version. Install the new one, then reboot.", name=name)
+        return _("%(name)s was rebooted but still runs the old version. Install the new one.", name=name)
     if step["note"] == "unseen":
         why = next(
             (gateway.get("problem", "") for gateway in renewal["gateways"] if gateway["node"] == step["node"]), ""

@@ -125,6 +125,13 @@ def test_firmware_upgrade_page_shows_both_versions_and_their_common_protocol(
     assert "Fail over …" not in text(client)
 
 
+def test_firmware_upgrade_page_shows_the_command_and_needs_no_reboot(client: Any, renewing: DictatedRenewal) -> None:
+    renewing.begin("firmware")
+    assert "<code>hsmx-cluster upgrade --migrate " in client.get(PAGE).text
+    renewing.reports[PEER_ID] = replace(renewing.reports[PEER_ID], firmware="5.3.0")
+    assert list_states(client) == ["install-done", "seen-done", "failover-now", "install-next", "seen-next"]
+
+
 def test_view_only_user_cannot_change_a_certificate_renewal(make_app: Callable[..., Any], paired: RealAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view").test_client()
     assert client.get(PAGE).status_code == 200
