@@ -86,9 +86,9 @@ class Advice:
 
     # -- the command does not begin -----------------------------------------------------------------------------
 
-    def refuse_active(self, own: Release, peer: Release, has_spare: bool) -> Stop:
+    def refuse_active(self, own: Release, may_be_second: bool, has_spare: bool) -> Stop:
         message = f"This gateway is active and serves {own}, so nothing was installed."
-        if peer.versions != own.versions:
+        if may_be_second:
             message += f" If {self.peer} has this release already, run `hsmx-cluster failover`, and repeat the command."
         if not has_spare:
             in_place = self.options.format("--in-place")

@@ -43,6 +43,9 @@ _FAULTS_OF_CODE: Final = ("ImportError", "ModuleNotFoundError", "SyntaxError", "
 class UnknownRevision(RequestRefused):
     """The installed release lacks a migration that the database has run."""
 
+    def __init__(self, revision: str) -> None:
+        super().__init__(f"The installed release does not know the database's revision {revision}.")
+
 
 class NotLoaded(RequestRefused):
     """The installed release cannot be loaded."""
@@ -79,10 +82,12 @@ class InstalledApp:
     """The app's files, as they are now.
 
     :param migrate: the program that applies its migrations; empty if the operator has named none.
+    :param revision: the database's revision, if the agent knows it.
     """
 
-    def __init__(self, web: WebApp, migrate: Sequence[str]) -> None:
+    def __init__(self, web: WebApp, migrate: Sequence[str], revision: str | None = None) -> None:
         self._web = web
+        self._revision = revision
         self._migrate = migrate
         self._flask = find_flask_command()
 
@@ -102,7 +107,7 @@ class InstalledApp:
         try:
             return Examination(self.load(), self._check_migrations())  # it may write local rows as it starts
         except NotLoaded:
-            is_script = self._migrate and not self._build_own_listing("current")
+            is_script = self._migrate and not self._is_alembic()
             if not is_script and self._check_migrations() is not False:
                 raise
             return Examination(None, is_migrated=False)
@@ -151,32 +156,41 @@ class InstalledApp:
 
     def _check_migrations(self) -> bool | None:
         """Return whether the database is at Alembic's heads; None if that does not settle it."""
-        if own := self._build_own_listing("current"):
-            return self._compare_with_heads(own, self._build_own_listing("heads"), self.migration_account)
+        if self._is_alembic():
+            return self._compare_with_heads(self._migrate, self.migration_account)
         account = self._build_account()
         has_ini = os.path.exists(os.path.join(self._web.directory, "alembic.ini"))
         for tool in ([*self._flask, "db"], *[["alembic"]] * has_ini):
-            if self._compare_with_heads([*tool, "current"], [*tool, "heads"], account) is False:
+            if self._compare_with_heads([*tool, "upgrade"], account) is False:
                 return False
         return None  # the operator's script may do more than Alembic knows of
 
-    def _build_own_listing(self, action: str) -> list[str]:
-        """Return the operator's program with another of Alembic's actions; empty if it is a script."""
-        listing = build_listing_command(self._migrate, action) if self._migrate else None
-        return listing if listing and listing != build_listing_command(self._migrate, "upgrade") else []
+    def _is_alembic(self) -> bool:
+        """Return whether the operator's program is one that can also list the migrations."""
+        if not self._migrate:
+            return False
+        return build_listing_command(self._migrate, "current") != build_listing_command(self._migrate, "heads")
 
-    def _compare_with_heads(self, current: list[str], heads: list[str], account: PopenArguments) -> bool | None:
-        found = []
-        for program in (current, heads):
+    def _compare_with_heads(self, upgrade: Sequence[str], account: PopenArguments) -> bool | None:
+        def ask(action: str) -> _Answer:
+            program = build_listing_command(upgrade, action) or ["false"]
             answer = self._ask(program, READ_ONLY, account)
-            if answer.has_failed and re.search("read-?only", answer.output, re.IGNORECASE):
-                answer = self._ask(program, {}, account)
-            if answer.has_failed:
-                return None
-            found.append(dict(_REVISION.findall(answer.output)))
-        if not found[0] and not self._migrate:  # the app's tables were not made by Alembic
+            needs_writes = answer.has_failed and re.search("read-?only", answer.output, re.IGNORECASE)
+            return self._ask(program, {}, account) if needs_writes else answer
+
+        if (current := ask("current")).has_failed:
+            # Depending on the app's logging, Flask-Migrate fails at an unknown revision without a word.
+            if (
+                self._revision
+                and "No such command" not in current.output
+                and not (history := ask("history")).has_failed
+            ):
+                _require_known(self._revision, history.output)
             return None
-        return all(revision in found[0] for revision, marks in found[1].items() if "head)" in marks)
+        applied = dict(_REVISION.findall(current.output))
+        if (not applied and not self._migrate) or (heads := ask("heads")).has_failed:
+            return None  # the app's tables may not be Alembic's
+        return all(revision in applied for revision, marks in _REVISION.findall(heads.output) if "head)" in marks)
 
     def _ask(
         self,
@@ -211,8 +225,15 @@ class InstalledApp:
             file.seek(0)
             output = file.read()
         if unknown := _UNKNOWN_REVISION.search(output):
-            raise UnknownRevision(f"The installed release does not know the database's revision {unknown[1]}.")
+            raise UnknownRevision(unknown[1])
         return _Answer(done.returncode != 0, output)
+
+
+def _require_known(revision: str, history: str) -> None:
+    """Raise :class:`UnknownRevision` unless Alembic's history names each of the database's heads."""
+    for head in revision.split(", "):
+        if head not in re.split(r"[\s,]+", history):
+            raise UnknownRevision(head)
 
 
 def _get_last_line(text: str) -> str:

@@ -63,14 +63,14 @@ class Upgrade:
 
     def __init__(self, options: Options, web: WebApp, database_url: str | None) -> None:
         self._options = options
-        self._app = InstalledApp(web, options.migrate)
         self._database_url = database_url
         self._restarts = [*([["systemctl", "restart", web.service]] if web.service else []), *options.then]
         status = self._wait_for_agent()
         self._peer_name = status["peer"]["name"] if status["peer"] else ""
         self._advice = Advice(options, self._peer_name)
         self._progress = self._recall_progress(status)
-        self._was_cut_off = self._progress.stage == "installing"
+        self._app = InstalledApp(web, options.migrate, self._read_running().revision)
+        self._was_cut_off = (self._progress.stage, self._progress.installer) == ("installing", options.installer)
 
     def run(self) -> str:
         """Do this gateway's part, and return what comes next.
@@ -156,8 +156,9 @@ class Upgrade:
         if not peer or self._options.in_place or (self._options.lead and peer["maintenance"]):
             return
         own, theirs = _get_versions(status["node"]), _get_versions(peer)
-        is_explained = peer["role"] == "passive" and (peer["maintenance"] or own != theirs)
-        raise self._advice.refuse_active(own, theirs, has_spare=status["readiness"]["ready"] or is_explained)
+        is_ready = status["readiness"]["ready"]
+        is_peers_turn = peer["role"] == "passive" and (peer["maintenance"] or own != theirs)
+        raise self._advice.refuse_active(own, is_ready and own != theirs, has_spare=is_ready or is_peers_turn)
 
     def _enter_maintenance(self) -> None:
         _retry(_require_active_peer, READY_TIMEOUT_S)
@@ -243,7 +244,7 @@ class Upgrade:
             if proof["key"] == "database_models" and proof["state"] == "failed" and not self._options.migrate:
                 raise self._advice.ask_for_migration(proof["text"])
         if obstacles:
-            raise NotReady(f"This gateway could not take over. {' '.join(proof['text'] for proof in obstacles)}")
+            raise NotReady(f"This gateway is not ready to take over. {' '.join(proof['text'] for proof in obstacles)}")
 
     def _take_over(self) -> None:
         if _is_passive():
@@ -251,7 +252,8 @@ class Upgrade:
             send(FailOver())
 
     def _announce_takeover(self) -> None:
-        self._save(replace(self._progress, stage="started"))
+        if self._progress.stage != "started":
+            self._save(replace(self._progress, stage="started"))
         with suppress(RequestRefused):  # the agent has gone back to a version before 0.11
             send(AnnounceUpgrade(leads=self._options.lead))
 

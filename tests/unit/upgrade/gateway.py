@@ -62,7 +62,7 @@ class Gateway:
             (procedure, "send", self._answer),
             (procedure, "set_maintenance", lambda request, wait: self._answer(request)),
             (procedure, "subprocess", SimpleNamespace(run=self._run)),
-            (procedure, "InstalledApp", lambda _web, _migrate: self),
+            (procedure, "InstalledApp", lambda *_arguments: self),
             (procedure, "Migration", self._make_migration),
             (procedure, "POLL_INTERVAL_S", 0),
             (procedure, "boot_time_s", lambda: next(clock)),

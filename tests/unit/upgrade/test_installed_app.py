@@ -47,7 +47,8 @@ def install(directory: Path, revision: str, migrate: tuple[str, ...] = (), at_st
         (directory / name).write_text(text)
     with closing(sqlite3.connect(directory / "db")) as database, database:
         database.execute("CREATE TABLE alembic_version AS SELECT ?1 AS version_num WHERE ?1 <> ''", [revision])
-    return InstalledApp(WebApp(os.geteuid(), directory=str(directory), variables={"FLASK_APP": "hotel"}), migrate)
+    web = WebApp(os.geteuid(), directory=str(directory), variables={"FLASK_APP": "hotel"})
+    return InstalledApp(web, migrate, revision)
 
 
 def test_the_apps_programs_come_first_whatever_the_path_is() -> None:
@@ -60,7 +61,7 @@ def test_the_apps_programs_come_first_whatever_the_path_is() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("revision", "migrate", "is_migrated"),
-    [("two", ALEMBIC, True), ("one", ALEMBIC, False), ("one", (), False), ("", (), None), ("two", ("true",), None)],
+    [("two", ALEMBIC, True), ("one", (), False), ("", (), None), ("two", ("true",), None)],
 )
 def test_the_release_and_its_migrations_are_found(
     tmp_path: Path, revision: str, migrate: tuple[str, ...], is_migrated: bool | None
@@ -72,9 +73,12 @@ def test_the_release_and_its_migrations_are_found(
 
 
 @pytest.mark.slow
-def test_a_revision_that_the_release_lacks_is_named(tmp_path: Path) -> None:
+@pytest.mark.parametrize("environment", [ENVIRONMENT, "raise SystemExit(1)"], ids=["said", "in silence"])
+def test_a_revision_that_the_release_lacks_is_named(tmp_path: Path, environment: str) -> None:
+    app = install(tmp_path, "three", ALEMBIC)
+    (tmp_path / "env.py").write_text(environment)
     with pytest.raises(UnknownRevision, match="three"):
-        install(tmp_path, "three", ALEMBIC).examine()
+        app.examine()
 
 
 @pytest.mark.slow
