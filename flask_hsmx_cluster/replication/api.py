@@ -315,7 +315,7 @@ _STOPPED = ("not_following", "apply_stopped")
 # The delays are longer than a restart of PostgreSQL, a large transaction and a usual migration.
 declare_alarms(
     DATA_TOPIC.name,
-    #: Replication can't run. Fix: Check PostgreSQL and its log.
+    #: Replication can't run. Fix: Check PostgreSQL and its log. If it refuses the agent, run ``database prepare``.
     AlarmKind("data_problem", Sentence("database"), delay_s=5, caused_by=("database",)),
     #: Replication can't start. Fix: Usually, migrate the gateway that the alarm names.
     AlarmKind("not_following", Sentence("replication stopped"), delay_s=5, caused_by=(*_NO_SOURCE, NO_CABLE)),

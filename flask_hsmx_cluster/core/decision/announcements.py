@@ -13,8 +13,8 @@ from .events import Announce, Carrier
 from .model import NEVER
 from .state import GatewayState
 
-#: Neighbours ignore a changed MAC for 1 s (the ARP lock time). A follow-up keeps this distance from any other
-#: announcement, so that a flapping link floods no switch (hard case ``announcements``).
+#: Neighbours ignore a changed MAC for 1 s (the ARP lock time). A follow-up keeps this distance from the schedule's
+#: other rounds, so that a flapping link floods no switch (hard case ``announcements``).
 SPACING_S = 1.1
 #: The seconds from the first announcement to each repeat, and to each follow-up.
 REPEAT_DELAYS_S = (SPACING_S, 5.0)
@@ -45,13 +45,14 @@ class Announcements:
         self._repeats = []
         self._follow_ups = []
 
-    def on_link_back(self) -> None:
-        """Begin the follow-ups anew, unless heartbeats have crossed all ports all along.
+    def on_link_back(self, link_port: str) -> None:
+        """Begin the follow-ups anew if heartbeats were missing on that link's port, or on a guest port.
 
         The first one waits for a heartbeat, so that a split-brain is resolved before it.
         """
         state, timing = self.state, self.state.plan.timing
-        if not all(port.hears_peer(state.now, timing.path_down_s) for port in state.ports.values()):
+        ports = (port for name, port in state.ports.items() if name == link_port or name not in state.uplinks)
+        if any(port.carrier and not port.hears_peer(state.now, timing.path_down_s) for port in ports):
             self._follow_up(min(timing.pace_s, SPACING_S))
 
     def on_carrier(self, event: Carrier) -> None:

@@ -372,7 +372,7 @@ class Core(GatewayState):
             return
         if path.silent_s(self.now) > self.plan.timing.path_down_s:
             path.beats.clear()  # an outage does not count as packet loss
-            self.announcements.on_link_back()
+            self.announcements.on_link_back(path.path.port)
         if not event.stale:
             self._excuse_silence()
         path.record_message(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
