@@ -222,7 +222,8 @@ def render_commands() -> str:
         render_table(["to", "commands"], overview),
         "## Without the app",
         """`hsmx-cluster COMMAND` never loads your app, so it also works while the app is broken. Your receivers then
-        get no [signal](signals.md). Only these commands refuse:""",
+        get no [signal](signals.md), and `firewall rules --json` has no findings about your own rules. Only these
+        commands refuse:""",
         render_table(["command", "needs the app"], needing),
         f"""`flask cluster` runs the others without the app too, if that fails to load or takes more than
         {APP_TIMEOUT_S:.0f} s. These wait {SLOW_APP_TIMEOUT_S:.0f} s for it, because they send a signal or add the

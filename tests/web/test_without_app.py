@@ -239,6 +239,7 @@ def test_cluster_command_works_with_only_the_agents_socket(paired: RealAgent, tm
     [
         *("coverage", "agent install", "setup", "watch --once", "firewall check", "database backup saved.dump"),
         *("database restore saved.dump --yes", "database restore --yes --on gateway-b -"),
+        *("database -- restore saved.dump --yes", "firewall -- check"),
     ],
 )
 def test_command_that_requires_the_flask_app_reports_that_it_is_missing(command: str) -> None:

@@ -64,8 +64,11 @@ def find_app_use(args: Sequence[str]) -> AppUse:
     if not args or args[0] not in HELP_POSITIONS:
         return _HOSTS_COMMAND
     command, rest = COMMANDS[args[0]], list(args[1:])
-    while isinstance(command, click.Group) and rest and not rest[0].startswith("-"):
-        below = command.commands.get(rest.pop(0))
+    while isinstance(command, click.Group) and rest and (rest[0] == "--" or not rest[0].startswith("-")):
+        name = rest.pop(0)
+        if name == "--":  # it only ends the group's options
+            continue
+        below = command.commands.get(name)
         if not isinstance(below, Command):
             return _HOSTS_COMMAND
         command = below
