@@ -323,11 +323,11 @@ class HSMXCluster:
         return app_state.get_role() if app_state else "unknown"
 
     def active_term(self) -> int | None:
-        """Return a number that changes at each takeover, or None while the other gateway may change the shared data.
+        """Return a number that changes at each takeover, or None while the other gateway may change the shared rows.
 
-        So what a process has cached under the same number is still valid. The result is None on a passive gateway,
-        while writes wait, and if the role is ``unknown``. Like :meth:`role`, this method never raises, and its result
-        may be one second old.
+        Compare it with the last one to learn that a cache in memory may be outdated. The result is None on a passive
+        gateway, while writes wait, and if the role is ``unknown``. It is 0 on a gateway that is in no cluster. Like
+        :meth:`role`, this method never raises, and its result may be one second old.
         """
         app_state = self._find_state()
         return app_state.get_active_term() if app_state else None

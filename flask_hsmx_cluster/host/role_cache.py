@@ -88,5 +88,8 @@ def _read_active_term(status: Status | None) -> int | None:
     if status is None or role not in ("active", "standalone"):
         return None
     data = STATUS.of(status)
-    may_get_rows = role == "active" and data is not None and not data.get("writable", False)
-    return None if may_get_rows else status["node"]["term"]
+    if role == "active" and data is not None:
+        stale = data.get("stale")  # up to date, whereas ``writable`` keeps its last value while the database is down
+        if not data.get("writable", False) or (stale and stale["waits"]):
+            return None
+    return status["node"]["term"]

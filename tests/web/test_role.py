@@ -135,4 +135,12 @@ def test_without_an_agent_or_an_app_there_is_no_active_term(cluster: HSMXCluster
 
 
 def test_a_gateway_in_no_cluster_has_an_active_term(cluster: HSMXCluster, standalone: RealAgent) -> None:
-    assert cluster.active_term() is not None
+    assert cluster.active_term() == 0
+
+
+@pytest.mark.parametrize("waits", [False, True])
+def test_there_is_no_active_term_while_writes_wait_even_if_the_databases_report_is_old(
+    cluster: HSMXCluster, with_database: RealAgent, waits: bool
+) -> None:
+    with_database.amend("status", data={"writable": True, "stale": {"in_step_at": None, "waits": waits, "left_s": 9.0}})
+    assert (cluster.role(), cluster.active_term() is None) == ("active", waits)
