@@ -116,8 +116,8 @@ class Advice:
 
     def refuse_needless_lead(self) -> Stop:
         return Stop(
-            "The release shares nothing that was local, so --lead is no reason to start it on the active gateway. "
-            "It is installed here, but was not started.",
+            "The release is not seen to share what was local, so --lead is no reason to start it on the active "
+            "gateway. It is installed here, and the next restart would start it.",
             self._on_peer(),
         )
 
@@ -157,6 +157,12 @@ class Advice:
         return Stop(
             f"{cause} This gateway serves.", f"Mend the cause, and run this here: {self.options.format(*flags)}"
         )
+
+    def describe_giving_up(self, former: Release, is_passive: bool, is_second: bool) -> str:
+        if is_second:
+            return f"{self.peer} has another release already. To give that up, follow {_WAY_BACK}."
+        flag = " and --in-place" if self.peer and not is_passive else ""
+        return f"To give up, run the command here with the former release{flag}. That was {former}."
 
     def _on_peer(self) -> str:
         return f"Run the command on {self.peer}: {self.options.format()}"

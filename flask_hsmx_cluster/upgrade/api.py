@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import TypedDict
 
 from ..core.rpc.request import ControlRequest, PeerRequest
+from ..replication.migration.api import Model
 from .release import Release
 
 
@@ -27,6 +29,16 @@ class GetRunning(ControlRequest[Running], name="running_release", timeout_s=20):
 
 class PeerGetRunning(PeerRequest[Running], name="running_release", timeout_s=10.0):
     """Ask which release the other gateway's agent runs."""
+
+
+class MissingColumns(TypedDict):
+    columns: list[str]
+
+
+class FindMissingColumns(ControlRequest[MissingColumns], name="missing_columns", timeout_s=20):
+    """Ask for some columns of these models that their tables lack. An app may create a missing table by itself."""
+
+    models: tuple[Model, ...]
 
 
 class AnnounceUpgrade(ControlRequest[None], name="announce_upgrade", changes=True):

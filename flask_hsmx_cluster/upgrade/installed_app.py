@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 from ..errors import RequestRefused, cause_of
 from ..installation.machine import find_flask_command
 from ..installation.web_app import WebApp
+from ..replication.migration.api import Model
 from ..replication.migration.cli_directory import READ_ONLY, PopenArguments, build_listing_command, choose_directory
 from ..startup.loader import REPORT_FD
 from .release import Release
@@ -118,6 +119,15 @@ class InstalledApp:
         :raises NotLoaded: that fails.
         """
         return self._load({})
+
+    def read_models(self) -> tuple[Model, ...]:
+        """Return the release's models; none if it does not tell."""
+        output = self._ask([*self._flask, "cluster", "coverage", "--json"], {}).output
+        with suppress(ValueError, TypeError, KeyError):
+            coverage, _end = json.JSONDecoder().raw_decode(output[f"\n{output}".index("\n{\n") :])
+            tables = ((*each["name"].split(".", 1), each["fields"]) for each in coverage["tables"] if each["fields"])
+            return tuple(Model(schema, name, tuple(each["name"] for each in fields)) for schema, name, fields in tables)
+        return ()
 
     @cached_property
     def migration_account(self) -> PopenArguments:

@@ -10,7 +10,7 @@ from ..core.rpc.dispatch import handles
 from ..core.values import write
 from ..errors import ClusterError
 from ..replication.migration.newly_shared import NewlySharedTables
-from ..replication.migration.worker_api import ReadRevision
+from ..replication.migration.worker_api import FindMisfits, ReadRevision
 from ..replication.process import ReplicatorProcess
 from ..version import __version__
 from . import api
@@ -36,6 +36,15 @@ class UpgradeHandlers(AgentPart):
             with suppress(ClusterError):
                 revision = self._worker.send(ReadRevision())["revision"]
         return api.Running(Release.from_config(write(self._config), __version__), revision)
+
+    @handles(api.FindMissingColumns)
+    def find_missing_columns(self, request: api.FindMissingColumns) -> api.MissingColumns:
+        missing = []
+        if self._worker and self._worker.shared:
+            with suppress(ClusterError):  # the release may be meant to cure the database's fault
+                missing = self._worker.send(FindMisfits(models=request.models))["missing"]
+        tables = {f"{model.schema}.{model.table}" for model in request.models}
+        return {"columns": [name for name in missing if name not in tables]}
 
     @handles(api.AnnounceUpgrade)
     def expect_failover(self, request: api.AnnounceUpgrade) -> None:

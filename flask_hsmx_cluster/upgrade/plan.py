@@ -32,7 +32,7 @@ class Plan:
 def make_plan(former: Release, installed: Release, peer: Release, is_active: bool) -> Plan:
     """Return the part of a gateway that has a peer."""
     new_here = list_newly_shared(former, installed)
-    new_there = list_newly_shared(peer.with_paths_of(installed), installed)
+    new_there = list_newly_shared(peer.with_paths_of(installed, former), installed)
     is_second = peer.versions == installed.versions and not new_there
     # An active gateway is the source of the copy, even if the spare has started the release at a reboot.
     in_question = [] if is_second and not is_active else list(dict.fromkeys((*new_here, *new_there)))
@@ -54,11 +54,16 @@ def infer_peer(versions: tuple[str, str], former: Release, installed: Release) -
     return replace(former, firmware=versions[0], extension=versions[1])
 
 
-def are_alike(own: Running, peer: Running) -> bool:
+def are_alike(former: Running, own: Running, peer: Running) -> bool:
     """Return whether nothing tells the two gateways apart, so that no upgrade is under way."""
-    ours, theirs = own.release, peer.release.with_paths_of(own.release)
+    ours, theirs = own.release, peer.release.with_paths_of(own.release, former.release)
     is_shared_alike = not list_newly_shared(ours, theirs) and not list_newly_shared(theirs, ours)
     return (ours.versions, own.revision) == (theirs.versions, peer.revision) and is_shared_alike
+
+
+def is_peer_sharing_more(own: Release, peer: Release) -> bool:
+    """Return whether the spare has started a release that shares more, for example at a reboot."""
+    return bool(list_newly_shared(own, peer.with_paths_of(own, own)))
 
 
 def is_stranded(former: Running, own: Running, peer: Running) -> bool:

@@ -32,11 +32,11 @@ from ..replication.migration.cli import Migration, NotReady
 from ..status.cli import set_maintenance
 from . import advice, plan, storage
 from .advice import Advice, Stop
-from .api import AnnounceUpgrade, GetRunning, Running
+from .api import AnnounceUpgrade, FindMissingColumns, GetRunning, Running
 from .installed_app import Examination, InstalledApp, NotLoaded, UnknownRevision
 from .options import Options
 from .plan import Plan
-from .release import Release, drops_named_column
+from .release import Release, drops_named_column, list_newly_shared
 from .storage import Progress
 
 #: How long the command waits for the agent, for the other gateway, or until this one could take over, in seconds.
@@ -101,16 +101,15 @@ class Upgrade:
             self._enter_maintenance()
         self._install()
         found = self._app.examine()
-        if found.is_migrated is False and not self._options.migrate:
-            raise self._advice.ask_for_migration("The release has migrations that the database has not run.")
+        if not self._options.migrate:
+            self._require_no_migration(found)
         if is_passive and not _is_passive():
             raise RequestRefused("This gateway has taken over meanwhile, so the release was not started.")
-        if found.release is None:
-            echo("The release loads only after its migration, so it is not known whether it shares more.", err=True)
-        elif self._peer_name:
-            self._require_source_of_shared_data(self._make_plan(found.release))
+        self._require_source_of_shared_data(found.release)
         has_followed = self._start(found)
         release = found.release or self._app.load()
+        if not found.release and _is_passive():
+            self._require_source_of_shared_data(release)
         self._renew_agent()
         return self._rejoin(release, has_followed) if _is_passive() else self._describe_serving(release)
 
@@ -140,8 +139,9 @@ class Upgrade:
         progress = storage.read_progress()
         if progress and not status["node"]["maintenance_left_s"]:
             peer = self._ask_peer()
-            if peer and plan.are_alike(own, peer):
-                progress = None
+            if peer and plan.are_alike(progress.former, own, peer):
+                may_lack_repair = list_newly_shared(progress.former.release, own.release)
+                progress = Progress(progress.former, progress.installer) if may_lack_repair else None
         return progress or Progress(own, self._options.installer)
 
     def _end_abandoned_migration(self) -> None:
@@ -151,14 +151,19 @@ class Upgrade:
                 send(RunMigrationStep(step="end", ticket=self._progress.ticket))
 
     def _require_reason_to_install_here(self, status: Status) -> None:
-        """Refuse on an active gateway. ``--lead`` only answers the question with which the spare is in maintenance."""
+        """Refuse on an active gateway. ``--lead`` only answers a question, so the spare must have met the release."""
         peer = status["peer"]
-        if not peer or self._options.in_place or (self._options.lead and peer["maintenance"]):
+        if not peer or self._options.in_place:
+            return
+        running = self._ask_peer()
+        shares_more = running is not None and plan.is_peer_sharing_more(self._read_running().release, running.release)
+        if self._options.lead and (peer["maintenance"] or shares_more):
             return
         own, theirs = _get_versions(status["node"]), _get_versions(peer)
         is_ready = status["readiness"]["ready"]
         is_peers_turn = peer["role"] == "passive" and (peer["maintenance"] or own != theirs)
-        raise self._advice.refuse_active(own, is_ready and own != theirs, has_spare=is_ready or is_peers_turn)
+        may_fail_over = is_ready and own != theirs and not (shares_more or self._options.lead)
+        raise self._advice.refuse_active(own, may_fail_over, has_spare=is_ready or is_peers_turn)
 
     def _enter_maintenance(self) -> None:
         _retry(_require_active_peer, READY_TIMEOUT_S)
@@ -175,16 +180,30 @@ class Upgrade:
         _run(["sync"])
         self._save(replace(self._progress, stage="installed"))
 
-    def _require_source_of_shared_data(self, part: Plan) -> None:
+    def _require_no_migration(self, found: Examination) -> None:
+        """Name a forgotten ``--migrate``. On a passive gateway, a readiness check looks at the models later."""
+        if found.is_migrated is False:
+            raise self._advice.ask_for_migration("The release has migrations that the database has not run.")
+        if not _is_passive() and (missing := send(FindMissingColumns(models=self._app.read_models()))["columns"]):
+            raise self._advice.ask_for_migration(f"The database lacks the models' columns {', '.join(missing)}.")
+
+    def _require_source_of_shared_data(self, release: Release | None) -> None:
         """Stop unless the operator has said that the newly shared data is here. Nobody else knows."""
-        if part.in_question and not self._options.lead:
+        if not self._peer_name:
+            return
+        if release is None:
+            echo("The release loads only after its migration, so it is not known whether it shares more.", err=True)
+        in_question = self._make_plan(release).in_question if release else []
+        if in_question and not self._options.lead:
             database = parse_database_url(self._database_url).database if self._database_url else ""
             echo("To see what a gateway has, run on each:", err=True)
-            for data in part.in_question:
+            for data in in_question:
                 echo(f"  {advice.build_look_command(data, database)}", err=True)
-            raise self._advice.ask_for_lead(part.in_question)
-        if not part.in_question and not self._options.in_place and not _is_passive():
+            raise self._advice.ask_for_lead(in_question)
+        if not in_question and not self._options.in_place and not _is_passive():
             raise self._advice.refuse_needless_lead()
+        if release and not in_question and self._options.lead:
+            echo(f"--lead has no effect, because the release shares nothing that {self._peer_name} does not.", err=True)
 
     def _start(self, found: Examination) -> bool:
         """Migrate if needed, and restart the app. Return whether this gateway has followed the peer's migration."""
@@ -194,7 +213,8 @@ class Upgrade:
         else:
             for program in self._restarts:
                 _run(program)
-        self._save(replace(self._progress, stage="started"))
+        if not _is_passive():
+            self._save(replace(self._progress, stage="started"))
         return has_followed
 
     def _migrate(self, release: Release | None) -> bool:
@@ -275,11 +295,13 @@ class Upgrade:
             raise self._advice.refuse_without_agent(cause) from None
         is_passive = _is_passive(status)
         state = self._hold_back() if is_passive else ""
-        give_up = f"To give up, run the command here with the former release, {self._progress.former.release}."
+        is_second = is_passive and self._has_peer_changed()
+        give_up = self._advice.describe_giving_up(self._progress.former.release, is_passive, is_second)
         if isinstance(error, Stop):
             stop = error
         elif isinstance(error, UnknownRevision):
             stop = self._advice.point_to_way_back(cause)
+            storage.forget_progress()  # the way back does not pass through this command
         elif not is_passive:
             stop = self._advice.for_active_failure(cause)
         elif status["peer"] and status["peer"]["role"] == "unknown":
@@ -287,7 +309,7 @@ class Upgrade:
         elif self._is_stranded():
             stop, give_up = self._advice.for_stranded(cause), ""
         else:
-            stop = self._advice.for_failure(cause, is_spare_unready=isinstance(error, NotReady))
+            stop = self._advice.for_failure(cause, is_spare_unready=isinstance(error, NotReady) and not is_second)
         raise Stop(" ".join(filter(None, (stop.message, state, give_up))), stop.remedy) from None
 
     def _hold_back(self) -> str:
@@ -326,7 +348,13 @@ class Upgrade:
         peer = self._ask_peer() if _is_passive() else None
         return peer is None or peer.revision == self._read_running().revision
 
+    def _has_peer_changed(self) -> bool:
+        former, peer = self._progress.former, self._ask_peer()
+        return peer is not None and (peer.release.versions, peer.revision) != (former.release.versions, former.revision)
+
     def _is_stranded(self) -> bool:
+        if not self._progress.ticket:  # this upgrade has migrated nothing
+            return False
         with suppress(ClusterError):
             return plan.is_stranded(self._progress.former, self._read_running(), self._read_running(on_peer=True))
         return False

@@ -79,9 +79,14 @@ class Release:
         covering = (pattern for pattern in self.patterns if name == pattern.name or fnmatchcase(name, pattern.name))
         return own or max(covering, key=lambda pattern: len(pattern.name.replace("*", "")), default=None)
 
-    def with_paths_of(self, other: Release) -> Release:
-        """Return the peer's release as it would be here. A directory may have another path on each gateway."""
-        paths = {directory.name: directory.path for directory in other.directories}
+    def with_paths_of(self, own: Release, former: Release) -> Release:
+        """Return the peer's release as it would be here. A directory may have another path on each gateway.
+
+        A path that this gateway had before stays, because then the release has moved the directory.
+        """
+        before = {(directory.name, directory.path) for directory in former.directories}
+        unmoved = {directory.name for directory in self.directories if (directory.name, directory.path) in before}
+        paths = {directory.name: directory.path for directory in own.directories if directory.name not in unmoved}
         moved = (replace(directory, path=paths.get(directory.name, directory.path)) for directory in self.directories)
         return replace(self, directories=tuple(moved))
 
@@ -99,21 +104,29 @@ class NewlyShared(NamedTuple):
 
 
 def list_newly_shared(before: Release, after: Release) -> list[NewlyShared]:
-    """Return what is local in one release and shared in the next. A table that the first doesn't know is new."""
+    """Return what is local in one release and shared in the next.
+
+    A table that the first doesn't know is new. But if a local table or column goes as a shared one comes, a migration
+    may have renamed it.
+    """
     return [*_compare_tables(before, after), *_compare_directories(before, after)]
 
 
 def _compare_tables(before: Release, after: Release) -> Iterator[NewlyShared]:
+    has_new_table = any(now.kind != "local" and not before.find_declaration(now.name) for now in after.tables)
     for name in sorted({each.name for release in (before, after) for each in (*release.tables, *release.patterns)}):
         was, now = before.find_declaration(name), after.find_declaration(name)
+        if was and was in before.tables and was.kind == "local" and now is None and has_new_table:
+            yield NewlyShared("table", name)
         if was is None or now is None or now.kind == "local":
             continue
         if was.kind == "local":
             yield NewlyShared("table", name)
         if was.rows not in ("", now.rows):
             yield NewlyShared("rows", name, was.rows)
+        gains_column = not now.columns or not set(now.columns) <= set(was.columns)
         for column in was.local:
-            if column not in now.local and (not now.columns or column in now.columns):
+            if column not in now.local and gains_column:
                 yield NewlyShared("column", name, column)
 
 

@@ -21,7 +21,7 @@ from flask_hsmx_cluster.replication.migration.api import RunMigrationStep
 from flask_hsmx_cluster.replication.migration.cli import NotReady
 from flask_hsmx_cluster.upgrade import procedure
 from flask_hsmx_cluster.upgrade.advice import Stop
-from flask_hsmx_cluster.upgrade.api import AnnounceUpgrade, GetRunning, Running
+from flask_hsmx_cluster.upgrade.api import AnnounceUpgrade, FindMissingColumns, GetRunning, Running
 from flask_hsmx_cluster.upgrade.installed_app import Examination
 from flask_hsmx_cluster.upgrade.options import Options
 from flask_hsmx_cluster.upgrade.release import Release
@@ -49,6 +49,8 @@ class Gateway:
     maintenance_s: int | None = None
     obstacle: tuple[str, str] | None = None
     has_agent: bool = True
+    lacks_column: bool = False
+    loads_early: bool = True
     steps: list[str] = field(default_factory=list)
     faults: dict[str, Callable[[], object] | BaseException] = field(default_factory=dict)
 
@@ -94,7 +96,13 @@ class Gateway:
 
     def examine(self) -> Examination:
         self._meet_fault("examine")
-        return Examination(self.installed, self.head == self.revision)
+        return Examination(self.installed, self.head == self.revision) if self.loads_early else Examination(None, False)
+
+    def read_models(self) -> tuple[()]:
+        return ()
+
+    def load(self) -> Release:
+        return self.installed
 
     @property
     def migration_account(self) -> dict[str, str]:
@@ -131,7 +139,7 @@ class Gateway:
             self.revision = self.head
             for program in restarts:
                 self._run(program)
-            if mode == "lead":
+            if mode == "lead" and self.head != "one":
                 before_failover()
                 self._answer(SetMaintenance(on=False))
                 self._answer(FailOver())
@@ -155,6 +163,8 @@ class Gateway:
                 assert not on or self.role == "passive", "That would fail over."
                 self._do("maintenance on" if on else "maintenance off")
                 self.maintenance_s = request.duration_s if on else None
+            case FindMissingColumns():
+                return {"columns": ["public.room.floor"] * self.lacks_column}
             case AnnounceUpgrade():
                 self._do("announce lead" if request.leads else "announce")
             case FailOver():

@@ -16,11 +16,12 @@ from flask_hsmx_cluster.version import __version__
 
 ALEMBIC = ("alembic", "upgrade", "head")
 APP = """
-import os, flask, flask_hsmx_cluster
+import os, flask, flask_hsmx_cluster, sqlalchemy as sa
 {at_start}
 app = flask.Flask(__name__)
 app.config.update(HSMX_CLUSTER_STATE_DIR=os.getcwd(), HSMX_CLUSTER_FILES=[dict(name="photos", path="/srv/photos")])
-flask_hsmx_cluster.HSMXCluster(app, allow_unprotected=True, firmware_version="2.0")
+room = sa.Table("room", sa.MetaData(), sa.Column("id", sa.Integer, primary_key=True))
+flask_hsmx_cluster.HSMXCluster(app, allow_unprotected=True, firmware_version="2.0", metadata=room.metadata)
 """
 #: SQLite ignores the variable that keeps PostgreSQL from writing.
 ENVIRONMENT = """
@@ -70,6 +71,12 @@ def test_the_release_and_its_migrations_are_found(
     assert found.release is not None
     assert (found.release.versions, found.is_migrated) == (("2.0", __version__), is_migrated)
     assert [directory.path for directory in found.release.directories] == ["/srv/photos"]
+
+
+@pytest.mark.slow
+def test_the_models_are_read_although_the_app_prints(tmp_path: Path) -> None:
+    [model] = install(tmp_path, "two", at_start="print('{starting}', flush=True)").read_models()
+    assert (model.schema, model.table, model.columns) == ("public", "room", ("id",))
 
 
 @pytest.mark.slow

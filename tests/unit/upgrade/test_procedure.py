@@ -141,8 +141,45 @@ def test_another_path_of_the_peers_directory_is_no_question(first: Gateway, seco
 
 def test_lead_does_not_stand_for_in_place(first: Gateway, second: Gateway) -> None:
     first.maintenance_s = 600
-    assert "was not started" in second.stops(PLAIN, lead=True).message
+    assert "the former release and --in-place" in second.stops(PLAIN, lead=True).message
     assert second.steps == ["install", "sync"]
+    second.loads_early = False
+    second.stops(PLAIN, lead=True, **MIGRATE)
+    assert second.steps == ["install", "sync"]
+
+
+def test_the_active_gateway_can_lead_after_the_spare_has_started_the_release(first: Gateway, second: Gateway) -> None:
+    first.stops(SHARING)
+    first.reboot()
+    first.maintenance_s = None
+    assert "failover" not in second.stops(SHARING).message
+    second.upgrade(SHARING, lead=True)
+    assert first.upgrade(SHARING).endswith(COMPLETE)
+    assert_upgraded(second, first, SHARING)
+
+
+def test_a_directory_that_moves_without_a_new_version_is_asked_about(first: Gateway, second: Gateway) -> None:
+    first.running = second.running = SHARING
+    moved = replace(SHARING, directories=(replace(PHOTOS, path="/srv"),))
+    assert "the directory /srv." in first.stops(moved).message
+    first.upgrade(moved, lead=True)
+    assert second.upgrade(moved).endswith(COMPLETE)
+
+
+def test_a_release_that_loads_late_is_asked_about_before_a_takeover(first: Gateway) -> None:
+    first.loads_early = False
+    assert "--lead" in first.stops(SHARING, **MIGRATE).remedy
+    assert (first.role, first.running) == ("passive", FORMER)
+
+
+def test_a_second_gateway_that_has_replaced_the_first_is_asked(first: Gateway, second: Gateway) -> None:
+    first.stops(SHARING)
+    first.upgrade(SHARING, lead=True)
+    second.is_killed_at("agent install", SHARING)
+    second.role, first.role = "active", "unknown"
+    second.stops(SHARING)
+    assert "--lead" in second.stops(SHARING, in_place=True).remedy
+    assert second.running == FORMER
 
 
 # Without a spare -----------------------------------------------------------------------------------------------------
@@ -277,10 +314,23 @@ def test_a_forgotten_migration_is_named(first: Gateway) -> None:
     assert "--migrate is missing" in first.stops(PLAIN).message
 
 
+def test_a_serving_gateway_names_a_forgotten_migration(second: Gateway) -> None:
+    second.lacks_column = True
+    assert "upgrade --in-place --migrate" in second.stops(PLAIN, in_place=True).remedy
+    assert second.steps == ["install", "sync"]
+
+
+def test_the_second_gateway_gets_no_advice_that_only_suits_the_first(first: Gateway, second: Gateway) -> None:
+    first.upgrade(PLAIN)
+    second.obstacle = "health", "A cable is out."
+    message = second.stops(PLAIN).message
+    assert ("Going back" in message, "--in-place" in message, "with the former" in message) == (True, False, False)
+
+
 def test_a_release_older_than_the_database_points_to_the_way_back(first: Gateway) -> None:
     first.faults["examine"] = UnknownRevision("It does not know the revision.")
     assert "Going back to a former firmware" in first.stops(PLAIN, **MIGRATE).remedy
-    assert first.steps == [*INSTALL, "maintenance on"]
+    assert (first.steps, list(first.root.iterdir())) == ([*INSTALL, "maintenance on"], [])
 
 
 def test_broken_files_of_an_installer_that_was_cut_off_are_explained(first: Gateway) -> None:

@@ -49,9 +49,11 @@ def declare(*declared: Declared) -> Release:
         (replace(PLATE, table="pl*"), replace(SHARED_PLATE, table="pl*"), ("table", "public.pl*", "")),
         (ROOM, replace(ROOM, columns=(), local=()), ("column", "public.room", "note")),
         (ROOM, replace(ROOM, columns=("id", "note"), local=("floor",)), ("column", "public.room", "note")),
+        (PLATE, replace(SHARED_PLATE, table="renamed"), ("table", "public.plate", "")),
+        (ROOM, replace(ROOM, columns=(*ROOM.columns, "renamed"), local=("seen",)), ("column", "public.room", "note")),
         (FILTERED, SHARED_PLATE, ("rows", "public.plate", FILTERED.rows)),
         (FILTERED, replace(FILTERED, rows="kind <> 'lan'"), ("rows", "public.plate", FILTERED.rows)),
-        (PLATE, PHOTOS, ("directory", "/srv/photos", "")),
+        (ROOM, PHOTOS, ("directory", "/srv/photos", "")),
         (PHOTOS, replace(PHOTOS, path="/srv/photos2"), ("directory", "/srv/photos2", "")),
         (replace(PHOTOS, path="/srv/photos/rooms"), PHOTOS, ("directory", "/srv/photos", "")),
         (replace(PHOTOS, exclude=("raw",)), PHOTOS, ("files", "/srv/photos", "raw")),
@@ -67,6 +69,7 @@ def test_data_that_was_local_is_found(before: Declared, after: Declared, found: 
         (ROOM, ROOM),
         (ROOM, SHARED_PLATE),  # a new table
         (SHARED_PLATE, PLATE),
+        (PLATE, replace(PLATE, table="renamed")),
         (SHARED_PLATE, FILTERED),
         (SHARED_PLATE, replace(PLATE, kind="bulk")),
         (ROOM, replace(ROOM, local=("remark",))),  # a renamed local column
