@@ -131,7 +131,7 @@ def test_table_with_too_many_rows_is_only_archived_and_reported_once(
     for _ in range(2):
         manager.warn_of_archived_tables()
     [((kind, severity, text), _)] = core.store.record.call_args_list
-    assert f"public.plate had more rows on {loser.name} (3) than on the other gateway (1)" in text
+    assert f"public.plate had 3 rows on {loser.name}, and 1 on the other gateway" in text
     assert len(loser.sql(f"TABLE {text.values['copy']}")) == 3
     assert collect_events([{"id": 1, "at": "", "kind": kind, "severity": severity, "text": text}], loser.name)
 

@@ -19,6 +19,7 @@ from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.resync import verify as verify_module
 from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, TableResult
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage.archived_copies import take_only_archived
 from tests.support.marks import first_and_thorough
 
 from .conftest import Pair
@@ -297,6 +298,23 @@ def test_repair_copies_the_active_gateways_rows_and_quarantines_the_replaced_one
     assert read_quarantined_values(gateways, "log", "line") == ["bent"] * 20
     assert gateways.b.execute("SELECT local_note FROM guest WHERE id = %s", G1) == [("b Ann",)]
     assert gateways.a.execute("SELECT code FROM voucher WHERE id = 9") == [("code9",)]
+
+
+def test_repair_archives_a_table_with_too_many_differences_and_quarantines_the_others(
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(verify_module, "MAX_KEYS", 2)
+    monkeypatch.setattr(repair, "MAX_QUARANTINED_ROWS", 3)
+    gateways.b.execute(
+        f"UPDATE voucher SET code = 'own' || id WHERE id <= 9; UPDATE guest SET name = 'Wrong' WHERE id = '{G1}'"
+    )
+    before = gateways.b.execute("SELECT id, code FROM voucher ORDER BY id")
+    assert repair_and_resync(gateways)["quarantined"] == 1
+    assert gateways.verify(gateways.a, gateways.b).equal
+    assert [row.table_name for row in gateways.b.quarantine()] == ["guest"]
+    [archived] = take_only_archived(gateways.b.connection)
+    assert (archived["table"], archived["rows"], archived["peer_rows"]) == ("public.voucher", len(before), len(before))
+    assert gateways.b.execute(f"SELECT id, code FROM {archived['copy']} ORDER BY id") == before
 
 
 @pytest.mark.thorough

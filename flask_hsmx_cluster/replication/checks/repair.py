@@ -2,7 +2,7 @@
 
 One transaction quarantines the rows that differ and lists them in ``dirty_key``. The agent then starts a rejoin
 (:mod:`..resync.rejoin`), which replaces the listed rows without a race against the change stream, and also after a
-crash.
+crash. A table with too many differences for the quarantine is archived instead.
 
 A migration by hand can leave different rows too, as a default of ``now()`` does. So each table whose definition has
 changed is compared, and repaired in the same way. Nobody wrote its differences, so they don't go to quarantine.
@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 from uuid import uuid4
 
@@ -26,8 +27,10 @@ from ..postgres.catalog import Name, SchemaMismatch, SharedTable, read_shared_ta
 from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
 from ..postgres.names import PUBLICATIONS
 from ..postgres.row_sql import Key
+from ..resync.new_tables import MAX_QUARANTINED_ROWS
 from ..resync.row_resync import RowReplacement
 from ..resync.verify import ComparedDatabases, TableComparison, VerifyResult, plan_table_comparisons
+from ..storage import archived_copies
 from ..storage.quarantine_store import Source
 from ..streams import subscriptions
 
@@ -71,8 +74,10 @@ def quarantine_differences(replicas: ComparedDatabases, result: VerifyResult) ->
             dirty: dict[Name, Collection[Key] | None] = {}
             for name, comparison in tables.items():
                 known = differing[str(comparison.table)]
-                keys = comparison.differences() if known.incomplete else known.differing
-                dirty[name] = _collect_differences(replacement, comparison, keys)
+                found = comparison.differences() if known.incomplete else known.differing
+                keys = list(islice(found, MAX_QUARANTINED_ROWS + 1))
+                is_archived = _archive_if_too_different(own, comparison, len(keys))
+                dirty[name] = None if is_archived else _collect_differences(replacement, comparison, keys)
             replacement.fetch()
             term = fetch_first_value(own, "SELECT term FROM hsmx_cluster.node")
             quarantined = replacement.quarantine_differences(uuid4(), Source(replicas.passive_id, term))
@@ -154,6 +159,19 @@ def _is_replicating_from_peer(passive: Connection) -> bool:
         return False
     streams = subscriptions.read_subscription_states(passive)
     return bool(streams) and all(stream.enabled for stream in streams)
+
+
+def _archive_if_too_different(own: Connection, comparison: TableComparison, keys: int) -> bool:
+    """Archive a table whose differences could fill the disk in quarantine, and return whether that was so."""
+    table = comparison.table
+    if table.key and keys <= MAX_QUARANTINED_ROWS:
+        return False
+    here, there = comparison.count_rows()
+    if not table.key and abs(here - there) <= MAX_QUARANTINED_ROWS:  # its "keys" each stand for many rows
+        return False
+    archived_copies.archive_tables(own, [(table.schema, table.name)], archived_copies.make_timestamp(own))
+    archived_copies.record_only_archived(own, table, here, there)
+    return True
 
 
 def _collect_differences(

@@ -115,7 +115,7 @@ class QuarantineManager(AgentPart, Manager):
         return text
 
     def warn_of_archived_tables(self) -> str:
-        """Record a warning for each newly shared table whose rows were too many for the quarantine."""
+        """Record a warning for each table whose rows were too many for the quarantine."""
         if self._replication.supervisor.applied is None:
             return Sentence("not set up yet")
         try:
@@ -124,8 +124,8 @@ class QuarantineManager(AgentPart, Manager):
             return error.message
         for table in tables:
             text = Sentence(
-                "The newly shared table %(table)s had more rows on %(name)s (%(rows)s) than on the other gateway "
-                "(%(peer_rows)s), whose rows replace them. They are too many for the quarantine, and are only in the "
+                "The table %(table)s had %(rows)s rows on %(name)s, and %(peer_rows)s on the other gateway, whose rows "
+                "replace them. The differences are too many for the quarantine, so the former rows are only in the "
                 "archive %(copy)s",
                 table=table["table"],
                 rows=f"{table['rows']:,}",

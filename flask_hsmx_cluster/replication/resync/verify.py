@@ -252,6 +252,10 @@ class TableComparison:
             problem=problem,
         )
 
+    def count_rows(self) -> tuple[int, int]:
+        """Return the number of shared rows on the passive gateway, and on the active one."""
+        return count_rows(self._passive, self._mirror), count_rows(self._active, self._source)
+
     def differences(self, report: Callable[[int], None] = lambda _: None) -> Generator[Key, None, None]:
         """Yield the key of each differing row, or the number of each differing hash bucket. A key may be yielded twice.
 
