@@ -36,7 +36,7 @@ from .api import AnnounceUpgrade, FindMissingColumns, GetRunning, Running
 from .installed_app import Examination, InstalledApp, NotLoaded, UnknownRevision
 from .options import Options
 from .plan import Plan
-from .release import Release, drops_named_column, list_newly_shared
+from .release import Release, list_newly_shared, list_no_longer_named
 from .storage import Progress
 
 #: How long the command waits for the agent, for the other gateway, or until this one could take over, in seconds.
@@ -222,7 +222,7 @@ class Upgrade:
         restarts = list(self._restarts)
         is_passive = _is_passive()
         # That prolongs the pause of writes. But the former agent could not publish the migrated tables.
-        if is_passive and release and drops_named_column(self._progress.former.release, release):
+        if is_passive and release and self._drops_named_column(release):
             restarts.append(_RESTART_AGENT)
         migration = Migration(in_place=not is_passive, before_failover=self._announce_takeover)
         self._save(replace(self._progress, ticket=migration.ticket))
@@ -234,6 +234,12 @@ class Upgrade:
             error.remedy = ""  # it is one for `migrate`
             raise
         return outcome is not None and outcome["mode"] == "follow"
+
+    def _drops_named_column(self, release: Release) -> bool:
+        """Return whether a column that the running agent's declarations name has left the models."""
+        unnamed = list_no_longer_named(self._progress.former.release, release)
+        models = self._app.read_models() if unnamed else ()
+        return not unnamed <= {(f"{each.schema}.{each.table}", name) for each in models for name in each.columns}
 
     def _renew_agent(self) -> None:
         _run([*find_flask_command(), "cluster", "agent", "install"])

@@ -139,7 +139,7 @@ def _compare_directories(before: Release, after: Release) -> Iterator[NewlyShare
             yield from (NewlyShared("files", now.path, name) for name in was.exclude if name not in now.exclude)
 
 
-def drops_named_column(before: Release, after: Release) -> bool:
-    """Return whether a declaration no longer names a column, which a migration may then rename or drop."""
+def list_no_longer_named(before: Release, after: Release) -> set[tuple[str, str]]:
+    """Return table and name of each column that a shared table's declaration has stopped naming."""
     found = ((was, after.find_declaration(was.name)) for was in before.tables if was.kind != "local")
-    return any(now is not None and not was.named_columns <= now.named_columns for was, now in found)
+    return {(was.name, column) for was, now in found if now for column in was.named_columns - now.named_columns}

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.core.node.api import FailOver, GetStatus, SetMaintenance
 from flask_hsmx_cluster.errors import AgentUnavailable, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.installation import machine
 from flask_hsmx_cluster.installation.web_app import WebApp
-from flask_hsmx_cluster.replication.migration.api import RunMigrationStep
+from flask_hsmx_cluster.replication.migration.api import Model, RunMigrationStep
 from flask_hsmx_cluster.replication.migration.cli import NotReady
 from flask_hsmx_cluster.upgrade import procedure
 from flask_hsmx_cluster.upgrade.advice import Stop
@@ -50,6 +50,7 @@ class Gateway:
     obstacle: tuple[str, str] | None = None
     has_agent: bool = True
     lacks_column: bool = False
+    models: tuple[Model, ...] = ()
     loads_early: bool = True
     steps: list[str] = field(default_factory=list)
     faults: dict[str, Callable[[], object] | BaseException] = field(default_factory=dict)
@@ -98,8 +99,8 @@ class Gateway:
         self._meet_fault("examine")
         return Examination(self.installed, self.head == self.revision) if self.loads_early else Examination(None, False)
 
-    def read_models(self) -> tuple[()]:
-        return ()
+    def read_models(self) -> tuple[Model, ...]:
+        return self.models
 
     def load(self) -> Release:
         return self.installed

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.replication.migration.api import Model
 from flask_hsmx_cluster.upgrade import advice
 from flask_hsmx_cluster.upgrade.installed_app import NotLoaded, UnknownRevision
 from flask_hsmx_cluster.upgrade.release import Release
@@ -66,9 +67,13 @@ def test_a_migration_takes_over_before_the_agent_restarts(first: Gateway, second
     assert_upgraded(first, second, release)
 
 
-def test_the_agent_restarts_in_the_pause_if_a_named_column_goes(first: Gateway) -> None:
-    first.upgrade(replace(PLAIN, tables=(replace(ROOM, local=("remark",)),)), "two", **MIGRATE)
-    assert first.steps == [*INSTALL, "migrate lead", APP, "agent restart", *TAKE_OVER, *AGENT]
+@pytest.mark.parametrize(("column", "restarts"), [("renamed", ["agent restart"]), ("note", [])])
+def test_the_agent_restarts_in_the_pause_only_if_a_named_column_goes(
+    first: Gateway, column: str, restarts: list[str]
+) -> None:
+    first.models = (Model("public", "room", ("id", column)),)
+    first.upgrade(replace(PLAIN, tables=(replace(ROOM, columns=(), local=()),)), "two", lead=True, **MIGRATE)
+    assert first.steps == [*INSTALL, "migrate lead", APP, *restarts, "announce lead", *TAKE_OVER[1:], *AGENT]
 
 
 def test_a_release_that_nothing_tells_apart_names_the_failover(first: Gateway, second: Gateway) -> None:

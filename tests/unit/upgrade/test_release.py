@@ -17,8 +17,8 @@ from flask_hsmx_cluster.upgrade.release import (
     NewlyShared,
     Release,
     Table,
-    drops_named_column,
     list_newly_shared,
+    list_no_longer_named,
 )
 
 from .examples import PHOTOS, PLATE, ROOM
@@ -93,16 +93,16 @@ def test_a_release_is_read_from_real_declarations_despite_a_newer_versions_keys(
 
 
 @pytest.mark.parametrize(
-    ("after", "drops"),
+    ("after", "columns"),
     [
-        (replace(ROOM, local=("remark",)), True),
-        (replace(ROOM, key=("number",)), True),
-        (replace(ROOM, local=("note", "floor")), False),
-        (PLATE, False),
+        (replace(ROOM, local=("remark",)), {"note"}),
+        (replace(ROOM, key=("number",)), {"id"}),
+        (replace(ROOM, local=("note", "floor")), set()),
+        (PLATE, set()),
     ],
 )
-def test_a_named_column_that_goes_is_found(after: Table, drops: bool) -> None:
-    assert drops_named_column(declare(ROOM), declare(after)) == drops
+def test_a_column_that_is_no_longer_named_is_found(after: Table, columns: set[str]) -> None:
+    assert list_no_longer_named(declare(ROOM), declare(after)) == {("public.room", name) for name in columns}
 
 
 def test_names_stay_names_in_the_commands_for_looking() -> None:
