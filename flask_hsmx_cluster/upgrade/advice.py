@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import sysconfig
 from dataclasses import dataclass, replace
 
 from ..errors import RequestRefused
@@ -15,6 +16,7 @@ from .release import NewlyShared, Release
 NOT_COMMITTED = "Nothing was committed, or the second gateway failed"
 STRANDED = "The passive gateway was migrated, but didn't take over"
 FIRST_DIED = "The first gateway took over, and died"
+CUT_OFF = "The installer was cut off"
 AGENT_DOWN = "The agent doesn't start"
 _WAY_BACK = 'the manual\'s steps "Going back to a former firmware"'
 _USUAL_MIGRATION = ("flask", "db", "upgrade")
@@ -144,6 +146,13 @@ class Advice:
             f"{cause} If it has taken over with this release: {name_case(FIRST_DIED)}",
             f"Start {self.peer}, and repeat the command. If it is dead, run `hsmx-cluster take-over` here, and then: "
             + self.options.format("--in-place"),
+        )
+
+    def for_cut_off_installer(self, cause: str) -> Stop:
+        return Stop(
+            f"{cause} An earlier installer may have left broken files. {name_case(CUT_OFF)}",
+            f"Make it install them anew: for pip, delete the package's .dist-info in {sysconfig.get_path('purelib')}. "
+            f"Then run this here: {self.options.format(*self.options.flags)}",
         )
 
     def for_failure(self, cause: str, is_spare_unready: bool) -> Stop:

@@ -33,7 +33,7 @@ from ..status.cli import set_maintenance
 from . import advice, plan, storage
 from .advice import Advice, Stop
 from .api import AnnounceUpgrade, FindMissingColumns, GetRunning, Running
-from .installed_app import Examination, InstalledApp, NotLoaded, UnknownRevision
+from .installed_app import Examination, InstalledApp, UnknownRevision
 from .options import Options
 from .plan import Plan
 from .release import Release, list_newly_shared, list_no_longer_named
@@ -49,10 +49,10 @@ POLL_INTERVAL_S: Final = 1.0
 _CLUSTER: Final = module_command("flask_hsmx_cluster.cli")
 _RESTART_AGENT: Final = [*_CLUSTER, "agent", "restart", "--within-s", "60"]
 _HOLD_BACK: Final = SetMaintenance(on=True, duration_s=MAX_MAINTENANCE_S)
-_CUT_OFF: Final = (
-    "The last installer was cut off, and may take its broken files for installed. Make it install them anew: pip "
-    "needs --force-reinstall --no-deps."
-)
+
+
+class _Interrupted(ClusterError):
+    """The operator has pressed Ctrl-C."""
 
 
 class Upgrade:
@@ -70,7 +70,7 @@ class Upgrade:
         self._advice = Advice(options, self._peer_name)
         self._progress = self._recall_progress(status)
         self._app = InstalledApp(web, options.migrate, self._read_running().revision)
-        self._was_cut_off = (self._progress.stage, self._progress.installer) == ("installing", options.installer)
+        self._was_cut_off = self._progress.stage == "installing"
 
     def run(self) -> str:
         """Do this gateway's part, and return what comes next.
@@ -92,7 +92,7 @@ class Upgrade:
         except OSError as error:
             self._stop(ClusterError(f"The upgrade has failed: {cause_of(error)}."))
         except KeyboardInterrupt:
-            self._stop(ClusterError("The upgrade was interrupted."))
+            self._stop(_Interrupted("The upgrade was interrupted."))
         return last_line
 
     def _take_turn(self) -> str:
@@ -101,6 +101,7 @@ class Upgrade:
             self._enter_maintenance()
         self._install()
         found = self._app.examine()
+        self._save(replace(self._progress, stage="installed"))
         if not self._options.migrate:
             self._require_no_migration(found)
         if is_passive and not _is_passive():
@@ -178,7 +179,6 @@ class Upgrade:
         self._save(replace(self._progress, installer=self._options.installer, stage="installing"))
         _run(self._options.installer)
         _run(["sync"])
-        self._save(replace(self._progress, stage="installed"))
 
     def _require_no_migration(self, found: Examination) -> None:
         """Name a forgotten ``--migrate``. On a passive gateway, a readiness check looks at the models later."""
@@ -293,8 +293,10 @@ class Upgrade:
     def _stop(self, error: ClusterError) -> NoReturn:
         """Keep a passive gateway in maintenance, and tell the operator where things stand."""
         cause = f"{error.message} {error.remedy}".strip()
-        if isinstance(error, NotLoaded) and self._was_cut_off:
-            cause += f" {_CUT_OFF}"
+        is_installing = self._progress.stage == "installing"
+        if is_installing and not self._was_cut_off and not isinstance(error, _Interrupted):
+            with suppress(OSError):  # the installer has ended by itself
+                self._save(replace(self._progress, stage="installed"))
         try:
             status = send(GetStatus())
         except ClusterError:
@@ -308,6 +310,8 @@ class Upgrade:
         elif isinstance(error, UnknownRevision):
             stop = self._advice.point_to_way_back(cause)
             storage.forget_progress()  # the way back does not pass through this command
+        elif is_installing and self._was_cut_off:
+            stop = self._advice.for_cut_off_installer(cause)
         elif not is_passive:
             stop = self._advice.for_active_failure(cause)
         elif status["peer"] and status["peer"]["role"] == "unknown":

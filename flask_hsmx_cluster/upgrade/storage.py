@@ -29,7 +29,8 @@ class Progress(JsonConfig):
 
     :param former: what the gateway ran before. After a reboot, the agent no longer knows that.
     :param installer: the installer of the last run.
-    :param stage: ``started`` once this gateway may serve the release, and only the agent may still be the former one.
+    :param stage: ``installing`` remains if the installer is cut off, until a release loads.
+        ``started`` once this gateway may serve the release, and only the agent may still be the former one.
     :param ticket: that of the last migration, so that a repeated command can end it.
     """
 

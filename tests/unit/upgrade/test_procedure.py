@@ -338,13 +338,16 @@ def test_a_release_older_than_the_database_points_to_the_way_back(first: Gateway
     assert (first.steps, list(first.root.iterdir())) == ([*INSTALL, "maintenance on"], [])
 
 
-def test_broken_files_of_an_installer_that_was_cut_off_are_explained(first: Gateway) -> None:
-    first.is_killed_at("sync", PLAIN)
-    first.faults["examine"] = NotLoaded("AttributeError")
-    assert "--force-reinstall" in first.stops(PLAIN).message
+@pytest.mark.parametrize("is_cut_off", [True, False])
+def test_broken_files_are_blamed_only_on_an_installer_that_was_cut_off(first: Gateway, is_cut_off: bool) -> None:
+    if is_cut_off:
+        first.is_killed_at("sync", PLAIN)
+    for step, fault in [("install", RequestRefused("It has failed.")), *[("examine", NotLoaded("NameError"))] * 2]:
+        first.faults[step] = fault
+        assert (advice.CUT_OFF in first.stops(PLAIN).message) == is_cut_off
 
 
 def test_the_manual_has_each_case_that_the_command_names() -> None:
     page = (Path(__file__).parents[3] / "docs/upgrading.md").read_text()
-    for case in (advice.NOT_COMMITTED, advice.STRANDED, advice.FIRST_DIED, advice.AGENT_DOWN):
+    for case in (advice.NOT_COMMITTED, advice.STRANDED, advice.FIRST_DIED, advice.CUT_OFF, advice.AGENT_DOWN):
         assert f"\n| {case}. |" in page
