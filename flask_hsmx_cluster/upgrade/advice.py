@@ -151,7 +151,7 @@ class Advice:
     def for_cut_off_installer(self, cause: str) -> Stop:
         return Stop(
             f"{cause} An earlier installer may have left broken files. {name_case(CUT_OFF)}",
-            f"Make it install them anew: for pip, delete the package's .dist-info in {sysconfig.get_path('purelib')}. "
+            f"Copy the release here again. For pip, delete its .dist-info in {sysconfig.get_path('purelib')}. "
             f"Then run this here: {self.options.format(*self.options.flags)}",
         )
 

@@ -78,7 +78,7 @@ class Upgrade:
         :raises Stop: its part is not done.
         """
         self._end_abandoned_migration()
-        status = send(GetStatus())
+        status = _get_status()
         is_active = bool(self._peer_name) and not _is_passive(status)
         has_taken_over = self._progress.stage == "started" and self._progress.installer == self._options.installer
         only_finishes = is_active and has_taken_over and not self._options.in_place
@@ -117,14 +117,13 @@ class Upgrade:
     def _finish_after_takeover(self) -> str:
         """Finish a run that was cut off when this gateway served the release already. This installs nothing."""
         self._renew_agent()
-        return self._describe_serving(_get_versions(send(GetStatus())["node"]))
+        return self._describe_serving(_get_versions(_get_status()["node"]))
 
     # -- before anything changes --------------------------------------------------------------------------------
 
     def _wait_for_agent(self) -> Status:
         try:
-            _retry(lambda: send(GetStatus()), READY_TIMEOUT_S)  # the gateway may just have booted
-            return send(GetStatus())
+            return _get_status()
         except AgentUnavailable as error:
             raise Advice(self._options, "").refuse_without_agent(error.message) from None
 
@@ -253,7 +252,7 @@ class Upgrade:
         if has_followed:
             part = replace(part, takes_over=False, changes=True)
         timeout_s = COPY_TIMEOUT_S if part.repairs else READY_TIMEOUT_S
-        if part.repairs and STATUS.of(send(GetStatus())):
+        if part.repairs and STATUS.of(_get_status()):
             _retry(_repair, timeout_s, WaitReport())
         _retry(lambda: self._require_ready(excused=ROLES), timeout_s, WaitReport(for_spare=not part.is_second))
         send(SetMaintenance(on=False))
@@ -264,7 +263,7 @@ class Upgrade:
         return self._advice.for_passive(release, part)
 
     def _require_ready(self, excused: str = "") -> None:
-        proofs = send(GetStatus())["readiness"].get("proofs", [])
+        proofs = _get_status()["readiness"].get("proofs", [])
         obstacles = [each for each in proofs if each["state"] in ("failed", "unknown") and each["key"] != excused]
         for proof in obstacles:
             if proof["key"] == "database_models" and proof["state"] == "failed" and not self._options.migrate:
@@ -286,7 +285,7 @@ class Upgrade:
     # -- the end ------------------------------------------------------------------------------------------------
 
     def _describe_serving(self, release: Release) -> str:
-        if self._peer_name and send(GetStatus())["node"]["maintenance_left_s"]:  # it has replaced a dead gateway
+        if self._peer_name and _get_status()["node"]["maintenance_left_s"]:  # it has replaced a dead gateway
             send(SetMaintenance(on=False))
         return self._advice.for_active(release)
 
@@ -298,7 +297,7 @@ class Upgrade:
             with suppress(OSError):  # the installer has ended by itself
                 self._save(replace(self._progress, stage="installed"))
         try:
-            status = send(GetStatus())
+            status = _get_status()
         except ClusterError:
             raise self._advice.refuse_without_agent(cause) from None
         is_passive = _is_passive(status)
@@ -345,7 +344,7 @@ class Upgrade:
         return None
 
     def _make_plan(self, installed: Release) -> Plan:
-        former, status = self._progress.former.release, send(GetStatus())
+        former, status = self._progress.former.release, _get_status()
         is_active = not _is_passive(status)
         if running := self._ask_peer():
             return plan.make_plan(former, installed, running.release, is_active)
@@ -370,24 +369,34 @@ class Upgrade:
         return False
 
 
+def _get_status() -> Status:
+    """Wait for the agent. The gateway may just have booted, and an agent restarts when a broken app loads again."""
+    deadline = boot_time_s() + READY_TIMEOUT_S
+    while boot_time_s() < deadline:
+        with suppress(AgentUnavailable):
+            return send(GetStatus())
+        time.sleep(POLL_INTERVAL_S)
+    return send(GetStatus())
+
+
 def _get_versions(gateway: NodeStatus | PeerStatus) -> Release:
     return Release(gateway.get("firmware", ""), gateway.get("version", ""))
 
 
 def _is_passive(status: Status | None = None) -> bool:
     """Return whether this gateway is the spare of another one."""
-    status = status or send(GetStatus())
+    status = status or _get_status()
     return status["node"]["role"] == "passive" and status["peer"] is not None
 
 
 def _require_active_peer() -> None:
-    peer = send(GetStatus())["peer"]
+    peer = _get_status()["peer"]
     if peer and peer["role"] != "active":
         raise RequestRefused(f"{peer['name']} does not serve.")
 
 
 def _repair() -> None:
-    data = STATUS.of(send(GetStatus()))
+    data = STATUS.of(_get_status())
     if not data or not data.get("follows") or data["following"]["under_way"]:
         raise RequestRefused("This gateway has not copied the shared rows yet.")
     _run([*_CLUSTER, "verify", "--repair"])

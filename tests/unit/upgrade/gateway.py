@@ -151,6 +151,7 @@ class Gateway:
     # -- the agent
 
     def _answer(self, request: object) -> Any:
+        self._meet_fault("request")
         if not self.has_agent:
             raise AgentUnavailable("The agent does not answer.")
         match request:

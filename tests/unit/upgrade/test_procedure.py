@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
 from flask_hsmx_cluster.replication.migration.api import Model
 from flask_hsmx_cluster.upgrade import advice
 from flask_hsmx_cluster.upgrade.installed_app import NotLoaded, UnknownRevision
@@ -304,6 +304,11 @@ def test_the_second_gateway_names_the_death_of_the_first(first: Gateway, second:
     first.role = "unknown"
     assert advice.FIRST_DIED in second.stops(PLAIN, "two", **MIGRATE).message
     assert "install" not in second.steps
+
+
+def test_an_agent_that_restarts_by_itself_is_awaited(first: Gateway) -> None:
+    first.faults["examine"] = lambda: first.faults.update(request=AgentUnavailable("It restarts."))
+    assert "Run the command on B" in first.upgrade(PLAIN)
 
 
 def test_an_agent_that_does_not_return_is_named(first: Gateway) -> None:
