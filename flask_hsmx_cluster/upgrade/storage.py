@@ -91,7 +91,8 @@ def outlive_terminal() -> Iterator[None]:
 
     SIGTERM counts as Ctrl-C. The programs that this one starts ignore SIGHUP too.
     """
-    with _open_log() as log, get_log_path().open("rb") as reader, open(os.dup(2), "wb", buffering=0) as terminal:
+    descriptor = os.dup(2)
+    with open(descriptor, "wb", buffering=0) as terminal, _open_log() as log, get_log_path().open("rb") as reader:
         reader.seek(0, os.SEEK_END)
         has_ended = threading.Event()
         showing = threading.Thread(target=_show, args=(reader, terminal, has_ended), daemon=True)
