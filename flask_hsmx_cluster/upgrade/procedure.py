@@ -155,15 +155,15 @@ class Upgrade:
         peer = status["peer"]
         if not peer or self._options.in_place:
             return
-        running = self._ask_peer()
-        shares_more = running is not None and plan.is_peer_sharing_more(self._read_running().release, running.release)
+        here, there = self._read_running(), self._ask_peer()
+        shares_more = there is not None and plan.is_peer_sharing_more(here.release, there.release)
         if self._options.lead and (peer["maintenance"] or shares_more):
             return
         own, theirs = _get_versions(status["node"]), _get_versions(peer)
-        is_ready = status["readiness"]["ready"]
+        is_in_step = there is not None and there.revision == here.revision and not peer["maintenance"]
         is_peers_turn = peer["role"] == "passive" and (peer["maintenance"] or own != theirs)
-        may_fail_over = is_ready and own != theirs and not (shares_more or self._options.lead)
-        raise self._advice.refuse_active(own, may_fail_over, has_spare=is_ready or is_peers_turn)
+        may_fail_over = is_in_step and own != theirs and not (shares_more or self._options.lead)
+        raise self._advice.refuse_active(own, may_fail_over, has_spare=status["readiness"]["ready"] or is_peers_turn)
 
     def _enter_maintenance(self) -> None:
         _retry(_require_active_peer, READY_TIMEOUT_S)

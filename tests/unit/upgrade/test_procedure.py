@@ -98,7 +98,9 @@ def test_the_active_gateway_of_a_sound_pair_installs_nothing(second: Gateway, le
 def test_a_failover_between_the_turns_is_named_on_both(first: Gateway, second: Gateway) -> None:
     first.upgrade(PLAIN)
     second.take_over()
+    second.obstacle = "files_photos", "Its copy is not up to date yet."
     assert "`hsmx-cluster failover`" in second.stops(PLAIN).message
+    second.obstacle = None
     assert "`hsmx-cluster failover`, and then this on B" in first.upgrade(PLAIN)
     first.take_over()
     assert second.upgrade(PLAIN).endswith(COMPLETE)
