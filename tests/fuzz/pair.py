@@ -60,7 +60,7 @@ class Replicator(Database):
         if verb in ("survey", "count_rows", "layouts", "renew_secrets", "configure", "stand_by", "forget"):
             return super().ask(verb, timeout_s, **arguments)
         if verb.startswith("migration_"):
-            return {"mode": "in_place", "changed": False, "revision": ""}
+            return {"mode": "in_place", "changed": False, "revision": "", "missing": [], "unfilled": []}
         if verb in ("received", "own_writes"):
             return {"lsn": "0/1", "bulk_lsn": "0/0", "may_be_newest": True, "has_own_writes": True}
         self._quarantine_changes.requests.clear()

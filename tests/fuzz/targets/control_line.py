@@ -41,6 +41,8 @@ _SAMPLES: dict[str, Any] = {
     "step": "end",
     "ticket": "ab" * 16,
     "in_place": False,
+    "on_peer": True,
+    "leads": False,
     "restarts_agent": True,
     "models": [{"schema": "public", "table": "voucher", "columns": ["id"]}],
     "after": 0,
