@@ -108,6 +108,8 @@ class Upgrade:
             raise RequestRefused("This gateway has taken over meanwhile, so the release was not started.")
         self._require_source_of_shared_data(found.release)
         has_followed = self._start(found)
+        if not _is_passive():
+            self._note_serving(found.release, was_passive=is_passive)
         release = found.release or self._app.load()
         if not found.release and _is_passive():
             self._require_source_of_shared_data(release)
@@ -162,7 +164,9 @@ class Upgrade:
         own, theirs = _get_versions(status["node"]), _get_versions(peer)
         is_in_step = there is not None and there.revision == here.revision and not peer["maintenance"]
         is_peers_turn = peer["role"] == "passive" and (peer["maintenance"] or own != theirs)
-        may_fail_over = is_in_step and own != theirs and not (shares_more or self._options.lead)
+        # Another path may be the peer's own, or that of a release which has moved the directory.
+        may_share_more = there is not None and bool(list_newly_shared(here.release, there.release))
+        may_fail_over = is_in_step and own != theirs and not (may_share_more or self._options.lead)
         raise self._advice.refuse_active(own, may_fail_over, has_spare=status["readiness"]["ready"] or is_peers_turn)
 
     def _enter_maintenance(self) -> None:
@@ -212,9 +216,14 @@ class Upgrade:
         else:
             for program in self._restarts:
                 _run(program)
-        if not _is_passive():
-            self._save(replace(self._progress, stage="started"))
         return has_followed
+
+    def _note_serving(self, release: Release | None, was_passive: bool) -> None:
+        """Let a repeat renew the agent. A gateway that has replaced a dead one was not asked about its data yet."""
+        is_unasked = was_passive and self._progress.stage != "started" and not self._options.lead
+        if is_unasked and release and self._make_plan(release).in_question:
+            raise RequestRefused("This gateway has taken over meanwhile, so it does not share the release's data yet.")
+        self._save(replace(self._progress, stage="started"))
 
     def _migrate(self, release: Release | None) -> bool:
         """The first gateway takes over in this step, if the database changes."""

@@ -173,6 +173,19 @@ def test_a_directory_that_moves_without_a_new_version_is_asked_about(first: Gate
     assert second.upgrade(moved).endswith(COMPLETE)
 
 
+def test_no_failover_is_advised_to_a_spare_that_has_started_a_wider_directory(first: Gateway, second: Gateway) -> None:
+    first.running = second.running = SHARING
+    wider = replace(SHARING, firmware="3.0", directories=(replace(PHOTOS, path="/srv"),))
+    first.stops(wider)
+    first.reboot()
+    first.maintenance_s = None
+    assert "failover" not in second.stops(wider).message
+    assert "--lead" in first.stops(wider).remedy
+    second.upgrade(wider, lead=True)
+    assert first.upgrade(wider).endswith(COMPLETE)
+    assert_upgraded(second, first, wider)
+
+
 def test_a_release_that_loads_late_is_asked_about_before_a_takeover(first: Gateway) -> None:
     first.loads_early = False
     assert "--lead" in first.stops(SHARING, **MIGRATE).remedy
@@ -184,6 +197,18 @@ def test_a_second_gateway_that_has_replaced_the_first_is_asked(first: Gateway, s
     first.upgrade(SHARING, lead=True)
     second.is_killed_at("agent install", SHARING)
     second.role, first.role = "active", "unknown"
+    second.stops(SHARING)
+    assert "--lead" in second.stops(SHARING, in_place=True).remedy
+    assert second.running == FORMER
+
+
+def test_a_second_gateway_that_replaces_the_first_as_its_app_restarts_is_asked(first: Gateway, second: Gateway) -> None:
+    def replace_first() -> None:
+        second.role, first.role = "active", "unknown"
+
+    first.upgrade(SHARING, lead=True)
+    second.faults[APP] = replace_first
+    assert "--in-place" in second.stops(SHARING).remedy
     second.stops(SHARING)
     assert "--lead" in second.stops(SHARING, in_place=True).remedy
     assert second.running == FORMER
