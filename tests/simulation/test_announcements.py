@@ -30,7 +30,7 @@ def test_takeover_is_announced_every_five_seconds_for_a_minute_and_then_routinel
     announced = record_announcements(world)
     world.fail_over("a")
     world.run(210)
-    assert [at for at, _ in announced] == pytest.approx([1.1, *range(5, 61, 5), 101.1, 201.1], abs=0.1)
+    assert [at for at, _ in announced] == pytest.approx([1.1, *range(5, 61, 5), 105, 205], abs=0.1)
 
 
 def test_carrier_that_returns_is_followed_up_although_the_peer_is_dead(world: World) -> None:

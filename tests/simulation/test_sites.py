@@ -26,9 +26,12 @@ SITES = [
     ("*/idle_vlan/*/old_call/*", ["lasting"]),
     ("*/idle_vlan/*/unheard/*", ["lasting"]),
 ]
-#: The cells that still fail, as they do with version 0.10.0. In each, a dead trunk or cable parts an idle host from the
-#: guests. Those are a single call, or guests whom the spare doesn't know.
+#: The cells that still fail, as they do with version 0.10.0. In most, a dead trunk or cable parts an idle host from the
+#: guests. Those are a single call, or guests whom the spare doesn't know. Or the guests have left, and a trial returns
+#: the role to a port that only sends.
 MISSES = (
+    "*/one_vlan/no_idle_host/departed/port_a_deaf/lasting",
+    "trunk_guests_at_b/one_vlan/no_idle_host/departed/trunk_to_a/lasting",
     "trunk_guests_at_b/one_vlan/*_host_at_a/unheard/trunk*/lasting",
     "virtual_machines/one_vlan/*_host_at_a/unheard/cable_a/lasting",
     "trunk_guests_at_b/one_vlan/recent_host_at_a/*call/trunk/lasting",

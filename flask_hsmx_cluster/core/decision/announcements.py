@@ -1,9 +1,9 @@
 """When the active gateway *announces* its addresses: it tells the network which MAC has them.
 
 Nobody confirms an announcement, and a guest who misses it keeps sending to the former gateway. So each takeover's
-announcement is *repeated* after a second, and then at the refresh interval.
+announcement is *repeated* twice soon, and then at the refresh interval.
 
-A switch that pauses or restarts can move the role and swallow these. Spanning tree may then block a trunk for
+A switch that pauses or restarts can move the role and swallow all of these. Spanning tree may then block a trunk for
 50 s more. So there are also *follow-ups* for a minute: after a takeover, and after each sign that the switch is back.
 """
 
@@ -16,6 +16,8 @@ from .state import GatewayState
 #: Neighbours ignore a changed MAC for 1 s (the ARP lock time). A follow-up keeps this distance from the schedule's
 #: other rounds, so that a flapping link floods no switch (hard case ``announcements``).
 SPACING_S = 1.1
+#: The seconds from the first announcement to each repeat, and to each follow-up.
+REPEAT_DELAYS_S = (SPACING_S, 5.0)
 FOLLOW_UP_DELAYS_S = (SPACING_S, *range(5, 61, 5))
 
 
@@ -24,7 +26,7 @@ class Announcements:
 
     def __init__(self, state: GatewayState) -> None:
         self.state = state
-        self._repeat_at = NEVER
+        self._repeats: list[float] = []
         self._follow_ups: list[float] = []
         self._last_at = -NEVER
 
@@ -35,12 +37,12 @@ class Announcements:
 
     def begin(self) -> None:
         """Schedule what follows the announcement that this gateway is making as the only active one."""
-        self._last_at = self.state.now
-        self._repeat_at = self._last_at + SPACING_S
-        self._follow_up()
+        now = self._last_at = self.state.now
+        self._repeats = [now + delay for delay in REPEAT_DELAYS_S]
+        self._follow_ups = [now + delay for delay in FOLLOW_UP_DELAYS_S]
 
     def stop(self) -> None:
-        self._repeat_at = NEVER
+        self._repeats = []
         self._follow_ups = []
 
     def on_link_back(self, link_port: str) -> None:
@@ -64,15 +66,16 @@ class Announcements:
             self._follow_up()
 
     def _follow_up(self, *first_delays_s: float) -> None:
-        if self._repeat_at < NEVER:
+        if self._repeats:
             self._follow_ups = [self.state.now + delay for delay in (*first_delays_s, *FOLLOW_UP_DELAYS_S)]
 
     def deadline(self, is_handing_over: bool) -> float:
         """Return when the next announcement is due, in seconds on the boot clock. Follow-ups wait for a handover."""
+        repeat_at = self._repeats[0] if self._repeats else NEVER
         if is_handing_over or not self._follow_ups:
-            return self._repeat_at
+            return repeat_at
         follow_up_at = max(self._follow_ups[0], self._last_at + SPACING_S)
-        return follow_up_at if follow_up_at + SPACING_S <= self._repeat_at else self._repeat_at
+        return follow_up_at if follow_up_at + SPACING_S <= repeat_at else repeat_at
 
     def step(self, is_handing_over: bool) -> None:
         """Send the announcement that is due. A repeat also stands for the follow-ups that have waited for it."""
@@ -80,8 +83,8 @@ class Announcements:
         if now < self.deadline(is_handing_over):
             return
         self._follow_ups = [at for at in self._follow_ups if at > now]
-        if now >= self._repeat_at:
-            self._repeat_at = now + self.state.plan.timing.refresh_s
+        if now >= self._repeats[0]:
+            self._repeats = self._repeats[1:] or [now + self.state.plan.timing.refresh_s]
         elif self._has_deaf_port():
             return  # the peer would take it for an answer to its probes, and never report the fault
         self.announce(again=True)
