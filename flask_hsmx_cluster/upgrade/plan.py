@@ -32,7 +32,9 @@ class Plan:
 def make_plan(former: Release, installed: Release, peer: Release, is_active: bool) -> Plan:
     """Return the part of a gateway that has a peer."""
     new_here = list_newly_shared(former, installed)
-    new_there = list_newly_shared(peer.with_paths_of(installed, former), installed)
+    # If the release was started by hand, nothing tells whether it has moved a directory. The operator is asked then.
+    is_started = former.versions == installed.versions != peer.versions
+    new_there = list_newly_shared(peer if is_started else peer.with_paths_of(installed, former), installed)
     is_second = peer.versions == installed.versions and not new_there
     # An active gateway is the source of the copy, even if the spare has started the release at a reboot.
     in_question = [] if is_second and not is_active else list(dict.fromkeys((*new_here, *new_there)))

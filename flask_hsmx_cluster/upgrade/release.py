@@ -113,21 +113,26 @@ def list_newly_shared(before: Release, after: Release) -> list[NewlyShared]:
 
 
 def _compare_tables(before: Release, after: Release) -> Iterator[NewlyShared]:
-    has_new_table = any(now.kind != "local" and not before.find_declaration(now.name) for now in after.tables)
+    new = [now for now in after.tables if now.kind != "local" and not before.find_declaration(now.name)]
     for name in sorted({each.name for release in (before, after) for each in (*release.tables, *release.patterns)}):
         was, now = before.find_declaration(name), after.find_declaration(name)
-        if was and was in before.tables and was.kind == "local" and now is None and has_new_table:
-            yield NewlyShared("table", name)
-        if was is None or now is None or now.kind == "local":
-            continue
-        if was.kind == "local":
-            yield NewlyShared("table", name)
-        if was.rows not in ("", now.rows):
-            yield NewlyShared("rows", name, was.rows)
-        gains_column = not now.columns or not set(now.columns) <= set(was.columns)
-        for column in was.local:
-            if column not in now.local and gains_column:
-                yield NewlyShared("column", name, column)
+        if was and now:
+            yield from _compare_declarations(name, was, now)
+        elif was and was in before.tables:  # it may be renamed to the new table that is most like it
+            yield from min((list(_compare_declarations(name, was, each)) for each in new), key=len, default=[])
+
+
+def _compare_declarations(name: str, was: Table, now: Table) -> Iterator[NewlyShared]:
+    if now.kind == "local":
+        return
+    if was.kind == "local":
+        yield NewlyShared("table", name)
+    if was.rows not in ("", now.rows):
+        yield NewlyShared("rows", name, was.rows)
+    gains_column = not now.columns or not set(now.columns) <= set(was.columns)
+    for column in was.local:
+        if column not in now.local and gains_column:
+            yield NewlyShared("column", name, column)
 
 
 def _compare_directories(before: Release, after: Release) -> Iterator[NewlyShared]:

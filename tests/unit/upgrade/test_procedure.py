@@ -146,6 +146,12 @@ def test_another_path_of_the_peers_directory_is_no_question(first: Gateway, seco
     assert first.upgrade(SHARING).endswith(COMPLETE)
 
 
+def test_a_widened_directory_is_a_question_after_a_start_by_hand(first: Gateway, second: Gateway) -> None:
+    first.running = replace(SHARING, firmware="3.0", directories=(replace(PHOTOS, path="/srv"),))
+    second.running = SHARING
+    assert "the directory /srv." in first.stops(first.running).message
+
+
 def test_lead_does_not_stand_for_in_place(first: Gateway, second: Gateway) -> None:
     first.maintenance_s = 600
     assert "the former release and --in-place" in second.stops(PLAIN, lead=True).message

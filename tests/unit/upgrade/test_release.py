@@ -51,6 +51,8 @@ def declare(*declared: Declared) -> Release:
         (ROOM, replace(ROOM, columns=("id", "note"), local=("floor",)), ("column", "public.room", "note")),
         (PLATE, replace(SHARED_PLATE, table="renamed"), ("table", "public.plate", "")),
         (ROOM, replace(ROOM, columns=(*ROOM.columns, "renamed"), local=("seen",)), ("column", "public.room", "note")),
+        (ROOM, replace(ROOM, table="renamed", columns=(), local=()), ("column", "public.room", "note")),
+        (FILTERED, replace(SHARED_PLATE, table="renamed"), ("rows", "public.plate", FILTERED.rows)),
         (FILTERED, SHARED_PLATE, ("rows", "public.plate", FILTERED.rows)),
         (FILTERED, replace(FILTERED, rows="kind <> 'lan'"), ("rows", "public.plate", FILTERED.rows)),
         (ROOM, PHOTOS, ("directory", "/srv/photos", "")),
@@ -67,7 +69,9 @@ def test_data_that_was_local_is_found(before: Declared, after: Declared, found: 
     ("before", "after"),
     [
         (ROOM, ROOM),
-        (ROOM, SHARED_PLATE),  # a new table
+        (PHOTOS, SHARED_PLATE),  # a new table
+        (ROOM, replace(ROOM, table="renamed")),
+        (FILTERED, replace(FILTERED, table="renamed")),
         (SHARED_PLATE, PLATE),
         (PLATE, replace(PLATE, table="renamed")),
         (SHARED_PLATE, FILTERED),
