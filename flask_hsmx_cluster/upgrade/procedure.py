@@ -251,7 +251,10 @@ class Upgrade:
 
     def _renew_agent(self) -> None:
         _run([*find_flask_command(), "cluster", "agent", "install"])
+        was_serving = bool(self._peer_name) and not _is_passive()
         _run(_RESTART_AGENT)
+        if was_serving:  # without a peer that agrees to the restart, the new agent is passive for its start-up delay
+            _retry(_require_active_gateway, READY_TIMEOUT_S)
 
     # -- on a gateway that is still passive ---------------------------------------------------------------------
 
@@ -402,6 +405,12 @@ def _require_active_peer() -> None:
     peer = _get_status()["peer"]
     if peer and peer["role"] != "active":
         raise RequestRefused(f"{peer['name']} does not serve.")
+
+
+def _require_active_gateway() -> None:
+    status = _get_status()
+    if "active" not in (status["node"]["role"], status["peer"] and status["peer"]["role"]):
+        raise RequestRefused("No gateway has become active after the agent's restart.")
 
 
 def _repair() -> None:

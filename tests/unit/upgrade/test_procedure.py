@@ -152,6 +152,20 @@ def test_a_widened_directory_is_a_question_after_a_start_by_hand(first: Gateway,
     assert "the directory /srv." in first.stops(first.running).message
 
 
+def test_in_place_waits_until_the_restarted_agent_serves_without_its_dead_spare(
+    first: Gateway, second: Gateway
+) -> None:
+    def listen(requests: int = 9) -> None:
+        second.role = "passive" if requests else "active"
+        if requests:
+            second.faults["request"] = lambda: listen(requests - 1)
+
+    first.role = "unknown"
+    second.faults["agent restart"] = listen
+    assert second.upgrade(PLAIN, in_place=True).startswith("This gateway serves")
+    assert second.steps == ["install", "sync", APP, *AGENT]
+
+
 def test_lead_does_not_stand_for_in_place(first: Gateway, second: Gateway) -> None:
     first.maintenance_s = 600
     assert "the former release and --in-place" in second.stops(PLAIN, lead=True).message
