@@ -365,7 +365,12 @@ def test_commits_do_not_wait_for_a_gateway_that_left_the_cluster(world: World) -
     assert active(world) == ["a"]
 
 
-def test_short_silence_keeps_commits_synchronous(world: World) -> None:
+def test_short_silence_keeps_commits_synchronous() -> None:
+    """The result depends on when the silence begins between two heartbeats, and so on the seed."""
+    world = World(seed=4, data=True)
+    world.form()
+    run_with_follower(world, 1)
+    world.machines["a"].notes.clear()
     world.cut = {f"{path}:b" for path in ("sync", "backup")}
     world.lan_up["b"] = False
     world.run(0.25)

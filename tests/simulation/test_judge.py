@@ -35,8 +35,6 @@ MISSES = {
         f"{state}/answers_dropped/active": Miss("offline", outage_s=40.5, failovers=0)
         for state in ("sync_cable_out", "held_by_lock", "joined_without_copy", "one_migrated", "slow_portal")
     },
-    # The gateway that is behind wins the split-brain, and gives the role back at once.
-    "sync_cable_out/dead_lan_port/passive": Miss("moved for nothing", outage_s=0.5, failovers=2),
 }
 #: These cells are more of the kind of ``after_provider_outage`` and ``in_step``.
 THOROUGH = ("after_modem_restart/*/passive", "after_hung_switch/*/passive", "empty_night/*/passive")
