@@ -88,9 +88,8 @@ class Announcements:
         self._follow_ups = [at for at in self._follow_ups if at > now]
         if now >= self._repeats[0]:
             self._repeats = self._repeats[1:] or [now + self.state.plan.timing.refresh_s]
-        elif self._has_deaf_port(
-            DEAF_AFTER_S
-        ):  # the peer would take it for an answer to its probes, and never report the fault
+        elif self._has_deaf_port(DEAF_AFTER_S):
+            # The peer would take a follow-up for an answer to its probes, and not report the fault.
             if self._follow_ups and not self._has_deaf_port(self.state.plan.timing.path_down_s):
                 self._follow_ups = sorted([now + DEAF_AFTER_S / 2, *self._follow_ups])
             return
