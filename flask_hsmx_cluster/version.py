@@ -1,6 +1,6 @@
 """The extension's version and the protocol version that its gateways speak to each other."""
 
-__version__ = "0.11.0"
+__version__ = "0.12.0"
 
 #: The protocol version of heartbeats and peer messages.
 #: Two gateways with different protocol versions use the lower one.

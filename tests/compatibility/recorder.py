@@ -112,7 +112,8 @@ def record(version: str, tests: list[str]) -> None:
         if tests:
             target = releases.DIRECTORY / version / releases.MESSAGES
             former = target.read_text().splitlines() if target.exists() else []
-            releases.save(version, releases.MESSAGES, "\n".join(select_new_shapes(former + tap_tests(source, tests))))
+            messages = select_new_shapes(former + tap_tests(source, tests))
+            releases.save(version, releases.MESSAGES, "".join(f"{message}\n" for message in messages))
 
 
 def run_module(

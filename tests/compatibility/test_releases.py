@@ -1,4 +1,4 @@
-"""Each release is recorded, and each fact once."""
+"""Each release is recorded, and each stored file once."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ def test_each_documented_release_is_recorded_and_is_not_the_current_version(name
     assert __version__ not in read_releases()
 
 
-@pytest.mark.parametrize("name", [*PRINTERS, MESSAGES])
-def test_each_kind_of_file_is_recorded_and_no_release_repeats_an_earlier_one(name: str) -> None:
-    texts = {get_version(path): path.read_text() for path in list_files(name)}
+@pytest.mark.parametrize("name", sorted(PRINTERS.keys() - {INTERFACES}))
+def test_each_kind_of_stored_file_is_recorded_and_no_release_repeats_an_earlier_one(name: str) -> None:
+    texts = [path.read_text() for path in list_files(name)]
     assert texts
-    assert [version for version, text in texts.items() if releases.select_new_facts(version, name, text) != text] == []
+    assert len(set(texts)) == len(texts)
 
 
-def test_whatever_a_release_adds_or_changes_is_saved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interfaces_are_saved_in_full_and_stored_files_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(releases, "DIRECTORY", tmp_path)
     old, new = "a\t1\nb\t1\n", "a\t1\nb\t2\nc\t1\n"
     for version, text in (("0.9.0", old), ("0.10.0", new), ("0.11.0", new)):
         releases.save(version, INTERFACES, text)
         releases.save(version, "history.sql", text)
-    assert [path.read_text() for path in list_files(INTERFACES)] == [old, "b\t2\nc\t1\n", ""]
+    assert [path.read_text() for path in list_files(INTERFACES)] == [old, new, new]
     assert [path.read_text() for path in list_files("history.sql")] == [old, new]

@@ -1,7 +1,7 @@
-"""What each release has added to the earlier ones, in a folder for each. :mod:`..recorder` writes them.
+"""The records of the releases, in a folder for each. :mod:`..recorder` writes them.
 
-Each fact stands once, under the first release that had it. A line of ``interfaces.txt`` or ``messages.jsonl`` is a
-fact. So is a whole stored file, which a release's folder lacks if an earlier release wrote the same.
+The last release has all its interfaces and messages, so it needs no older folder for them. A stored file stands once,
+under the first release that wrote it.
 """
 
 from __future__ import annotations
@@ -35,17 +35,9 @@ def read_released_names() -> set[str]:
     return {name for path in list_files(INTERFACES) for name in read_interfaces(path)}
 
 
-def select_new_facts(version: str, name: str, text: str) -> str:
-    """Return the part of a file's text that no earlier release has."""
-    earlier = [path.read_text() for path in list_files(name) if Version(get_version(path)) < Version(version)]
-    if name not in (INTERFACES, MESSAGES):
-        return "" if text in earlier else text
-    known = set("".join(earlier).splitlines())
-    return "".join(f"{line}\n" for line in text.splitlines() if line not in known)
-
-
 def save(version: str, name: str, text: str) -> None:
-    """Store what is new in a release's file. A file of lines may be empty: it shows that the release was recorded."""
+    """Store a release's file, unless it is stored data that an earlier release wrote alike."""
     (DIRECTORY / version).mkdir(exist_ok=True)
-    if (new := select_new_facts(version, name, text)) or name in (INTERFACES, MESSAGES):
-        (DIRECTORY / version / name).write_text(new)
+    earlier = [path.read_text() for path in list_files(name) if Version(get_version(path)) < Version(version)]
+    if name in (INTERFACES, MESSAGES) or text not in earlier:
+        (DIRECTORY / version / name).write_text(text)
