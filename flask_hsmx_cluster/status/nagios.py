@@ -32,7 +32,7 @@ def evaluate_status(status: Status) -> tuple[Level, str]:
     if not readiness["ready"]:
         problems.insert(0, " ".join(["A failover would not work now.", *status_text.list_obstacles(status)]))
     headline = f"{status_text.describe_headline(status)}."
-    if not problems:
+    if not problems and not _is_planned(status):
         return Level.OK, f"{headline} {status_text.describe_roles(status)}. A failover would work now."
     # Readiness is critical only if a check has failed, not during planned work or while a check has no result.
     failed = {proof["key"] for proof in list_proofs_for_guests(status) if proof["state"] == "failed"}

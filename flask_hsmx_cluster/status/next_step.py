@@ -5,7 +5,15 @@ from __future__ import annotations
 from ..core.health.alarm_kinds import NO_CABLE, identify
 from ..core.health.alarms import PLANNED, select_root_causes
 from ..core.health.status import PeerStatus, Status
-from ..core.health.verdict import OUTAGES, get_verdict, is_cause_upstream, is_on_both_gateways, list_root_causes
+from ..core.health.verdict import (
+    OUTAGES,
+    find_active_in_maintenance,
+    find_spare_in_maintenance,
+    get_verdict,
+    is_cause_upstream,
+    is_on_both_gateways,
+    list_root_causes,
+)
 from ..renewal import api as renewal_api
 from ..replication import api as replication_api
 from .repairs import find_repair
@@ -35,8 +43,10 @@ def next_step(status: Status) -> str:
         return cause if is_urgent else _advise_step_for_unreachable_peer(status, peer)
     is_fault_of_the_site = is_on_both_gateways(status, alarm) or is_cause_upstream(verdict)
     needs_repair = is_fault_of_the_site or (alarm not in ("", *PLANNED) and verdict["state"] not in OUTAGES)
-    if (node["maintenance_left_s"] is not None or peer["maintenance"]) and not needs_repair:
+    if find_spare_in_maintenance(status) and not needs_repair:
         return "end_maintenance"
+    if verdict["state"] == "protected" and find_active_in_maintenance(status):
+        return "failover"
     is_sync_down = any(path["kind"] == "sync" and path["state"] == "down" for path in status["paths"])
     if alarm == NO_CABLE or (is_sync_down and alarm in ("", "stale_wait")):
         return "reconnect"

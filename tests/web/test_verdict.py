@@ -94,13 +94,13 @@ STATES: dict[str, tuple[Callable[[SimulatedPair], object], str, str, str]] = {
     "maintenance and a death": (
         lambda pair: (pair.b.call("maintenance", on=True), pair.a.power_off(), pair.wait(8)),
         "unprotected",
-        "gateway-a is unreachable",
+        "gateway-b is in maintenance, but it serves the guests. gateway-a is unreachable",
         "Bring gateway-a back",
     ),
     "maintenance and a cable": (
         cut_during_maintenance,
         "unprotected",
-        "The WAN cable of gateway-a",
+        "gateway-b is in maintenance, but it serves the guests. The WAN cable of gateway-a",
         "Reconnect wan0 of gateway-a",
     ),
 }
@@ -137,6 +137,33 @@ def test_both_gateways_show_the_same_verdict_cause_and_button(firmware: Flask, p
         level, line = evaluate_status(status)
         assert line.startswith(HEADLINES[state])
         assert state != "offline" or level is Level.CRITICAL
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("asked", ["a", "b"])
+def test_a_gateway_in_maintenance_that_serves_warns_against_work_and_hands_the_role_back(
+    firmware: Flask, pair: SimulatedPair, asked: str
+) -> None:
+    pair.b.call("maintenance", on=True)
+    pair.a.power_off()
+    pair.wait(30)
+    pair.a.power_on()
+    pair.wait(180)
+    assert pair.active is pair.b, "the role does not move by itself"
+    for gateway in (pair.a, pair.b):
+        status = gateway.status()
+        page = read_page(firmware, gateway)
+        assert "gateway-b is in maintenance, but it serves the guests." in page
+        assert "Do not work on gateway-b" in page
+        assert "Finish the work" not in page
+        assert (next_step(status), describe_readiness(status)[1]) == ("failover", "Yes.")
+        assert evaluate_status(status)[0] is Level.WARNING
+
+    getattr(pair, asked).call("failover")
+    pair.wait(8)
+    assert pair.active is pair.a
+    assert pair.a.status()["verdict"]["cause"] == "gateway-b is in maintenance."
+    assert not pair.a.status()["readiness"]["ready"]
 
 
 @pytest.mark.slow
@@ -254,9 +281,9 @@ def build_status(formed_pair: SimulatedPair, *alarms: tuple[str, str], served_s:
         ("unseen_lan0", "critical", {"lan0": 25}, "unknown"),
         ("unreachable_lan0", "critical", {"lan0": 1}, "protected"),
         ("carrier_lan1", "critical", {}, "partly_offline"),
-        ("conflict_lan0", "critical", {"lan0": 1}, "protected"),
+        ("conflict_lan0", "critical", {"lan0": 1}, "unknown"),
         ("conflict_lan0", "critical", {"lan0": 25, "lan1": 1}, "unknown"),
-        ("conflict_wan0", "critical", {"lan1": 1}, "protected"),
+        ("conflict_wan0", "critical", {"lan1": 1}, "unknown"),
         ("conflict_wan0", "critical", {}, "unknown"),
         ("dhcp_lease", "critical", {}, "offline"),
         ("pppoe_fibre", "critical", {"lan0": 1, "lan1": 1}, "protected"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from ..i18n.sentence import Sentence
+from ..i18n.sentence import Sentence, join_sentences
 from ..settings.model import DIRECT_LINKS
 from .alarm_kinds import DATABASE_DOWN, NO_CABLE, PEER_ABSENT, PEER_DATABASE_DOWN, PEER_PREFIX, identify
 from .alarms import WEB_APP, select_root_causes
@@ -72,7 +72,38 @@ def judge(status: Status) -> VerdictStatus:
     if peer and is_unreported and (peer["health"] or WEB_APP in alarms or not status["readiness"]["ready"]):
         verdict = _explain("unknown", status, alarms.get(WEB_APP) or _find_worst_alarm(status))
         return verdict | {"cause": verdict["cause"] or Sentence("%(peer)s has not reported yet.", peer=peer["name"])}
-    return _judge_spare_gateway(status)
+    if conflict := next((alarm for key, alarm in alarms.items() if identify(key).kind.name == "conflict_*"), None):
+        return _explain("unknown", status, conflict)  # no gateway sees the guests who reach the other device
+    return _warn_against_work(status, _judge_spare_gateway(status))
+
+
+def find_active_in_maintenance(status: Status) -> str:
+    """Return the name of the active gateway if it is in maintenance, as after it has replaced a dead one."""
+    node = status["node"]
+    peer = status["peer"]
+    if node["role"] == "active":
+        return node["name"] if node["maintenance_left_s"] is not None else ""
+    return peer["name"] if peer and peer["role"] == "active" and peer["maintenance"] else ""
+
+
+def find_spare_in_maintenance(status: Status) -> str:
+    """Return the name of a gateway that is in maintenance and does not serve."""
+    node = status["node"]
+    peer = status["peer"]
+    if peer and peer["maintenance"] and peer["role"] != "active":
+        return peer["name"]
+    return node["name"] if node["maintenance_left_s"] is not None and node["role"] != "active" else ""
+
+
+def _warn_against_work(status: Status, verdict: VerdictStatus) -> VerdictStatus:
+    if not (name := find_active_in_maintenance(status)):
+        return verdict
+    cause = Sentence("%(name)s is in maintenance, but it serves the guests.", name=name)
+    remedy = Sentence("Do not work on %(name)s before you have failed over to the other gateway.", name=name)
+    return verdict | {
+        "cause": join_sentences([cause, verdict["cause"]]),
+        "remedy": join_sentences([remedy, verdict["remedy"]]),
+    }
 
 
 def is_split_brain(status: Status) -> bool:
@@ -158,7 +189,6 @@ def _judge_without_active_gateway(status: Status) -> VerdictStatus:
 
 def _judge_spare_gateway(status: Status) -> VerdictStatus:
     """Return the verdict while guests are served."""
-    node = status["node"]
     peer = status["peer"]
     worst = _find_worst_alarm(status)
     flaws = (alarm for alarm in status["alarms"] if identify(alarm["key"]).kind.name in _NO_SPARE)
@@ -169,8 +199,7 @@ def _judge_spare_gateway(status: Status) -> VerdictStatus:
         return _explain("protected", status, worst)
     if worst and worst["severity"] == "critical":  # maintenance has folded the alarms that it causes
         return _explain("unprotected", status, worst)
-    if peer["maintenance"] or node["maintenance_left_s"] is not None:
-        name = peer["name"] if peer["maintenance"] else node["name"]
+    if name := find_spare_in_maintenance(status):
         remedy = Sentence("Finish the work there, and then end the maintenance.")
         return _build("unprotected", Sentence("%(name)s is in maintenance.", name=name), remedy)
     if alarm := flaw or _find_alarm_of_failing_proof(status):

@@ -51,7 +51,8 @@ def list_pair_readiness_checks(core: Core, now: float) -> Iterator[Proof]:
 def _find_role_problems_blocking_failover(core: Core, beat: Heartbeat) -> Iterator[str]:
     if beat.maintenance and core.maintenance:
         yield Sentence("Both gateways are in maintenance.")
-    elif beat.maintenance or core.maintenance:
+    elif any(gateway.maintenance and gateway.role is not Role.ACTIVE for gateway in (beat, core)):
+        # A gateway in maintenance that has replaced a dead one must be able to hand the role back.
         yield Sentence("One gateway is in maintenance.")
     if beat.listening or core.phase is Phase.LISTENING:
         yield Sentence("One gateway is still in its start-up delay.")
