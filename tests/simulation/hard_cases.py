@@ -230,7 +230,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_LAB}::test_known_neighbours_get_unicast_announcements_of_the_virtual_ip",
             "lab/test_virtual_mac.py::test_failover_with_a_virtual_mac_leaves_the_clients_neighbour_cache_unchanged",
             f"{_CASES}::test_address_conflict_triggers_one_announcement_in_ten_seconds",
-            "simulation/test_announcements.py::test_flapping_guest_link_gets_at_most_one_announcement_a_second",
+            "simulation/test_announcements.py::test_loose_cable_of_the_spare_adds_no_announcement",
             f"{_CASES}::test_a_guest_that_missed_the_announcements_is_served_again",
             "lab/test_network.py::test_address_announcements_update_the_mac_in_the_clients_neighbour_cache",
         ),

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import events
@@ -12,6 +10,8 @@ from flask_hsmx_cluster.core.decision.model import Role
 from .machine import MACS
 from .wiring import Place
 from .world import World, active
+
+GUEST_PATHS = {"service", "lan0 (Ethernet)"}
 
 
 def record_announcements(world: World) -> list[tuple[float, bool]]:
@@ -59,26 +59,47 @@ def flap(world: World, paths: set[str]) -> None:
         world.run(0.25)
 
 
-def test_flapping_guest_link_gets_at_most_one_announcement_a_second(world: World) -> None:
+@pytest.mark.parametrize("paths", [{"sync"}, GUEST_PATHS], ids=["sync", "guests"])
+@pytest.mark.parametrize("is_isolated", [False, True], ids=["plain", "isolated"])
+def test_loose_cable_of_the_spare_adds_no_announcement(paths: set[str], is_isolated: bool) -> None:
+    world = World()
+    world.isolated = is_isolated
+    world.form()
+    world.run(61)
     announced = record_announcements(world)
-    flap(world, {"service", "lan0 (Ethernet)"})
-    assert len(announced) >= 14
-    assert min(later - at for (at, _), (later, _) in itertools.pairwise(announced)) >= 1
-
-
-def test_flapping_sync_cable_adds_no_announcement_while_the_guest_ports_work(world: World) -> None:
-    world.run(60)
-    announced = record_announcements(world)
-    flap(world, {"sync"})
+    flap(world, paths)
     assert announced == []
 
 
-def test_backup_link_tells_of_the_return_of_a_switch_that_isolates_the_gateways() -> None:
+def test_spare_that_keeps_restarting_adds_no_announcement(world: World) -> None:
+    world.run(61)
+    announced = record_announcements(world)
+    for _ in range(5):
+        world.kill("b")
+        world.run(2)
+        world.start("b", machine_boot=False)
+        world.run(1)
+    assert announced == []
+
+
+def test_spare_that_may_have_served_during_a_long_silence_is_announced_against(world: World) -> None:
+    world.power_off("b")
+    world.run(61)
+    announced = record_announcements(world)
+    world.power_on("b")
+    world.run(20)
+    assert [again for _, again in announced[:3]] == [False, True, True]
+
+
+@pytest.mark.parametrize("is_isolated", [False, True], ids=["guest port", "backup link"])
+def test_first_heartbeat_since_the_takeover_tells_of_the_return_of_a_switch(is_isolated: bool) -> None:
     world = World()
-    world.isolated = True
+    world.isolated = is_isolated
     world.form()
-    world.cut = {"backup"}
-    world.run(60)
+    world.cut = {"backup"} if is_isolated else GUEST_PATHS
+    world.run(0.2)
+    world.fail_over("a")
+    world.run(62)
     announced = record_announcements(world)
     world.cut = set()
     world.run(0.5)

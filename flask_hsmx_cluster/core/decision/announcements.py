@@ -4,13 +4,14 @@ Nobody confirms an announcement, and a guest who misses it keeps sending to the 
 announcement is *repeated* twice soon, and then at the refresh interval.
 
 A switch that pauses or restarts can move the role and swallow all of these. Spanning tree may then block a trunk for
-50 s more. So there are also *follow-ups* for a minute: after a takeover, and after each sign that the switch is back.
+50 s more. So there are also *follow-ups* for a minute: after a takeover, and after a sign that the switch is back.
 """
 
 from __future__ import annotations
 
 from .events import Announce, Carrier
-from .model import NEVER
+from .evidence import PathEvidence
+from .model import NEVER, Heartbeat
 from .state import GatewayState
 
 #: Neighbours ignore a changed MAC for 1 s (the ARP lock time). A follow-up keeps this distance from the schedule's
@@ -22,6 +23,8 @@ FOLLOW_UP_DELAYS_S = (SPACING_S, *range(5, 61, 5))
 #: A port seems only to send if the peer hears it, but wasn't heard there for this long, in seconds. At slow heartbeats
 #: that is also true between two of them, so a follow-up is tried again after half of that time.
 DEAF_AFTER_S = 1.0
+#: A peer that was silent for longer, in seconds, may have served, and have forgotten that term at a reboot.
+BRIEF_SILENCE_S = 10.0
 
 
 class Announcements:
@@ -32,6 +35,7 @@ class Announcements:
         self._repeats: list[float] = []
         self._follow_ups: list[float] = []
         self._last_at = -NEVER
+        self._moved_at = -NEVER  #: the last time at which guests may have learned the peer's MAC
 
     def announce(self, again: bool = False) -> None:
         """Announce the addresses at once."""
@@ -40,7 +44,7 @@ class Announcements:
 
     def begin(self) -> None:
         """Schedule what follows the announcement that this gateway is making as the only active one."""
-        now = self._last_at = self.state.now
+        now = self._moved_at = self._last_at = self.state.now
         self._repeats = [now + delay for delay in REPEAT_DELAYS_S]
         self._follow_ups = [now + delay for delay in FOLLOW_UP_DELAYS_S]
 
@@ -48,15 +52,27 @@ class Announcements:
         self._repeats = []
         self._follow_ups = []
 
-    def on_link_back(self, link_port: str) -> None:
-        """Begin the follow-ups anew if heartbeats were missing on that link's port, or on a guest port.
+    def on_link_back(self, link: PathEvidence) -> None:
+        """Begin the follow-ups anew if the link has been silent since the addresses moved, and so has a port.
 
-        The first one waits for a heartbeat, so that a split-brain is resolved before it.
+        That is the link's own port, or a guest port. A port with heartbeats has passed the announcements too, and a
+        loose cable changes no MAC. The first follow-up waits for a heartbeat, so that a split-brain is resolved first.
         """
-        state, timing = self.state, self.state.plan.timing
-        ports = (port for name, port in state.ports.items() if name == link_port or name not in state.uplinks)
-        if any(port.carrier and not port.hears_peer(state.now, timing.path_down_s) for port in ports):
-            self._follow_up(min(timing.pace_s, SPACING_S))
+        state = self.state
+        moved_s = state.now - self._moved_at
+        ports = (port for name, port in state.ports.items() if name == link.path.port or name not in state.uplinks)
+        is_first_return = link.silent_s(state.now) >= moved_s
+        if is_first_return and any(port.carrier and not port.hears_peer(state.now, moved_s) for port in ports):
+            self._follow_up(min(state.plan.timing.pace_s, SPACING_S))
+
+    def on_peer_back(self, beat: Heartbeat) -> None:
+        """Announce if the peer may have served during its silence. Call this before the state records its message."""
+        state = self.state
+        is_brief = state.peer_at is not None and state.now - state.peer_at <= BRIEF_SILENCE_S
+        if not (is_brief and state.peer and beat.term <= state.peer.term):
+            self._moved_at = state.now
+            self.announce()
+            self._follow_up()
 
     def on_carrier(self, event: Carrier) -> None:
         """Announce at once if a port's carrier is back, before the port's evidence records that.

@@ -372,7 +372,7 @@ class Core(GatewayState):
             return
         if path.silent_s(self.now) > self.plan.timing.path_down_s:
             path.beats.clear()  # an outage does not count as packet loss
-            self.announcements.on_link_back(path.path.port)
+            self.announcements.on_link_back(path)
         if not event.stale:
             self._excuse_silence()
         path.record_message(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
@@ -385,6 +385,8 @@ class Core(GatewayState):
         if event.stale:
             return  # the path works, but the message is a duplicate or was delayed, so its sender may be dead
         self.stalls.on_heartbeat(beat)
+        if self.peer_lost and self.role is Role.ACTIVE:
+            self.announcements.on_peer_back(beat)
         if self.peer_at is None or self.now - self.peer_at > self.plan.timing.path_down_s / 2:
             self.contact_since = self.now
         self.peer_at = self.now
@@ -405,8 +407,6 @@ class Core(GatewayState):
                     "Heartbeats from %(peer)s arrive again on %(path)s", peer=self.plan.peer_name, path=event.path
                 ),
             )
-            if self.role is Role.ACTIVE:
-                self.announcements.announce()  # whenever contact is regained (keepalived issue 166)
         if self.restart.on_heartbeat(beat):
             return  # a shutdown notice is not a sign of life
         self.passive.stop_suspecting_peer_failure(event.path)

@@ -15,10 +15,15 @@ from flask_hsmx_cluster.core.heartbeat.announcements import (
     QUEUE_FULL_RETRY_S,
     REPEAT_BATCH_INTERVAL_S,
     Announcer,
+    FrameCache,
     PortFrames,
 )
+from flask_hsmx_cluster.core.heartbeat.topology import Membership
 from flask_hsmx_cluster.core.linux.frames import FrameRequest, Frames, build_frames
+from flask_hsmx_cluster.core.linux.ports import Port
+from flask_hsmx_cluster.core.settings.model import from_dict
 from flask_hsmx_cluster.errors import NetworkError
+from tests.unit.gateways import make_single_node_settings
 
 MAC = "02:00:00:00:00:01"
 ASKER = "02:00:00:00:00:02"
@@ -102,6 +107,38 @@ def test_repeated_announcement_does_not_slow_down_the_first_round() -> None:
     announcer.announce(make_alias_frames(1000), {}, again=True, now=5.001)
     assert run_announcer(announcer, 5.001) < 5.1
     assert len({frame for _port, frame in wire.sent}) == 2004
+
+
+@pytest.mark.parametrize(
+    "frames",
+    [make_alias_frames(400), {f"vlan{at}": PortFrames([make_frames(f"vlan{at}")]) for at in range(100)}],
+    ids=["aliases", "networks"],
+)
+@pytest.mark.parametrize("shares_cable", [False, True])
+def test_every_address_passes_a_switch_that_drops_the_end_of_each_round(
+    frames: dict[str, PortFrames], shares_cable: bool
+) -> None:
+    wire = Wire()
+    announcer = Announcer(wire)
+    passed = set()
+    for second in range(0, 40, 5):
+        announcer.announce(frames, {}, again=True, now=second)
+        run_announcer(announcer, second)
+        for cable in [frames] if shares_cable else [[port] for port in frames]:
+            passed.update([frame for port, frame in wire.sent if port in cable][:70])
+        wire.sent.clear()
+    assert passed >= {built.announcements[0] for port in frames.values() for built in (*port.addresses, *port.aliases)}
+
+
+def test_ipv6_announcements_have_the_router_flag_although_forwarding_is_off() -> None:
+    from scapy.layers.inet6 import ICMPv6ND_NA
+    from scapy.layers.l2 import Ether
+
+    settings = from_dict(make_single_node_settings(networks=[{"address": "fd00::1/64", "port": "lan0"}]))
+    port = Port("lan0", 2, MAC, "ethernet", 1500, True, ())
+    built = FrameCache().build(Membership(settings.nodes[0].node_id, settings, 1, ()), {"lan0": port})
+    packets = [Ether(frames.announcements[0]) for frames in built["lan0"].addresses]
+    assert {packet[ICMPv6ND_NA].R for packet in packets if ICMPv6ND_NA in packet} == {1}
 
 
 def test_nothing_is_announced_after_the_addresses_are_released() -> None:
