@@ -12,7 +12,9 @@ from ..core.node.api import GetStatus
 from ..core.web.access import requires_permission
 from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, page, send
+from ..core.web.state import state
 from ..errors import AgentUnavailable, ClusterError
+from ..files.config import Files
 from . import text
 from .host_app import build_firewall_report
 from .rules import MOST_PEERS
@@ -52,6 +54,7 @@ def firewall_page() -> PageResponse:
         status=status,
         told=report,
         problem=problem,
+        shares_files=bool(state().part(Files).trees),
         named=" ".join(peers),
         say=_TEMPLATE_TEXT,
         texts=[(_("For nftables"), report["nftables"]), (_("For iptables"), report["iptables"])] if report else [],

@@ -186,6 +186,8 @@ class JoinManager(AgentPart, Manager):
                     raise
                 unknown = Inventory()  # the join only lacks its confirmation, so nothing is left to decide
                 return {"own": unknown.summarize(own_info.name), "peer": unknown.summarize(agreed.name), "findings": []}
+            if (report := _compare_descriptions(own_info, inviter, settings)).blocking:
+                raise ChecksFailed(report.findings)  # nobody should confirm a join that would be refused
             own = inventory.count_shared_data(self._config, self._replication)
             peer = _fetch_peer_data_inventory(client)
             if peer.database_bytes is not None and self._replication is not None:
@@ -274,15 +276,8 @@ class JoinManager(AgentPart, Manager):
     def _run_preflight(
         self, client: _PairingClient, own: GatewayInfo, inviter: GatewayInfo, settings: Settings, is_member: bool
     ) -> Report:
-        report = Report()
+        report = _compare_descriptions(own, inviter, settings)
         probe = self._heartbeat.probe_address
-        report.add("membership", checks.check_not_already_clustered(inviter))
-        report.add("versions", checks.check_versions(own, inviter))
-        report.add("clock", checks.check_clock(own.wall_s, inviter))
-        report.add("image", warn_of_cloned_identifiers(own, inviter))
-        report.add("port_names", checks.check_port_names(settings, own, inviter))
-        report.add("settings", checks.check_settings(settings, own, inviter))
-        report.add("carrier", checks.check_carrier(settings, own.node_id, own.ports, joining=True))
         report.add(
             "managers", check_other_network_managers(find_managers_for_settings(settings), bool(settings.routes))
         )
@@ -423,6 +418,19 @@ def _exchange_gateway_descriptions(
     reply = client.send(pairing_api.Introduce(facts=own, ends=ends))
     settings = add_node(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
     return reply["facts"], settings, reply["member"]
+
+
+def _compare_descriptions(own: GatewayInfo, inviter: GatewayInfo, settings: Settings) -> Report:
+    """Run the checks that need only what both gateways have said of themselves."""
+    report = Report()
+    report.add("membership", checks.check_not_already_clustered(inviter))
+    report.add("versions", checks.check_versions(own, inviter))
+    report.add("clock", checks.check_clock(own.wall_s, inviter))
+    report.add("image", warn_of_cloned_identifiers(own, inviter))
+    report.add("port_names", checks.check_port_names(settings, own, inviter))
+    report.add("settings", checks.check_settings(settings, own, inviter))
+    report.add("carrier", checks.check_carrier(settings, own.node_id, own.ports, joining=True))
+    return report
 
 
 def _fetch_peer_data_inventory(client: _PairingClient) -> Inventory:

@@ -17,7 +17,7 @@ from ..core.web.access import requires_permission
 from ..core.web.form_fields import Ports
 from ..core.web.page import PageResponse, attach_error, page, require_valid_form, send, show_message
 from ..core.web.state import state
-from ..errors import ClusterError, PairingFailed, RequestRefused
+from ..errors import ClusterError, PairingFailed, PeerUnavailable, RequestRefused
 from ..files.config import Files
 from ..replication.scope.host_app import host_database
 from ..settings import fields, rules
@@ -164,7 +164,7 @@ def join() -> PageResponse:
         if isinstance(error, RequestRefused) and (peer := _find_joined_peer(form)):
             show_message(_("This gateway has joined the cluster of %(peer)s.", peer=peer))
             return redirect(url_for(".index"), 303)
-        field = "code" if isinstance(error, PairingFailed) else ""
+        field = "code" if isinstance(error, PairingFailed) else "address" if isinstance(error, PeerUnavailable) else ""
         return _render_join_page(form, ports, attach_error(form, error, field))
     show_message(_("This gateway has joined the cluster of %(peer)s.", peer=result["peer"]))
     for finding in result["findings"]:

@@ -5,7 +5,8 @@ The functions are pure and work on settings in dict form.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -29,6 +30,22 @@ _LIMITS = {
     "aliases": config.MAX_ALIASES,
     "routes": config.MAX_ROUTES,
 }
+
+
+class FieldError(ValueError):
+    """The input of one field is invalid. ``field`` is its key in an entry."""
+
+    def __init__(self, message: str, field: str) -> None:
+        super().__init__(message)
+        self.field = field
+
+
+@contextmanager
+def _reading(field: str) -> Iterator[None]:
+    try:
+        yield
+    except ValueError as error:
+        raise FieldError(error.args[0], field) from None
 
 
 @dataclass(frozen=True)
@@ -104,7 +121,7 @@ def parse_network(
     row: NetworkJson = {
         "address": str(fields.require_prefix_length(parsed)),
         "port": _resolve_port(parsed, port, ports),
-        "name": _parse_label(name),
+        "name": _parse_label(name, "name"),
     }
     return _with_router_advertisement_mode(row, advertise, dns)
 
@@ -131,7 +148,7 @@ def build_aliases(
     """
     hosts = fields.validate_host_addresses(parsed)
     port = _resolve_port(parsed, port, ports)
-    note = _parse_label(note)
+    note = _parse_label(note, "note")
     return [{"address": str(host), "port": port, "note": note} for host in hosts]
 
 
@@ -140,11 +157,13 @@ def parse_route(destination: str, via: str, port: str = "", ports: Collection[st
 
     :raises ValueError: the input is invalid. The message is written for the user.
     """
-    return {
-        "destination": str(fields.parse_network(destination)),
-        "via": str(fields.parse_router(via.partition("@")[0])),
-        "port": parsing.resolve_address_port(parsing.parse_single_address(via), port, ports) or None,
-    }
+    network = fields.parse_network(destination)
+    with _reading("via"):
+        router = fields.parse_router(via.partition("@")[0])
+        with_port = parsing.parse_single_address(via)
+    with _reading("port"):
+        port = parsing.resolve_address_port(with_port, port, ports)
+    return {"destination": str(network), "via": str(router), "port": port or None}
 
 
 def find_entry(settings: SettingsJson, key: str, name: str) -> Entry:
@@ -274,17 +293,19 @@ def _build_missing_entry_error(name: str, why: str = "") -> RequestRefused:
 
 def _with_router_advertisement_mode(row: NetworkJson, advertise: str, dns: str) -> NetworkJson:
     if advertise not in config.ADVERTISE:
-        raise ValueError(_("Choose one of the listed options."))
+        raise FieldError(_("Choose one of the listed options."), "advertise")
     changed = row.copy()
     changed.pop("advertise", None)
     changed.pop("dns", None)
     if advertise:
         changed["advertise"] = advertise
     if dns.strip():
-        changed["dns"] = str(fields.parse_address_without_prefix(dns))
+        with _reading("dns"):
+            changed["dns"] = str(fields.parse_address_without_prefix(dns))
     return changed
 
 
+@_reading("port")
 def _resolve_port(parsed: parsing.ParsedAddress, default: str, ports: Collection[str]) -> str:
     if not (name := parsing.resolve_address_port(parsed, default, ports)):
         raise ValueError(_("Choose an interface."))
@@ -295,12 +316,13 @@ def _resolve_port(parsed: parsing.ParsedAddress, default: str, ports: Collection
     return name
 
 
-def _parse_label(text: str) -> str:
+def _parse_label(text: str, field: str) -> str:
     text = parsing.normalise_text(text)
     if len(text) > config.MAX_LABEL_LENGTH:
-        raise ValueError(_("A name or note can have at most %(n)s characters.", n=config.MAX_LABEL_LENGTH))
+        raise FieldError(_("A name or note can have at most %(n)s characters.", n=config.MAX_LABEL_LENGTH), field)
     if unprintable := next((char for char in text if not char.isprintable()), ""):
-        raise ValueError(
-            _("Remove the character U+%(code)04X from the name or note: it cannot be printed.", code=ord(unprintable))
+        raise FieldError(
+            _("Remove the character U+%(code)04X from the name or note: it cannot be printed.", code=ord(unprintable)),
+            field,
         )
     return text

@@ -195,9 +195,8 @@ class NetworksPage(SettingsEntryPage[_NetworkForm]):
         try:
             return form.apply_to(self.settings)
         except ValueError as error:
-            raise ChecksFailed(
-                [Finding("malformed", str(error), _("Correct it, and try again."), form.fallback_field)]
-            ) from None
+            field = error.field if isinstance(error, edit.FieldError) else form.fallback_field
+            raise ChecksFailed([Finding("malformed", str(error), _("Correct it, and try again."), field)]) from None
 
 
 def register(blueprint: Blueprint) -> None:

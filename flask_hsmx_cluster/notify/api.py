@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from ..core.health.alarm_kinds import (
     AlarmKind,
@@ -35,9 +35,13 @@ STATUS = Section[list[TargetStatus]]("notify", default=[])
 
 
 class DeliveryReport(TypedDict):
-    """The result of a test message. ``answer`` is the server's reply, or why the message did not arrive."""
+    """The result of a test message. ``answer`` is the server's reply, or why the message did not arrive.
+
+    ``partly`` says that it was not ``delivered`` to all, but that some recipients have it or may have it.
+    """
 
     delivered: bool
+    partly: NotRequired[bool]
     answer: str
     took_ms: float
     gateway: str

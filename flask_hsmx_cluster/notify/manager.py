@@ -74,8 +74,8 @@ _EVENTS_OF_WORK = (
     "restart_refused",
     "verify_failed",
 )
-#: Both gateways raise these alarms, but version 0.3 has given them an id for each gateway.
-_NOTIFIED_BY_GATEWAY = ("takeover_failed", "arbiter_differs")
+#: Both gateways raise these alarms, but released versions have given them an id for each gateway.
+_NOTIFIED_BY_GATEWAY = ("takeover_failed", "arbiter_differs", "rehearsal")
 #: Limit on the alarms in one report.
 MAX_REPORTED_ALARMS = 200
 log = logging.getLogger(__name__)
@@ -624,6 +624,7 @@ class NotifyManager(AgentPart, Manager):
                         state.warning = ""
         return {
             "delivered": complete,
+            "partly": result.ok and not complete,
             "answer": result.answer,
             "took_ms": round((boot_time_s() - began) * 1000),
             "gateway": self._config.node_name,

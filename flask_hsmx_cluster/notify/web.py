@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Annotated, Any
 
 from flask import Blueprint
-from wtforms import BooleanField, PasswordField, StringField
+from wtforms import BooleanField, StringField
 
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
@@ -27,7 +27,7 @@ from ..core.web.page import PageResponse, require_valid_form, send, show_message
 from ..errors import Finding
 from ..settings.entries import SettingsEntryForm, SettingsEntryPage
 from ..settings.fields import NamedEntryListEditor
-from ..settings.form_fields import build_number_field
+from ..settings.form_fields import SecretField, build_number_field
 from ..settings.forms import BaseRevisionForm
 from ..settings.sections import notify
 from .api import STATUS, DeliveryReport, SendTestMessage, TargetStatus
@@ -88,7 +88,7 @@ class MailForm(TargetForm):
         ],
     )
     user = StringField(filters=[_trim_text])
-    password = PasswordField()
+    password = SecretField()
     sender = StringField(filters=[_trim_text])
     recipients = StringField(filters=[_trim_url])
     fingerprint = StringField(filters=[_trim_text])
@@ -96,7 +96,7 @@ class MailForm(TargetForm):
 
 class WebhookForm(TargetForm):
     kind = "webhook"
-    password = PasswordField()
+    password = SecretField()
     fingerprint = StringField(filters=[_trim_text])
 
 
@@ -153,7 +153,9 @@ def test_target(name: str) -> PageResponse:
     """Send a test message, and show the server's reply."""
     require_valid_form(BaseRevisionForm())
     report = send(SendTestMessage(name=name))
-    show_message(describe_test(name, report), "ok" if report["delivered"] else "bad")
+    show_message(
+        describe_test(name, report), "ok" if report["delivered"] else "warn" if report.get("partly") else "bad"
+    )
     return TargetsPage.redirect_to_list()
 
 
@@ -204,16 +206,9 @@ def describe_state(row: NotificationTargetJson, state: TargetStatus | None) -> t
 
 
 def describe_test(name: str, report: DeliveryReport) -> str:
+    values = {"name": name, "gateway": report["gateway"], "answer": report["answer"]}
     if report["delivered"]:
-        return _(
-            "Test from %(gateway)s to %(name)s: delivered. %(answer)s",
-            name=name,
-            gateway=report["gateway"],
-            answer=report["answer"],
-        )
-    return _(
-        "Test from %(gateway)s to %(name)s: not delivered. %(answer)s",
-        name=name,
-        gateway=report["gateway"],
-        answer=report["answer"],
-    )
+        return _("Test from %(gateway)s to %(name)s: delivered. %(answer)s", **values)
+    if report.get("partly"):
+        return _("Test from %(gateway)s to %(name)s: not confirmed for every recipient. %(answer)s", **values)
+    return _("Test from %(gateway)s to %(name)s: not delivered. %(answer)s", **values)

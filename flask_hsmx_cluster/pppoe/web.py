@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from flask import Blueprint
-from wtforms import BooleanField, PasswordField, StringField
+from wtforms import BooleanField, StringField
 
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
@@ -23,7 +23,7 @@ from ..core.web.page import PageResponse, ports, require_valid_form, send, show_
 from ..errors import Finding
 from ..settings.entries import SettingsEntryForm, SettingsEntryPage
 from ..settings.fields import NamedEntryListEditor
-from ..settings.form_fields import PortField, build_number_field
+from ..settings.form_fields import PortField, SecretField, build_number_field
 from ..settings.forms import BaseRevisionForm
 from .api import STATUS, SetConnection
 
@@ -50,7 +50,7 @@ class PPPoEForm(SettingsEntryForm):
     name = StringField(filters=[clean])
     port = PortField()
     user = StringField(filters=[_trim_text], validators=[_require_printable])
-    password = PasswordField(validators=[_require_printable])
+    password = SecretField(validators=[_require_printable])
     service = StringField(filters=[_trim_text], validators=[_require_printable])
     concentrator = StringField(filters=[_trim_text], validators=[_require_printable])
     mtu = build_number_field(config.MTU)

@@ -157,4 +157,6 @@ class DismissFailure(
 
 REHEARSAL_TOPIC = Topic("rehearsal", Sentence("Open the rehearsal"), view="rehearsal")
 #: A rehearsal failed. Fix: Mend the cause on its sheet and rehearse again, or dismiss the alarm.
-declare_alarms(REHEARSAL_TOPIC.name, AlarmKind("rehearsal", Sentence("rehearsal failed"), is_threat=True))
+declare_alarms(
+    REHEARSAL_TOPIC.name, AlarmKind("rehearsal", Sentence("rehearsal failed"), is_shared=True, is_threat=True)
+)

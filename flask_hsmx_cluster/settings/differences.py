@@ -74,10 +74,28 @@ def _compare_webhook_paths(before: SettingsJson, after: SettingsJson) -> Iterato
 
 def list_differences(before: SettingsJson, after: SettingsJson) -> list[Line]:
     """Return the settings that differ. A changed password is reported without its value."""
-    changed = [line for line in compare_settings(before, after) if line.before != line.after]
+    staying = {line.label: line for line in _describe_staying_addresses(before, after)}
+    lines = compare_settings(before, after)
+    changed = [staying.get(line.label, line) for line in lines if line.before != line.after]
     changed += _compare_passwords(before.get("pppoe", []), after.get("pppoe", []))
     changed += _compare_passwords(before.get("notify", []), after.get("notify", []))
     return changed
+
+
+def _describe_staying_addresses(before: SettingsJson, after: SettingsJson) -> Iterator[Line]:
+    """Yield a line for the own addresses that leave the settings. They stay on their interface."""
+    members = {node["node_id"] for node in after["nodes"]}
+    kept = {(entry["port"], node) for entry in after.get("interfaces", []) for node in entry["addresses"]}
+    for entry in before.get("interfaces", []):
+        for node, addresses in entry["addresses"].items():
+            if node in members and (entry["port"], node) not in kept:
+                label = _label_own_addresses(before, entry["port"], node)
+                stays = Sentence("stays on the interface: %(addresses)s", addresses=", ".join(addresses))
+                yield Line(label, Sentence("set by the cluster"), stays)
+
+
+def _label_own_addresses(settings: SettingsJson, port: str, node_id: str) -> str:
+    return Sentence("Own addresses on %(port)s, %(name)s", port=port, name=_get_node_name(settings, node_id))
 
 
 def _compare_passwords(
@@ -244,11 +262,8 @@ def _describe_nodes_and_links(settings: SettingsJson) -> Iterator[tuple[str, str
             )
     for entry in settings.get("interfaces", []):
         for node_id, addresses in entry["addresses"].items():
-            label = Sentence(
-                "Own addresses on %(port)s, %(name)s", port=entry["port"], name=_get_node_name(settings, node_id)
-            )
             yield (
-                label,
+                _label_own_addresses(settings, entry["port"], node_id),
                 _join_present_texts(", ".join(addresses), entry.get("apart") and Sentence("the subnets may differ")),
             )
 

@@ -20,6 +20,7 @@ from ..core.web.access import requires_permission
 from ..core.web.page import (
     PageResponse,
     attach_error,
+    offer_list_after_error,
     page,
     ports,
     require_valid_form,
@@ -30,6 +31,7 @@ from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from . import review, rules
 from .api import GetFormerSettings, GetSettings, SaveResult
 from .client import ClusterMemberSettings, get_settings_if_clustered
+from .form_fields import SecretField
 from .forms import BaseRevisionForm
 
 
@@ -50,6 +52,12 @@ class SettingsEntryForm(BaseRevisionForm):
         """Return the form's input as a dict with the keys of an entry."""
         entered = {key: self[key].data for key in self.defaults if key in self and self[key].data is not None}
         return {**self.defaults, **entered, "name": self.entry or self.name.data}
+
+    def ask_for_lost_secrets(self) -> None:
+        """Mark each secret that the user must type again, because the form is shown again."""
+        text, remedy = _("For security, this field was not kept."), _("Fill it in again.")
+        lost = (field for field in self if isinstance(field, SecretField) and field.is_lost)
+        self.attach(Finding("secret_lost", text, remedy, field.short_name) for field in lost)
 
     def _find_field(self, path: list[str]) -> Field | None:
         return self[path[-1]] if path[-1] in self else None  # noqa: SIM401 - a form has no get
@@ -91,6 +99,8 @@ class SettingsEntryPage(ABC, Generic[Form]):
             if current is None:
                 return redirect(url_for(".index"), 303 if action == "remove" else 302)
             views = cls(current)
+            if action != "index":
+                offer_list_after_error(url_for(f".{cls.endpoint}"))
             if result := views._find_earlier_result(action, **arguments):
                 review.flash_save_result(result, len(views.settings["nodes"]) > 1)
                 return cls.redirect_to_list()
@@ -202,6 +212,11 @@ class SettingsEntryPage(ABC, Generic[Form]):
 
     def _save(self, form: Form) -> int | None:
         """Save a form. If that fails, attach the reasons and return the HTTP status."""
+        if code := self._try_to_save(form):
+            form.ask_for_lost_secrets()
+        return code
+
+    def _try_to_save(self, form: Form) -> int | None:
         if form.base_revision.data != str(self.revision):
             form.base_revision.data = str(self.revision)
             form.attach([_build_outdated_form_finding()])

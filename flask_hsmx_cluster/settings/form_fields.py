@@ -1,10 +1,12 @@
-"""The form fields for numbers, times and network ports."""
+"""The form fields for numbers, times, secrets and network ports."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from wtforms import Field, Form, IntegerField
+from flask import request
+from markupsafe import Markup
+from wtforms import Field, Form, IntegerField, PasswordField
 from wtforms.validators import StopValidation, ValidationError
 from wtforms.widgets import TextInput
 
@@ -66,6 +68,29 @@ def build_number_field(bounds: tuple[int, int, int], unit: str = "") -> IntegerF
     low, default, high = bounds
     options = {"default": default, "validators": [IntegerRangeValidator(low, high)]}
     return TimeField(unit, **options) if unit else IntegerField(**options)
+
+
+class SecretField(PasswordField):
+    """A password or key. It is never written into a page, so a form that is shown again must ask for it again."""
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the user has typed a secret that this page lacks, and has not been refused for that yet."""
+        return bool(self.data) or (self._is_omitted and not self.errors)
+
+    @property
+    def _is_omitted(self) -> bool:
+        return bool(self.raw_data) and not self.data and f"{self.name}-typed" in request.form
+
+    def pre_validate(self, form: Form) -> None:
+        if self._is_omitted:
+            raise ValidationError(
+                _("You had filled in this field. Fill it in again, or press the button again to leave it empty.")
+            )
+
+    def __call__(self, **options: Any) -> Markup:
+        mark = Markup('<input type="hidden" name="{}-typed" value="1">').format(self.name) if self.is_lost else ""
+        return Markup(super().__call__(**options)) + mark
 
 
 class PortField(ChoiceField):

@@ -38,11 +38,13 @@ from ..core.web.page import page, ports, send, show_message
 from ..core.web.reached_address import list_request_target_addresses
 from ..errors import ClusterError, RequestRefused
 from . import differences
-from .api import DifferenceList, GetSettings, SaveResult, SaveSettings
+from .api import DifferenceList, GetSettings, ListRevisions, SaveResult, SaveSettings
 from .client import ClusterMemberSettings, list_peer_addresses
 from .warnings import fetch_virtual_mac_warnings, list_dropped_keys
 
 CONFIRM_TIMEOUT_S = CONFIRM_WITHIN_S.default
+#: The banner covers a part of the page, so it names only this many settings.
+MAX_LABELS_IN_BANNER = 3
 
 
 class AddressChange(NamedTuple):
@@ -68,10 +70,13 @@ class Changes(DifferenceList):
 class ConfirmationBanner(TypedDict):
     """The data of the banner about unconfirmed settings (template ``parts/revision_trial.html``).
 
-    ``back`` is set if a rollback would remove the address at which the browser has opened the page.
+    ``back`` is set if a rollback would remove the address at which the browser has opened the page. ``undone``
+    has the labels of the first settings that a rollback would change, and ``more_undone`` counts the others.
     """
 
     waiting: UnconfirmedRevision | None
+    undone: list[str]
+    more_undone: int
     reverted: TrialRevision | None
     form: ActionForm | None
     back: AddressChange | None
@@ -184,14 +189,28 @@ def build_confirmation_banner(status: Status | None) -> ConfirmationBanner:
         status = status or send(GetStatus())
     cluster = status["cluster"] if status else None
     waiting = cluster.get("unconfirmed") if cluster else None
+    changes = _fetch_changes(waiting)
+    labels = [line["label"] for line in changes["differences"]]
     return {
         "waiting": waiting,
+        "undone": labels[:MAX_LABELS_IN_BANNER],
+        "more_undone": len(labels[MAX_LABELS_IN_BANNER:]) + changes["more_differences"],
         "reverted": cluster.get("reverted") if cluster else None,
         "form": ActionForm(formdata=None) if waiting else None,
         "back": next((move for move in build_address_changes(waiting["moves_back"]) if move.yours), None)
         if waiting
         else None,
     }
+
+
+def _fetch_changes(trial: UnconfirmedRevision | None) -> DifferenceList:
+    """Return what a revision on trial has changed, as far as this gateway knows."""
+    with suppress(ClusterError):
+        if trial:
+            for revision in send(ListRevisions(limit=1, before=trial["revision"] + 1))["revisions"]:
+                if revision["compared_with"] == trial["returns_to"]:
+                    return revision
+    return {"differences": [], "more_differences": 0}
 
 
 def find_peer_page(current: ClusterMemberSettings, peer_ports: Ports = ()) -> str:

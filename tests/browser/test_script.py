@@ -331,3 +331,40 @@ def test_notification_target_can_be_added_and_tested(page: Any, editable: RealAg
     assert not [complaint for complaint in page.complaints if "422" not in complaint], (
         "422: the form that was not complete"
     )
+
+
+def test_enter_in_the_settings_opens_the_review_and_overwrites_nothing(page: Any, paired: RealAgent) -> None:
+    page.goto(SETTINGS)
+    page.fill("#vip0-address", "10.0.0.111/24")
+    page.press("#sync-other-address", "Enter")
+    page.get_by_role("heading", name="Review the changes").wait_for()
+    assert "10.0.0.111/24" in page.inner_text(".hsmx-changes")
+
+
+@pytest.mark.parametrize(
+    ("button", "outcome"),
+    [
+        ("Keep the settings", "is confirmed"),
+        ("Undo now", "The former settings are back"),
+        ("", "not confirmed in time"),
+    ],
+)
+def test_the_end_of_a_confirmation_keeps_what_is_typed(
+    page: Any, editable: RealAgent, button: str, outcome: str
+) -> None:
+    page.goto(PREFIX + "/networks")
+    page.get_by_text("Add an IP alias").click()
+    page.select_option("#alias-port", "lan0")
+    page.fill("#alias-address", "10.0.0.7")
+    page.keyboard.press("Enter")
+    page.get_by_text("Keep the new settings?").wait_for()
+    page.get_by_text("Add many IP aliases").click()
+    page.fill("#list-lines", "10.0.0.8")
+    if button:
+        page.get_by_role("button", name=button).click()
+    else:
+        editable.pair.wait(90)
+    page.get_by_text(outcome).wait_for()
+    assert page.input_value("#list-lines") == "10.0.0.8"
+    assert not page.locator("[data-trial]").count()
+    assert page.complaints == []

@@ -162,3 +162,11 @@ def test_the_host_apps_own_firewall_rules_are_checked(make_app: Callable[..., Fl
     code, text = run(with_host_rules(make_app, {"port": "many"}), "check")
     assert code == 1
     assert "Rule 1 of the firewall cannot be read" in text
+
+
+def test_the_rule_for_files_is_called_unneeded_while_none_are_shared(
+    make_app: Callable[..., Flask], client: FlaskClient, paired: RealAgent
+) -> None:
+    sharing = make_app(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}]).test_client()
+    assert "Not needed until the firmware shares files" in client.get(PAGE).text
+    assert "Not needed" not in sharing.get(PAGE).text

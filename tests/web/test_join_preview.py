@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from flask import Flask
 
+from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.membership import cli as membership_cli
 
 from .conftest import PREFIX
@@ -96,3 +97,15 @@ def test_join_command_warns_of_more_rows_also_with_json(app: Flask, joining: Rea
     result = app.test_cli_runner().invoke(args=command)
     assert "It has more rows." in result.stderr
     assert json.loads(result.stdout)["peer"] == "gateway-b"
+
+
+@pytest.mark.parametrize(
+    ("error", "marked"), [(PeerUnavailable("It does not answer."), ["address"]), (RequestRefused("It is busy."), [])]
+)
+def test_the_join_form_speaks_of_marked_fields_only_if_there_are_some(
+    client: Any, joining: RealAgent, error: Exception, marked: list[str]
+) -> None:
+    joining.dictate(join_preview=error)
+    page = client.post(f"{PREFIX}/join", data={**JOIN, "action": "preview"}).text
+    assert re.findall(r'id="([\w-]+)-messages"', page) == marked
+    assert ("Correct the marked fields" in page) == bool(marked)

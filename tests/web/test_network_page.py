@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from flask_hsmx_cluster.errors import ChecksFailed, Finding, RequestRefused
 
 from .conftest import PREFIX, REDIRECT, fetch_revision
 from .networks import PAGE, add, age_advertisements
+from .pages import find_texts
 from .real_agent import RealAgent
 from .replies import SAVED
 
@@ -72,7 +74,7 @@ def test_a_short_list_comes_before_the_forms_and_has_no_filter(client: FlaskClie
     assert 'name="filter"' not in page
     assert "Show all" in client.get(f"{PAGE}?filter=room").text
     refused = client.post(f"{PAGE}/add/alias", data={"address": "wrong"}).text
-    assert refused.index("Correct the marked fields") < refused.index("10.50.0.3/32")
+    assert refused.index("Your input is kept") < refused.index("10.50.0.3/32")
 
 
 def test_long_alias_list_is_paginated_and_searchable(client: FlaskClient, paired: RealAgent) -> None:
@@ -361,3 +363,43 @@ def test_invalid_router_advertisements_are_refused(
     assert message in answer.text
     assert "<b>" not in answer.text
     assert not paired.list_arguments("propose")
+
+
+@pytest.mark.parametrize(
+    ("kind", "typed", "field"),
+    [
+        ("route", {"destination": "10.77.0.0/16", "via": "10.20.0.999"}, "via"),
+        ("route", {"destination": "10.77.0.0/16"}, "via"),
+        ("route", {"destination": "10.77.0.0", "via": "10.0.0.9"}, "destination"),
+        ("route", {"destination": "10.77.0.0/16", "via": "10.0.0.9@wan0", "port": "lan0"}, "port"),
+        ("network", {"address": "2001:db8:20::1/64", "port": "lan0", "dns": "dns.hotel"}, "dns"),
+        ("network", {"address": "10.20.0.1/16"}, "port"),
+        ("network", {"address": "10.20.0.1/16", "port": "lan0", "name": "x" * 99}, "name"),
+        ("alias", {"address": "10.0.0.7"}, "port"),
+        ("alias", {"address": "10.0.0.7", "port": "lan0", "note": "x" * 99}, "note"),
+    ],
+)
+def test_an_error_stands_at_its_own_field(
+    client: FlaskClient, paired: RealAgent, kind: str, typed: dict[str, str], field: str
+) -> None:
+    assert re.findall(r'id="([\w-]+)-messages"', add(client, kind, **typed).text) == [f"{kind}-{field}"]
+
+
+def test_removing_a_network_names_the_route_that_needs_it(client: FlaskClient, editable: RealAgent) -> None:
+    editable.save(
+        networks=[{"address": "10.20.0.1/16", "port": "lan0", "name": ""}],
+        routes=[{"destination": "10.77.0.0/16", "via": "10.20.0.9", "port": None}],
+    )
+    page = client.post(f"{PAGE}/remove", data={"base_revision": fetch_revision(client), "names": "10.20.0.1"}).text
+    assert "of the route to 10.77.0.0/16" in page
+    assert f'href="{PAGE}">Back to the list' in page
+
+
+def test_the_banner_names_only_the_last_of_two_unconfirmed_changes(client: FlaskClient, editable: RealAgent) -> None:
+    for address in ("10.0.0.7", "10.0.0.8"):
+        typed = {"alias-base_revision": fetch_revision(client), "alias-address": address, "alias-port": "lan0"}
+        client.post(f"{PAGE}/add/alias", data={**typed, "action": "try"})
+    (banner,) = find_texts(r"data-undone>(.*?)</p>", client.get(PAGE).text)
+    assert (
+        banner == "Only the last save is undone. Earlier ones stay. It has changed: IP aliases; IP alias 10.0.0.8/32."
+    )

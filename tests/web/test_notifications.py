@@ -16,6 +16,7 @@ from flask_hsmx_cluster.notify.web import describe_state
 
 from .conftest import PREFIX, fetch_revision
 from .examples import GOOD
+from .pages import find_field_messages, value
 from .real_agent import RealAgent
 from .replies import TESTED
 
@@ -265,3 +266,29 @@ def test_status_page_says_when_no_one_receives_notifications(
 def test_only_a_delivery_earns_a_tick(client: FlaskClient, changes: dict[str, Any], style: str) -> None:
     with client.application.test_request_context():
         assert describe_state({"enabled": True}, STANDING | changes)[1] == style
+
+
+def test_a_signing_key_is_asked_for_again_after_an_error(client: FlaskClient, editable: RealAgent) -> None:
+    typed = {"address": "https://noc.example/alarms", "least": "warning", "repeat_min": "30", "remind_h": "24"}
+    refused = post_form(client, "/webhook", **typed, name="my hook", password="geheim").text
+    assert "except for the password or key" in refused
+    assert "Fill it in again" in find_field_messages(refused, "webhook-password")
+    assert "geheim" not in refused
+
+    typed |= {"name": "hook", "password": "", "password-typed": value(refused, "password-typed")}
+    outdated = post_form(client, "/webhook", revision=1, **typed).text
+    assert value(outdated, "password-typed"), "another error does not end the question"
+    omitted = post_form(client, "/webhook", **typed).text
+    assert "You had filled in this field" in find_field_messages(omitted, "webhook-password")
+    assert "password-typed" not in omitted, "pressing the button again leaves it empty"
+    assert not saved_targets(editable)
+
+    assert post_form(client, "/webhook", **typed | {"password": "geheim"}).status_code == 303
+
+
+def test_a_test_that_reaches_some_recipients_is_not_called_undelivered(
+    client: FlaskClient, with_target: RealAgent
+) -> None:
+    with_target.dictate(notify_test=TESTED | {"delivered": False, "partly": True, "answer": "It rejected b."})
+    post_form(client, "/target/night/test")
+    assert "not confirmed for every recipient. It rejected b." in client.get(PAGE).text

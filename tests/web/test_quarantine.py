@@ -470,3 +470,17 @@ def test_export_errors_are_reported_before_the_download_starts(client: Any, with
     answer = client.get(f"{PAGE}/export?format=csv")
     assert answer.status_code == 502
     assert "Content-Disposition" not in answer.headers
+
+
+def test_a_refused_action_leads_back_to_the_list(client: Any, with_quarantine: RealAgent) -> None:
+    nothing_selected = client.get(f"{PAGE}/many?action=reapply&node={PEER_ID}")
+    unknown = client.post(f"{PAGE}/reapply", data={"row_id": "99", "node": PEER_ID})
+    for answer in (nothing_selected, unknown):
+        assert f'href="{PAGE}?node={PEER_ID}">Back to the list' in answer.text
+
+
+def test_changes_that_wait_for_earlier_ones_are_explained_once(client: Any, with_quarantine: RealAgent) -> None:
+    reason = {"kind": "order", "rows": 2, "id": 2, "example": "An earlier change to room is still in quarantine."}
+    ended = {"action": "reapply", "ended_at": "2026-05-31T12:00:00+00:00", "unfit": 2, "reasons": [reason]}
+    with_quarantine.dictate(swept=NOT_SWEPT | ended)
+    assert get_page(client).count("An earlier change to") == 1

@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from flask_hsmx_cluster.core.health.alarms import add_peer_alarms
 from flask_hsmx_cluster.core.i18n.formats import format_milliseconds
 from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.rehearsal import cli, text
@@ -160,3 +161,11 @@ def test_failover_rehearsal_can_be_run_from_the_command_line(pair, run, monkeypa
 
 def test_rehearsal_durations_are_formatted_like_other_durations():
     assert text.format_milliseconds is format_milliseconds
+
+
+def test_a_failed_rehearsal_is_one_alarm_on_each_gateway(pair, client, app_of):
+    pair.mute.add("B")
+    client.post(f"{PAGE}/begin")
+    pair.finish()
+    own, theirs = (app_of(name).test_client().get(f"{PREFIX}/api/status").json["alarms"] for name in "AB")
+    assert [alarm["key"] for alarm in add_peer_alarms(own, theirs, "B") if "rehearsal" in alarm["key"]] == ["rehearsal"]

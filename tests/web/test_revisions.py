@@ -394,3 +394,12 @@ def test_enabling_a_virtual_mac_that_would_break_a_service_shows_the_review_page
     assert not world.a.service.settings()["settings"]["virtual_ips"][0].get("virtual_mac")
     client.post(f"{PREFIX}/", data={**hidden_fields(page), "action": "apply"})
     assert world.b.service.settings()["settings"]["virtual_ips"][0]["virtual_mac"]
+
+
+def test_an_own_address_that_leaves_the_settings_is_shown_as_staying(client: Any, world: World) -> None:
+    without = client.get(f"{PREFIX}/api/settings").json["settings"] | {"interfaces": []}
+    node = without["nodes"][1]
+    entry = {"port": "wan0", "addresses": {node["node_id"]: ["192.0.2.7/24"]}, "apart": False}
+    assert differences.list_differences(without | {"interfaces": [entry]}, without) == [
+        (f"Own addresses on wan0, {node['name']}", "set by the cluster", "stays on the interface: 192.0.2.7/24")
+    ]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from flask import Response, flash, get_flashed_messages, jsonify, make_response, request, session
+from flask import Response, flash, g, get_flashed_messages, jsonify, make_response, request, session
 from werkzeug.wrappers import Response as BaseResponse
 
 from ...errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
@@ -158,6 +158,11 @@ def wants_json() -> bool:
 
 def is_api_request() -> bool:
     return (request.endpoint or "").rpartition(".")[2].startswith("api_")
+
+
+def offer_list_after_error(url: str) -> None:
+    """Let this request's error page lead back to the list from which the user has come."""
+    g.hsmx_list_url = url
 
 
 def show_error(error: ClusterError) -> PageResponse:

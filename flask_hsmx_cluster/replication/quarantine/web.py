@@ -28,6 +28,7 @@ from ...core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry, registe
 from ...core.web.page import (
     PageResponse,
     may_administer,
+    offer_list_after_error,
     page,
     require_valid_form,
     send,
@@ -142,6 +143,10 @@ def _build_return_link(node: str) -> Json:
     return {"back": urlencode(query) or None, "list_url": url_for(".quarantine", node=node, **query)}
 
 
+def _offer_list_after_error() -> None:
+    offer_list_after_error(_build_return_link(request.values.get("node", ""))["list_url"])
+
+
 def _redirect_to_list(node: str) -> PageResponse:
     return redirect(_build_return_link(node)["list_url"], 303)
 
@@ -239,6 +244,7 @@ def show_quarantine() -> PageResponse:
 @requires_permission("view")
 def show_change() -> PageResponse:
     """Show one row with its values, before and after."""
+    _offer_list_after_error()
     status = send(GetStatus())
     node = request.args.get("node", "")
     row = _parse_id(request.args.get("id"))
@@ -269,6 +275,7 @@ def _list_other_transaction_changes(row: api.Change, node: str) -> list[api.Chan
 @requires_permission("administer")
 def reapply_change() -> PageResponse:
     """Reapply a change's transaction on the active gateway. On a conflict, show both values and ask."""
+    _offer_list_after_error()
     form = ReapplyForm()
     require_valid_form(form)
     node = form.node.data or ""
@@ -439,6 +446,7 @@ def _render_deletion_form(form: DeleteArchiveForm, node: str, name: str) -> Page
 @requires_permission("administer")
 def confirm_bulk_action() -> PageResponse:
     """Ask to confirm a bulk action on the ticked rows, or on all rows that match the filter."""
+    _offer_list_after_error()
     status = send(GetStatus())
     node = request.args.get("node", "")
     action, wording = _parse_action(request.args.get("action", ""))
@@ -483,6 +491,7 @@ def confirm_bulk_action() -> PageResponse:
 @requires_permission("administer")
 def start_bulk_action() -> PageResponse:
     """Start a bulk job. Its progress appears above the list."""
+    _offer_list_after_error()
     require_valid_form(forms.ActionForm())
     node = request.form.get("node", "")
     action, _wording = _parse_action(request.form.get("action", ""))
@@ -514,6 +523,7 @@ def _parse_selected_ids(fields: MultiDict[str, str]) -> list[int]:
 @requires_permission("administer")
 def stop_bulk_action() -> PageResponse:
     """Stop the bulk job. Finished batches stay applied."""
+    _offer_list_after_error()
     require_valid_form(forms.ActionForm())
     node = request.form.get("node", "")
     send(api.StopBulkAction(node=node))

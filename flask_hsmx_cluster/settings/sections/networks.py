@@ -346,11 +346,21 @@ def _check_routes(settings: Settings) -> Iterator[Finding]:
         else:
             yield Finding(
                 "via",
-                Sentence("The router %(via)s is not in a shared network on %(port)s.", via=route.via, port=route.port)
-                if route.port
-                else Sentence("The router %(via)s is not in a shared network.", via=route.via),
                 Sentence(
-                    "Add the router's network first. For a single address (/32 or /128), name its interface. "
+                    "The router %(via)s of the route to %(target)s is not in a shared network on %(port)s.",
+                    target=target,
+                    via=route.via,
+                    port=route.port,
+                )
+                if route.port
+                else Sentence(
+                    "The router %(via)s of the route to %(target)s is not in a shared network.",
+                    target=target,
+                    via=route.via,
+                ),
+                Sentence(
+                    "Add the network before the route, and remove the route before the network. "
+                    "For a single address (/32 or /128), name its interface. "
                     "A route through a gateway's own network belongs in that gateway's network settings."
                 ),
                 f"{where}.via",

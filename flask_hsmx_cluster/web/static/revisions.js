@@ -91,9 +91,27 @@ if (banner) {
 
   addEventListener("beforeunload", () => { leftAt = performance.now(); });
   document.addEventListener("input", () => { typed = true; });
-  document.addEventListener("submit", ({submitter}) => {
+  // Loading the page again would lose what is typed, so only the new page's messages take the banner's place.
+  const showOutcome = async (request, isUndone) => {
+    const response = await request.catch(() => null);
+    const page = new DOMParser().parseFromString(await response?.text() ?? "", "text/html");
+    const notes = [...page.querySelectorAll(response?.ok ? "[data-flash], [data-reverted]" : "[data-hsmx] [role=alert]")];
+    if (!notes.length) return false;
+    if (isUndone && response.ok) notes.at(-1).lastElementChild.append(` ${banner.dataset.outdated}`);
+    banner.replaceWith(...notes);
+    return true;
+  };
+
+  document.addEventListener("submit", async (event) => {
+    const {target, submitter} = event;
+    const undoes = submitter?.hasAttribute("data-undo");
     leaving = true;
-    if (back && submitter?.hasAttribute("data-undo")) follow(url, back);
+    if (back && undoes) return follow(url, back);
+    if (!typed || !banner.contains(target)) return;
+    event.preventDefault();
+    if (undoes) target.action = submitter.formAction;
+    const request = fetch(target.action, {method: "POST", body: new URLSearchParams(new FormData(target))});
+    if (!await showOutcome(request, undoes)) target.submit();  // the browser shows what went wrong, such as a login
   });
   setInterval(() => {
     banner.querySelector("[data-seconds]").firstChild.data = Math.floor(left());
@@ -109,9 +127,9 @@ if (banner) {
     if (state?.unconfirmed?.revision === Number(trial)) {
       end = performance.now() + 1000 * state.unconfirmed.left_s;
     } else if (state && "unconfirmed" in state) {
-      // Somebody has decided, or the time is up. Reloading would lose what is typed.
-      if (typed && !state.reverted) banner.remove();
-      else location.assign(banner.querySelector("[name=next]")?.value || location.pathname + location.search);
+      // Somebody has decided, or the time is up.
+      if (!typed) location.assign(banner.querySelector("[name=next]")?.value || location.pathname + location.search);
+      else if (!state.reverted || !await showOutcome(fetch(banner.querySelector(".hsmx-hint a").href), true)) banner.remove();
       break;
     } else if (back && silent >= 2 && !left()) {
       location.assign(back);

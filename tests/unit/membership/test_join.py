@@ -376,11 +376,12 @@ def test_a_cluster_member_cannot_join_another_cluster(world: World) -> None:
         world.a.service.pairing_code()
 
 
-def test_join_is_refused_if_only_one_gateway_configures_the_backup_link(world: World) -> None:
+@pytest.mark.parametrize("verb", ["join_preview", "join"])
+def test_join_is_refused_if_only_one_gateway_configures_the_backup_link(world: World, verb: str) -> None:
     code = world.a.service.create(make_single_node_settings())["code"]
     before = capture_state(world)
     with pytest.raises(ChecksFailed) as failed:
-        world.b.service.join("10.9.0.1", code, {"sync": ENDS_OF_B["sync"]})
+        getattr(world.b.service, verb)("10.9.0.1", code, {"sync": ENDS_OF_B["sync"]})
     assert list_blocking_keys(failed.value) == {"link_end_missing"}
     assert capture_state(world) == before
 
