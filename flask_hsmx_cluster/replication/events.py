@@ -1,14 +1,15 @@
-"""Derives entries for the event log, such as "initial copy complete", from two successive reports on the database."""
+"""Derives entries for the event log, such as "initial copy complete", from the replicator's reports."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from ..core.decision.events import Severity
 from ..core.i18n.sentence import Sentence, join_sentences
 from .api import Comparison, CopyOrRejoinStatus, DatabaseReport, RejoinSummary, TableComparison
 from .checks.verdict import get_overall_verdict
+from .storage.archive_info import OnlyArchivedTable
 
 #: Maximum number of tables named in an event.
 MAX_TABLES_NAMED = 20
@@ -34,6 +35,43 @@ def derive_events(before: DatabaseReport, now: DatabaseReport, peer: str) -> lis
         *_derive_quarantine_events(before, now, peer),
         *_derive_comparison_events(before.get("verify"), now.get("verify"), peer),
     ]
+
+
+def derive_archive_events(tables: Sequence[OnlyArchivedTable], name: str) -> Iterator[DataEvent]:
+    """Yield the events that say where the former rows of this gateway's tables are."""
+    copied = []
+    for table in tables:
+        reason = table.get("reason", "too_many")
+        if reason == "copied":
+            copied.append(table["copy"])
+        elif reason == "local":
+            text = Sentence(
+                "The table %(table)s had data that was local on %(name)s. The other gateway's data replaces it, so "
+                "the former rows are in the archive %(copy)s",
+                table=table["table"],
+                name=name,
+                copy=table["copy"],
+            )
+            yield DataEvent("archived", "warning", text)
+        else:
+            text = Sentence(
+                "The table %(table)s had %(rows)s rows on %(name)s, and %(peer_rows)s on the other gateway, whose rows "
+                "replace them. The differences are too many for the quarantine, so the former rows are only in the "
+                "archive %(copy)s",
+                table=table["table"],
+                rows=f"{table['rows']:,}",
+                peer_rows=f"{table['peer_rows']:,}",
+                copy=table["copy"],
+                name=name,
+            )
+            yield DataEvent("only_archived", "warning", text)
+    if copied:
+        text = Sentence(
+            "The rows that %(name)s had before it copied the other gateway's are in its archived data", name=name
+        )
+        more = len(copied) - MAX_TABLES_NAMED
+        rest = [Sentence("More tables: %(n)s", n=f"{more:,}")] if more > 0 else []
+        yield DataEvent("archived", "info", text, (*copied[:MAX_TABLES_NAMED], *rest))
 
 
 def _derive_copy_and_rejoin_events(

@@ -25,7 +25,7 @@ from .config import ReplicatorConfig
 from .postgres.catalog import SharedTable, read_shared_tables
 from .postgres.connections import Connection, fetch_first_value, translate_errors
 from .postgres.names import FOLLOWS
-from .storage import migration_state, publication_checks
+from .storage import local_data, migration_state, publication_checks
 from .streams import origins, subscriptions, synced_tables
 
 log = logging.getLogger(__name__)
@@ -177,6 +177,8 @@ def _subscribe_uncommitted(own: Connection, peer: Connection, setup: ReplicatorC
         if ours.keys() != theirs.keys() or synced_tables.list_uncopied_tables(peer, ours.values()):
             return False
         tables += theirs.values()
+    if local_data.list_endangered_parts(own, tables):
+        return False
     # The timeout frees the locks if this process freezes. The first applied commit flushes the subscriptions.
     own.execute("SET idle_in_transaction_session_timeout = '3s'; SET synchronous_commit = off; BEGIN")
     subscriptions.subscribe(own, conninfo, setup.scope, setup.node_id, enabled=False)

@@ -21,6 +21,7 @@ EVENT_TITLES.update(
     data_repaired=Sentence("Data repaired"),
     verify_failed=Sentence("Data comparison failed"),
     quarantined=Sentence("Rows quarantined"),
+    archived=Sentence("Data archived"),
     only_archived=Sentence("Rows archived, not quarantined"),
     reapplied=Sentence("Quarantined rows applied again"),
     discarded=Sentence("Quarantined rows discarded"),

@@ -12,7 +12,6 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.notify.manager import collect_events
 from flask_hsmx_cluster.replication.migration.newly_shared import NewlySharedTables
 from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
-from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE
 
@@ -95,21 +94,19 @@ def read_quarantine(gateway: Gateway) -> list[tuple[str, str]]:
 
 @pytest.mark.parametrize("order", ["ba", pytest.param("ab", marks=thorough)])
 @pytest.mark.parametrize("releases", [(LOCAL,), (SHARED, LOCAL)], ids=["first", "again"])
-def test_spare_with_more_rows_quarantines_what_it_loses(form: Form, releases: tuple[Scope, ...], order: str) -> None:
+def test_spare_with_more_rows_archives_what_it_loses(form: Form, releases: tuple[Scope, ...], order: str) -> None:
     gateways = form_with_plates(form, *releases)
     gateways.a.sql("INSERT INTO plate VALUES ('B-1', 'Ada'), ('B-2', 'default')")
     gateways.b.sql("INSERT INTO plate VALUES ('B-1', 'Ada'), ('B-2', 'Grace'), ('B-3', 'Edsger')")
     for name in order:
         getattr(gateways, name).install(SHARED)
         assert gateways.settle() == ""
-    assert read_quarantine(gateways.b) == [("insert", "B-2"), ("insert", "B-3")]
+    assert read_archived_plates(gateways.b) >= {("B-2", "Grace"), ("B-3", "Edsger")}
+    assert {each["reason"] for each in gateways.b.ask("take_only_archived")["tables"]} >= {"local"}
 
 
 @pytest.mark.parametrize("cause", ["release", "migrate"])
-def test_table_with_too_many_rows_is_only_archived_and_reported_once(
-    form: Form, monkeypatch: pytest.MonkeyPatch, cause: str
-) -> None:
-    monkeypatch.setattr(new_tables, "MAX_QUARANTINED_ROWS", 2)
+def test_archived_table_is_reported_once(form: Form, cause: str) -> None:
     gateways, history = form('op.execute("ALTER TABLE guest ADD colour text")')
     add_plates(gateways, LOCAL)
     a, b = gateways.a, gateways.b
@@ -129,18 +126,16 @@ def test_table_with_too_many_rows_is_only_archived_and_reported_once(
     core = Mock(config=Mock(node_name=loser.name))
     manager = QuarantineManager(core, Mock(), Mock(), loser, Mock())
     for _ in range(2):
-        manager.warn_of_archived_tables()
-    [((kind, severity, text), _)] = core.store.record.call_args_list
-    assert f"public.plate had 3 rows on {loser.name}, and 1 on the other gateway" in text
+        manager.report_archived_tables()
+    [((kind, severity, text, _evidence), _)] = core.store.record.call_args_list
+    assert f"public.plate had data that was local on {loser.name}" in text
     assert len(loser.sql(f"TABLE {text.values['copy']}")) == 3
     assert collect_events([{"id": 1, "at": "", "kind": kind, "severity": severity, "text": text}], loser.name)
 
 
 @pytest.mark.parametrize("releases", [(LOCAL,), pytest.param((SHARED, LOCAL), marks=thorough)], ids=["first", "again"])
 @pytest.mark.parametrize("cause", ["migrate", *(pytest.param(each, marks=thorough) for each in ("failover", "crash"))])
-def test_rows_are_quarantined_if_the_role_moves_away_from_them(
-    form: Form, releases: tuple[Scope, ...], cause: str
-) -> None:
+def test_rows_are_kept_if_the_role_moves_away_from_them(form: Form, releases: tuple[Scope, ...], cause: str) -> None:
     gateways, history = form('op.execute("ALTER TABLE guest ADD colour text")')
     add_plates(gateways, *releases)
     a, b = gateways.a, gateways.b
@@ -156,7 +151,11 @@ def test_rows_are_quarantined_if_the_role_moves_away_from_them(
         gateways.power_cycle(a)
     a.install(SHARED)
     assert gateways.settle() == ""
-    assert (a.sql("TABLE plate"), read_quarantine(a)) == ([], [("insert", "B-1"), ("insert", "B-2")])
+    assert a.sql("TABLE plate") == []
+    if cause == "migrate":
+        assert read_archived_plates(a) == {("B-1", "Ada"), ("B-2", "Grace")}
+    else:
+        assert read_quarantine(a) == [("insert", "B-1"), ("insert", "B-2")]
 
 
 @thorough

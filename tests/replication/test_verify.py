@@ -16,10 +16,11 @@ from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access
+from flask_hsmx_cluster.replication.resync import keeping
 from flask_hsmx_cluster.replication.resync import verify as verify_module
 from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, TableResult
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.storage.archived_copies import take_only_archived
+from flask_hsmx_cluster.replication.storage.archive_notices import take_notices
 from tests.support.marks import first_and_thorough
 
 from .conftest import Pair
@@ -304,7 +305,7 @@ def test_repair_archives_a_table_with_too_many_differences_and_quarantines_the_o
     gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(verify_module, "MAX_KEYS", 2)
-    monkeypatch.setattr(repair, "MAX_QUARANTINED_ROWS", 3)
+    monkeypatch.setattr(keeping, "MAX_QUARANTINED_ROWS", 3)
     gateways.b.execute(
         f"UPDATE voucher SET code = 'own' || id WHERE id <= 9; UPDATE guest SET name = 'Wrong' WHERE id = '{G1}'"
     )
@@ -312,7 +313,7 @@ def test_repair_archives_a_table_with_too_many_differences_and_quarantines_the_o
     assert repair_and_resync(gateways)["quarantined"] == 1
     assert gateways.verify(gateways.a, gateways.b).equal
     assert [row.table_name for row in gateways.b.quarantine()] == ["guest"]
-    [archived] = take_only_archived(gateways.b.connection)
+    [archived] = take_notices(gateways.b.connection)
     assert (archived["table"], archived["rows"], archived["peer_rows"]) == ("public.voucher", len(before), len(before))
     assert gateways.b.execute(f"SELECT id, code FROM {archived['copy']} ORDER BY id") == before
 

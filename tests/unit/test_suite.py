@@ -66,6 +66,7 @@ DATA_LOSS_TESTS = {
     "reset settings": "lab/test_data_settings.py",
     "an altered stream": "lab/test_data_streams.py",
     "a migration in the wrong order": "lab/test_migrations.py::test_migrating_the_active_gateway_first",
+    "local data that is shared": "replication/test_keeping.py::test_every_value",
     "deleted files": "lab/test_files.py::test_mass_deletions",
     "an upload during a handover": "lab/test_newest_data.py::test_confirmed_uploads",
     "an installer on the spare": "lab/test_newest_data.py::test_installer_in_maintenance",

@@ -2,7 +2,7 @@
 
 One transaction quarantines the rows that differ and lists them in ``dirty_key``. The agent then starts a rejoin
 (:mod:`..resync.rejoin`), which replaces the listed rows without a race against the change stream, and also after a
-crash. A table with too many differences for the quarantine is archived instead.
+crash. :mod:`..resync.keeping` archives a table instead if it has too many differences.
 
 A migration by hand can leave different rows too, as a default of ``now()`` does. So each table whose definition has
 changed is compared, and repaired in the same way. Nobody wrote its differences, so they don't go to quarantine.
@@ -10,9 +10,8 @@ changed is compared, and repaired in the same way. Nobody wrote its differences,
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from dataclasses import dataclass
-from itertools import islice
 from typing import Final
 from uuid import uuid4
 
@@ -22,16 +21,12 @@ from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import wait_until
 from ...errors import RequestRefused
 from ..api import RepairSummary
-from ..postgres import owner_rights
-from ..postgres.catalog import Name, SchemaMismatch, SharedTable, read_shared_tables
+from ..postgres.catalog import SchemaMismatch, SharedTable, read_shared_tables
 from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
 from ..postgres.names import PUBLICATIONS
 from ..postgres.row_sql import Key
-from ..resync.new_tables import MAX_QUARANTINED_ROWS
-from ..resync.row_resync import RowReplacement
+from ..resync import keeping
 from ..resync.verify import ComparedDatabases, TableComparison, VerifyResult, plan_table_comparisons
-from ..storage import archived_copies
-from ..storage.quarantine_store import Source
 from ..streams import subscriptions
 
 #: A table with more differing rows is replaced as a whole.
@@ -66,29 +61,21 @@ def quarantine_differences(replicas: ComparedDatabases, result: VerifyResult) ->
     own = replicas.passive
     differing = {table.table: table for table in result.tables if table.differing}
     with translate_errors(Sentence("The data cannot be repaired")):
-        tables = {
-            name: table for name, table in plan_table_comparisons(replicas).items() if str(table.table) in differing
+        keys = {
+            comparison: comparison.differences() if known.incomplete else known.differing
+            for comparison in plan_table_comparisons(replicas).values()
+            if (known := differing.get(str(comparison.table)))
         }
-        with owner_rights.transaction(own) as owners:
-            replacement = RowReplacement(owners, replicas.active, [comparison.table for comparison in tables.values()])
-            dirty: dict[Name, Collection[Key] | None] = {}
-            for name, comparison in tables.items():
-                known = differing[str(comparison.table)]
-                found = comparison.differences() if known.incomplete else known.differing
-                keys = list(islice(found, MAX_QUARANTINED_ROWS + 1))
-                is_archived = _archive_if_too_different(own, comparison, len(keys))
-                dirty[name] = None if is_archived else _collect_differences(replacement, comparison, keys)
-            replacement.fetch()
-            term = fetch_first_value(own, "SELECT term FROM hsmx_cluster.node")
-            quarantined = replacement.quarantine_differences(uuid4(), Source(replicas.passive_id, term))
+        with own.transaction():
+            quarantined, dirty = keeping.keep_before_repair(replicas, keys, MAX_DIRTY_KEYS)
             # Either this gateway has become active, or a running resync would discard the newly marked keys.
             if not _is_replicating_from_peer(own):
                 raise RequestRefused(
                     Sentence("The data cannot be repaired while the passive gateway does not replicate."),
                     Sentence("Try again later."),
                 )
-            for name, dirty_keys in dirty.items():
-                _mark_rows_for_resync(own, tables[name].table, dirty_keys)
+            for comparison, dirty_keys in dirty.items():
+                _mark_rows_for_resync(own, comparison.table, dirty_keys)
     return RepairSummary(tables=list(differing), quarantined=quarantined)
 
 
@@ -159,32 +146,6 @@ def _is_replicating_from_peer(passive: Connection) -> bool:
         return False
     streams = subscriptions.read_subscription_states(passive)
     return bool(streams) and all(stream.enabled for stream in streams)
-
-
-def _archive_if_too_different(own: Connection, comparison: TableComparison, keys: int) -> bool:
-    """Archive a table whose differences could fill the disk in quarantine, and return whether that was so."""
-    table = comparison.table
-    if table.key and keys <= MAX_QUARANTINED_ROWS:
-        return False
-    here, there = comparison.count_rows()
-    if not table.key and abs(here - there) <= MAX_QUARANTINED_ROWS:  # its "keys" each stand for many rows
-        return False
-    archived_copies.archive_tables(own, [(table.schema, table.name)], archived_copies.make_timestamp(own))
-    archived_copies.record_only_archived(own, table, here, there)
-    return True
-
-
-def _collect_differences(
-    replacement: RowReplacement, comparison: TableComparison, keys: Iterable[Key]
-) -> set[Key] | None:
-    """Mark the differing rows for replacement. Return their keys, or None if the whole table must be replaced."""
-    table = comparison.table
-    collected: set[Key] = set()
-    for key in keys:
-        replacement.add((table.schema, table.name), key, ours=True)
-        if len(collected) <= MAX_DIRTY_KEYS:
-            collected.add(key)
-    return collected if table.key and len(collected) <= MAX_DIRTY_KEYS else None
 
 
 def _mark_rows_for_resync(own: Connection, table: SharedTable, keys: Collection[Key] | None) -> None:

@@ -15,10 +15,11 @@ from typing import Final, get_args
 from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.linux.clock import boot_time_s
 from ..api import Comparison, ComparisonMode, ComparisonProgress, ComparisonResult, TableComparison
-from ..postgres.connections import Connection, DatabaseFailure
+from ..postgres.connections import Connection, DatabaseFailure, translate_errors
 from ..postgres.names import FOLLOWING
 from ..resync.verify import ComparedDatabases, VerifyResult, verify
 from ..scope.scope import Scope
+from ..storage import local_data
 from ..task import BackgroundTask, Fields
 from . import repair
 from .verdict import get_overall_verdict, get_table_verdict
@@ -124,7 +125,15 @@ class ComparisonTask(BackgroundTask[Comparison]):
         if self._state["mode"] == "scheduled":
             for connection in (replicas.active, replicas.passive):
                 connection.execute("SET max_parallel_workers_per_gather = 0")
-        return verify(replicas.active, replicas.passive, replicas.scope, replicas.passive_id, progress=self._report)
+        with translate_errors(Sentence("The data cannot be compared")):
+            recorded = [(server, local_data.read_parts(server)) for server in (replicas.active, replicas.passive)]
+            result = verify(
+                replicas.active, replicas.passive, replicas.scope, replicas.passive_id, progress=self._report
+            )
+            equal = {table.table for table in result.tables if table.equal}
+            for server, parts in recorded:  # what was local is on both gateways now
+                local_data.forget_shared_parts(server, (part for part in parts if part.table_name in equal))
+        return result
 
     def _repair(self, replicas: ComparedDatabases) -> VerifyResult:
         result = self._compare_tables(replicas)

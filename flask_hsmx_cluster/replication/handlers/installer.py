@@ -19,15 +19,13 @@ from ..databases import Databases
 from ..failover import commit_mode, promotion, write_fence
 from ..failover.slot_guard import SlotGuard
 from ..migration.migrator import Migrator
-from ..postgres import owner_rights
 from ..postgres.connections import Connection, DatabaseFailure, connect, translate_errors
-from ..postgres.names import SCHEMA
 from ..prepare import access, table_checks
 from ..prepare.prepare import move_certificate, upgrade_server_settings
-from ..resync import follow
+from ..resync import follow, keeping
 from ..reversal import Reversal
 from ..scope.scope import Scope, build_mirror_trigger_sql
-from ..storage import archived_copies, quarantine_store, schema
+from ..storage import schema
 from ..streams import publications, slots, subscriptions
 from .follower import Follower
 from .role import DEMOTE_TIMEOUT_S, DatabaseRole
@@ -152,11 +150,7 @@ class Installer:
         write_fence.disarm(connection)
         follow.rebuild_indexes(connection)
         with connection.transaction():
-            if quarantine_store.count_waiting_changes(connection):
-                owner_rights.install(connection)  # the schema may still be that of an older version
-                archived_copies.archive_tables(
-                    connection, [(SCHEMA, "quarantine")], archived_copies.make_timestamp(connection)
-                )
+            keeping.keep_quarantine(connection)
             publications.unpublish(connection)
             schema.remove(connection)
         self._role.close_promotion_connection()

@@ -29,16 +29,16 @@ from ..databases import Databases
 from ..failover import promotion
 from ..peer_api import PeerForkPoint
 from ..postgres import search_path
-from ..postgres.catalog import Name, read_shared_tables
-from ..postgres.connections import Connection, fetch_first_value, table
+from ..postgres.catalog import read_shared_tables
+from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.names import PUBLICATIONS, SUBSCRIPTION
-from ..prepare import row_counts
+from ..resync import keeping
 from ..resync.verify import ComparedDatabases
-from ..storage import archived_copies, migration_state
+from ..storage import local_data, migration_state
 from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_TIMEOUT_S, SESSION_NAME, Mode
 from ..storage.migration_state import MigrationState
 from ..storage.migration_triggers import SESSION_LOCK
-from ..storage.quarantine_store import Slot, Source, quarantine_writes
+from ..storage.quarantine_store import Slot, Source
 from ..streams import subscriptions, synced_tables
 from ..streams.slots import drop_all_slots, is_slot_lost
 from ..worker_api import ConfirmWrites, WriteConfirmation
@@ -190,6 +190,8 @@ class Migrator:
         self.resume(cut_off=False)  # the other gateway has taken over
         own = self._databases.connection()
         self._stop_following(own)
+        if request.mode != "in_place" and not migration_state.differs_only_by_migration(own):
+            self._record_columns(own, request.mode)
         unwritten = request.mode == "lead" or (
             request.fork is not None and self._quarantine_unreplicated_rows(own, request.fork)
         )
@@ -200,18 +202,21 @@ class Migrator:
         if request.mode == "in_place":
             drop_all_slots(own)
 
+    def _record_columns(self, own: Connection, mode: Mode) -> None:
+        """Record what is local now, so that the resync can keep it if the migration shares it."""
+        followed_by_peer = []
+        if mode == "follow":  # only a passive gateway records which tables are in sync, and that may have been the peer
+            with self._open_peer() as peer:
+                followed_by_peer = synced_tables.list_tables_followed_by_peer(peer)
+        with own.transaction():
+            local_data.record_columns_before_migration(own, followed_by_peer)
+
     def _quarantine_unreplicated_rows(self, own: Connection, fork: PeerForkPoint) -> bool:
         """Stop replicating, and quarantine the unreplicated rows before the migration changes them.
 
         :return: False if a replication slot is lost. The next resync then quarantines the rows that differ.
         """
         setup = self._databases.setup
-        with self._open_peer() as peer:
-            unreplicated = [name for name in synced_tables.list_never_shared_tables(own, peer) if _has_rows(own, name)]
-        if unreplicated:
-            with own.transaction():
-                archived_copies.archive_tables(own, unreplicated, archived_copies.make_timestamp(own))
-                synced_tables.record_unreplicated_tables(own, unreplicated)  # the rejoin may have to quarantine them
         was_only_passive = subscriptions.was_only_passive(own)
         subscriptions.pause(own)
         if was_only_passive or migration_state.differs_only_by_migration(own):
@@ -227,7 +232,7 @@ class Migrator:
             for name in subscriptions.list_subscription_names(setup.scope)
         ]
         usable = [slot for slot in slots if not is_slot_lost(own, slot.name)]
-        quarantine_writes(own, Source(setup.node_id, fork["term"]), usable)
+        keeping.keep_unsent_writes(own, Source(setup.node_id, fork["term"]), usable)
         return usable == slots
 
     @handles(worker_api.RenewMigration)
@@ -412,10 +417,6 @@ class Migrator:
             raise RequestRefused(
                 Sentence("The cluster has given up this migration."), Sentence("Run `hsmx-cluster migrate` again.")
             )
-
-
-def _has_rows(connection: Connection, name: Name) -> bool:
-    return bool(row_counts.find_nonempty_tables(connection, [table(*name).as_string(connection)]))
 
 
 def _build_already_running_error(name: str) -> RequestRefused:

@@ -425,6 +425,7 @@ _PEER_GRANTS = {
     "dirty_key": "SELECT, DELETE",
     "followed": "SELECT",
     "life": "SELECT, UPDATE (follower_lsn)",
+    "local_part": "SELECT, DELETE",
     "node": "SELECT (fork_lsn, own_lsn)",
     "quarantine": "SELECT",
     "redefined": "SELECT, DELETE",

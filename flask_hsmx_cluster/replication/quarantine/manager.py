@@ -24,6 +24,7 @@ from ...core.rpc.request import cast_reply
 from ...errors import ClusterError, RequestRefused
 from ..api import STATUS, QuarantineCount
 from ..checks.differences import DifferenceMonitor
+from ..events import derive_archive_events
 from ..manager import ReplicationManager
 from ..process import ReplicatorProcess
 from ..storage.archive_info import Archive
@@ -70,7 +71,7 @@ class QuarantineManager(AgentPart, Manager):
         jobs: Periodic = {
             Sentence("data: other gateway"): (PEER_POLL_INTERVAL_S, self.poll_peer),
             Sentence("data: quarantine"): (EXPIRE_INTERVAL_S, self.expire),
-            Sentence("data: archives"): (ARCHIVED_INTERVAL_S, self.warn_of_archived_tables),
+            Sentence("data: archives"): (ARCHIVED_INTERVAL_S, self.report_archived_tables),
         }
         self._replication.supervisor.when_shared(lambda: schedule(jobs))
 
@@ -114,26 +115,16 @@ class QuarantineManager(AgentPart, Manager):
             self._active_gateway.end_reapply()
         return text
 
-    def warn_of_archived_tables(self) -> str:
-        """Record a warning for each table whose rows were too many for the quarantine."""
+    def report_archived_tables(self) -> str:
+        """Record events that say where archived rows are."""
         if self._replication.supervisor.applied is None:
             return Sentence("not set up yet")
         try:
             tables = self._worker.send(worker_api.TakeOnlyArchived())["tables"]
         except ClusterError as error:  # The database alarms already report this failure.
             return error.message
-        for table in tables:
-            text = Sentence(
-                "The table %(table)s had %(rows)s rows on %(name)s, and %(peer_rows)s on the other gateway, whose rows "
-                "replace them. The differences are too many for the quarantine, so the former rows are only in the "
-                "archive %(copy)s",
-                table=table["table"],
-                rows=f"{table['rows']:,}",
-                peer_rows=f"{table['peer_rows']:,}",
-                copy=table["copy"],
-                name=self._config.node_name,
-            )
-            self._store.record("only_archived", "warning", text)
+        for event in derive_archive_events(tables, self._config.node_name):
+            self._store.record(event.kind, event.severity, event.text, event.evidence)
         return Sentence("OK")
 
     def waiting_counts(self) -> list[QuarantineCount]:

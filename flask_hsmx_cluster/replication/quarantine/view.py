@@ -21,7 +21,7 @@ from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables
 from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import SCHEMA
 from ..scope.scope import Scope
-from ..storage import archived_copies, quarantine_store
+from ..storage import archive_notices, archived_copies, quarantine_store
 from ..storage.archive_info import Archive
 from ..storage.quarantine_filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter
 from ..storage.quarantine_store import QuarantinedRow
@@ -268,7 +268,7 @@ class QuarantineView:
 
     @handles(worker_api.TakeOnlyArchived)
     def take_only_archived(self) -> worker_api.OnlyArchivedTables:
-        return {"tables": archived_copies.take_only_archived(self._connection())}
+        return {"tables": archive_notices.take_notices(self._connection())}
 
     @handles(worker_api.WorkerDeleteArchive)
     def delete_archive(self, request: worker_api.WorkerDeleteArchive) -> Archive:

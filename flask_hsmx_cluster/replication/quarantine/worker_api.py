@@ -141,7 +141,7 @@ class OnlyArchivedTables(TypedDict):
 
 
 class TakeOnlyArchived(WorkerRequest[OnlyArchivedTables], name="take_only_archived"):
-    """Return the tables that were too large for the quarantine. Each is returned once."""
+    """Return the tables that were archived. Each is returned once."""
 
 
 class WorkerDeleteArchive(WorkerRequest[Archive], name="drop_aside"):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -35,13 +35,13 @@ from ..postgres.connections import (
     translate_errors,
     wait_for_peer_wal_flush,
 )
-from ..postgres.names import PUBLICATIONS, SCHEMA, SUBSCRIPTION
+from ..postgres.names import PUBLICATIONS, SUBSCRIPTION
 from ..postgres.row_sql import SharedRowsSql
 from ..scope.scope import Scope
-from ..storage import archived_copies, migration_state
+from ..storage import migration_state
 from ..streams import origins, slots, subscriptions, synced_tables
 from ..task import BackgroundTask, Fields, describe_failure
-from . import rejoin
+from . import keeping, rejoin
 from .initial_copy import InitialCopy
 
 #: How long open transactions of the peer are waited for, in seconds.
@@ -88,7 +88,7 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: CopyOrRe
     subscriptions.subscribe(own, gateways.conninfo, scope, gateways.own_id, enabled=False)
     progress["step"] = Sentence("Archiving this gateway's own data")
     synced_tables.grant_select_to_apply_role(own, (table.oid for table in ours))
-    _archive_tables(own, tables)
+    _archive_tables(own, peer, tables)
     timelines.record_wal_position_on_peer(own, peer)  # the peer's record may refer to a former database
     progress["step"] = Sentence("Waiting for open transactions on the active gateway")
     try:
@@ -133,14 +133,13 @@ def rebuild_indexes(own: Connection) -> None:
         own.execute(statement)
 
 
-def _archive_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
-    """Archive the shared tables and mark the data as incomplete, unless an interrupted copy already did."""
-    if fetch_first_value(own, "SELECT copying FROM hsmx_cluster.node"):
-        return
+def _archive_tables(own: Connection, peer: Connection, tables: Sequence[SharedTable]) -> None:
+    """Archive the shared tables, and mark the data as incomplete."""
+    is_retry = fetch_first_value(own, "SELECT copying FROM hsmx_cluster.node")
     with own.transaction():
-        archived_copies.rotate_archive(own)  # an archive from a former cluster may exist
-        archived_copies.archive_tables(own, [(table.schema, table.name) for table in tables if table.schema != SCHEMA])
-        own.execute(_COPYING)
+        keeping.keep_before_initial_copy(own, peer, tables, is_retry)
+        if not is_retry:
+            own.execute(_COPYING)
 
 
 def _clear_tables(own: Connection, tables: Iterable[SharedTable]) -> None:

@@ -26,15 +26,22 @@ from ...core.i18n.sentence import Sentence
 from ..api import RejoinSummary
 from ..failover import timelines
 from ..failover.promotion import ForkPoint
-from ..postgres.catalog import Name, SchemaMismatch, SharedTable, read_shared_tables
+from ..postgres.catalog import (
+    Name,
+    SchemaMismatch,
+    SharedTable,
+    describe_local_copies_of_peer_tables,
+    read_shared_tables,
+)
 from ..postgres.connections import Gateways, fetch_first_value, translate_errors
+from ..postgres.names import PUBLICATIONS
 from ..scope.scope import Scope
-from ..storage import archived_copies, migration_state
-from ..storage.quarantine_store import Slot, Source, quarantine_writes
+from ..storage import local_data, migration_state
+from ..storage.quarantine_store import Slot, Source
 from ..storage.resync_report import report_resync
 from ..storage.schema import is_writable
 from ..streams import slots, subscriptions, synced_tables
-from .new_tables import quarantine_fuller_tables
+from . import keeping
 from .rejoin_facts import read_facts, read_streams
 from .rejoin_plan import EVERYTHING, DivergedStream, StreamPlan, list_reasons, plan_stream
 from .stream_resync import StreamResync
@@ -120,6 +127,9 @@ class _Rejoin:
             self._quarantine_own_writes([plan.stream for plan in plans if plan.knows_own_writes])
         if facts.migrated:
             migration_state.clear_local_change_tracking(self._own)
+        if facts.only_migrated:
+            sent = list(read_shared_tables(self._peer, PUBLICATIONS).values())
+            local_data.record_migrated_parts(self._own, describe_local_copies_of_peer_tables(self._own, sent).values())
 
         # 4. Give each stream a slot on the peer, and a subscription here.
         self._recreate_peer_slots([plan.stream for plan in plans if plan.recreates_peer_slot])
@@ -170,7 +180,7 @@ class _Rejoin:
     def _quarantine_own_writes(self, streams: Sequence[DivergedStream]) -> None:
         self._progress(Sentence("Looking for changes that never reached the other gateway"))
         own_slots = [Slot(stream.own_slot, stream.publications, stream.fork_lsn, self._own_lsn) for stream in streams]
-        self._summary["kept"] += quarantine_writes(self._own, self._source, own_slots)
+        self._summary["kept"] += keeping.keep_unsent_writes(self._own, self._source, own_slots)
 
     def _recreate_peer_slots(self, streams: Sequence[DivergedStream]) -> None:
         self._mark_for_comparison([stream.subscription for stream in streams])
@@ -206,11 +216,7 @@ class _Rejoin:
                 Sentence("The active gateway does not share the table %(lacking)s.", lacking=".".join(min(lacking))),
                 Sentence("Install the same firmware on both gateways."),
             )
-        # In these two cases, the resync does not quarantine the rows that it replaces.
-        if only_migrated:
-            self._archive_unreplicated_tables(name, tables.values())
-        elif subscriptions.was_only_passive(self._own):
-            self._archive_unreplicated_tables(name, (tables[each] for each in dirty))
+        self._keep_local_data(name, tables, dirty, only_migrated)
         resync = StreamResync(
             self._gateways, self._scope, self._source, self._progress, plan, never_synced, name in self._stalled
         )
@@ -220,17 +226,19 @@ class _Rejoin:
         synced_tables.record_synced_tables(self._own, tables.values())
         subscriptions.alter(self._own, name, "ENABLE")
 
-    def _archive_unreplicated_tables(self, stream: str, tables: Iterable[SharedTable]) -> None:
-        """Keep the rows that were written here while their table was local or unlogged. No slot has them."""
-        by_name = {(table.schema, table.name): table for table in tables}
-        subscribed = subscriptions.read_subscribed_tables(self._own, stream)
+    def _keep_local_data(
+        self, stream: str, tables: dict[Name, SharedTable], dirty: set[Name], only_migrated: bool
+    ) -> None:
+        """Keep what was written here while it was local or unlogged. No slot has it."""
         was_active = not subscriptions.was_only_passive(self._own)
+        subscribed = subscriptions.read_subscribed_tables(self._own, stream)
+        # The resync leaves the others to .new_tables.
+        replaced = {name: table for name, table in tables.items() if subscribed.get(name, was_active)}
+        # For a former active gateway, the resync counts the rows of a whole such table as its own writes.
+        whole = replaced if only_migrated else () if was_active else dirty & set(replaced)
         with self._own.transaction():
-            if names := synced_tables.take_unreplicated_tables(self._own, by_name.values()):
-                # The resync leaves the others to .new_tables.
-                replaced = (by_name[name] for name in names if subscribed.get(name, was_active))
-                quarantine_fuller_tables(self._own, self._peer, replaced)
-                archived_copies.archive_tables(self._own, names, archived_copies.make_timestamp(self._own))
+            unreplicated = synced_tables.take_unreplicated_tables(self._own, (tables[name] for name in whole))
+            keeping.keep_local_data(self._own, self._peer, replaced.values(), unreplicated)
 
     def _list_never_synced_tables(self, tables: Iterable[SharedTable]) -> frozenset[Name]:
         """Return the tables that were too new to be replicated when the gateways' data diverged.

@@ -89,10 +89,9 @@ class StreamPlan:
     recreates_own_slot: bool
     recreates_peer_slot: bool
     compares_all_rows: bool
-    #: Any row that differs may have been written here.
-    quarantines_differences: bool
-    #: Any row that is missing may have been deleted here.
-    quarantines_deletions: bool
+    #: Any row that differs may have been written here, and any missing one deleted here.
+    may_have_written_any_row: bool
+    may_have_deleted_any_row: bool
 
 
 def plan_stream(facts: RejoinFacts, stream: DivergedStream) -> StreamPlan:
@@ -102,16 +101,16 @@ def plan_stream(facts: RejoinFacts, stream: DivergedStream) -> StreamPlan:
     # A gateway that stayed passive has written nothing. Its rows differ only because they are older.
     peer_may_be_older = facts.peer_went_back or EVERYTHING in facts.own_markers
     is_only_behind = facts.was_only_passive and not peer_may_be_older
-    quarantines_differences = not (knows_own_writes or facts.only_migrated or is_only_behind)
+    may_have_written_any_row = not (knows_own_writes or facts.only_migrated or is_only_behind)
     return StreamPlan(
         stream,
         knows_own_writes=knows_own_writes,
         recreates_own_slot=lacks_own_changes,
         recreates_peer_slot=recreates_peer_slot,
         compares_all_rows=facts.peer_was_interrupted or recreates_peer_slot or not knows_own_writes,
-        quarantines_differences=quarantines_differences,
+        may_have_written_any_row=may_have_written_any_row,
         # If this database was reverted, its missing rows were not deleted: they are just newer than its data.
-        quarantines_deletions=quarantines_differences and lacks_own_changes and not facts.own_went_back,
+        may_have_deleted_any_row=may_have_written_any_row and lacks_own_changes and not facts.own_went_back,
     )
 
 

@@ -6,7 +6,7 @@ A stream is one subscription with its slot on the peer. There are three strategi
 * **replace**: there are some (now quarantined), the backlog is large, or a change can't be applied. The affected rows
   are replaced from a snapshot (:mod:`.row_resync`), and replication continues from there.
 * **compare**: a slot is lost, or a gateway went back in time. All rows are compared by digest, and those that differ
-  are replaced. They are quarantined first, unless it is known which of them this gateway wrote.
+  are replaced. :mod:`.keeping` decides which of them are quarantined first.
 
 A peer whose disk is full can neither create nor read a slot. If it is read-only, its rows cannot change, so they are
 compared without one.
@@ -19,7 +19,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, Literal
-from uuid import UUID, uuid4
 
 import psycopg
 from psycopg import sql
@@ -27,7 +26,7 @@ from psycopg import sql
 from ...core.i18n.sentence import Sentence
 from ..failover.promotion import ZERO_LSN, terminate_sessions
 from ..postgres import owner_rights
-from ..postgres.catalog import Name, SharedTable, describe_local_copies_of_peer_tables, read_shared_tables
+from ..postgres.catalog import Name, describe_local_copies_of_peer_tables, read_shared_tables
 from ..postgres.connections import (
     SLOT_TIMEOUT_S,
     DatabaseFailure,
@@ -36,13 +35,12 @@ from ..postgres.connections import (
     fetch_first_value,
     wait_for_peer_wal_flush,
 )
-from ..postgres.names import SCHEMA, SUBSCRIPTION
 from ..postgres.pgoutput import lsn_to_int
-from ..postgres.row_sql import Key
 from ..scope.scope import Scope
-from ..storage.quarantine_store import Source, clear_old_values_of_conflicting_rows
+from ..storage.quarantine_store import Source
 from ..storage.schema import is_writable
 from ..streams import origins, subscriptions, synced_tables
+from . import keeping
 from .peer_changes import PeerChanges
 from .rejoin_plan import StreamPlan
 from .row_resync import RowReplacement
@@ -197,12 +195,12 @@ class StreamResync:
         # PostgreSQL's table sync workers copy newly subscribed tables.
         copied = subscriptions.read_subscribed_tables(self._own, self._stream.subscription)
         sent = read_shared_tables(self._peer, self._stream.publications, self._scope)
-        # A table that is not subscribed yet is left to .new_tables, which archives its rows. Only a former active
-        # gateway quarantines them here.
+        # A table that is not subscribed yet is left to .new_tables, unless this gateway has served it.
         tables = [table for name, table in sent.items() if copied.get(name, self._was_active)]
         self._progress(Sentence("Replacing changed rows"))
         changes = PeerChanges(self._peer, self._stream, position, tables)
-        strays = 0
+        stalled_at = lsn_to_int(self._find_start_position()) if self._is_stalled and not compare else None
+        resync = keeping.Resync(self._plan, changes, self._knows_peer_changes, self._never_synced, stalled_at)
         with (
             origins.write_under_origin(self._own, self._stream.subscription),
             owner_rights.transaction(self._own) as owners,
@@ -217,53 +215,16 @@ class StreamResync:
             if compare:
                 replacement.mark_differing_rows()
             else:
-                for table, key in self._read_rows_changed_on_peer(changes):
+                for table, key in resync.read_rows_changed_on_peer():
                     replacement.add((table.schema, table.name), key, ours=False)
                 replacement.mark_differing_rows(self._never_synced)
             replacement.fetch()
             if not compare:  # a comparison cannot tell which rows the active gateway has changed too
                 replacement.store_base_rows()
-                if self._is_stalled:
-                    strays = self._quarantine_stray_rows(replacement, changes)
-            if self._plan.quarantines_differences or self._never_synced:
-                only = None if self._plan.quarantines_differences else self._never_synced
-                batch = uuid4()
-                kept = replacement.quarantine_differences(batch, self._source, only)
-                kept += self._quarantine_deletions(replacement, batch, changes)
-                self.quarantined += kept
-                if kept:
-                    clear_old_values_of_conflicting_rows(self._own, batch, self._read_rows_changed_on_peer(changes))
+            kept = keeping.keep_before_resync(self._own, self._source, replacement, resync)
             replacement.apply()
             wait_for_peer_wal_flush(self._peer, position)
             # Only a transaction with an id records the position.
             self._own.execute("SELECT pg_current_xact_id(), pg_replication_origin_xact_setup(%s, now())", (position,))
-        self.quarantined += strays
+        self.quarantined += kept
         self.replaced += replacement.rows
-
-    def _quarantine_stray_rows(self, replacement: RowReplacement, changes: PeerChanges) -> int:
-        """Quarantine the rows that may have stalled a stream by using a key or unique value of the peer's."""
-        names = {
-            (table.schema, table.name)
-            for table in changes.tables
-            if table.schema != SCHEMA and any(relation.indexes for relation in table.relations)
-        }
-        with changes.read_key_uses(applied=lsn_to_int(self._find_start_position())) as uses:
-            return replacement.quarantine_stray_rows(uuid4(), self._source, names - self._never_synced, uses)
-
-    def _quarantine_deletions(self, replacement: RowReplacement, batch: UUID, changes: PeerChanges) -> int:
-        """Quarantine the deletions that no slot has recorded. Tables that were never replicated are skipped."""
-        if not self._plan.quarantines_deletions:
-            return 0
-        names = {(table.schema, table.name) for table in changes.tables if table.schema != SCHEMA} - self._never_synced
-        if self._knows_peer_changes:
-            with changes.read_created_keys() as created:
-                return replacement.quarantine_deletions(batch, self._source, names, created)
-        if self._stream.subscription == SUBSCRIPTION:
-            return replacement.quarantine_deletions(batch, self._source, names, None)
-        return 0  # otherwise each new row of a log table would count as deleted here
-
-    def _read_rows_changed_on_peer(self, changes: PeerChanges) -> Iterator[tuple[SharedTable, Key | None]]:
-        """Return the rows that the active gateway has changed since the fork point, or all if its slot is lost."""
-        if self._knows_peer_changes:
-            return changes.read_changed_rows()
-        return ((table, None) for table in changes.tables)

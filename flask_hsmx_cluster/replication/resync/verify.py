@@ -292,7 +292,7 @@ class TableComparison:
     def _find_mismatches(self, part: KeyRange) -> Iterator[Key]:
         """Yield the keys in a range whose rows differ. The range may hold any number of rows on the passive gateway."""
         unmatched = read_row_digests(self._active, self._source, part)
-        for key, value in _read_paged_digests(self._passive, self._mirror, part):
+        for key, value in read_paged_digests(self._passive, self._mirror, part):
             if unmatched.pop(key, None) != value:
                 yield key
         yield from unmatched
@@ -420,7 +420,7 @@ def _query_digests(connection: Connection, rows: SharedRowsSql, which: sql.Compo
     return digests
 
 
-def _read_paged_digests(connection: Connection, rows: SharedRowsSql, part: KeyRange) -> Iterator[tuple[Key, int]]:
+def read_paged_digests(connection: Connection, rows: SharedRowsSql, part: KeyRange) -> Iterator[tuple[Key, int]]:
     """Yield the key and digest of each row of a range, however large it is."""
     order = sql.SQL(" ORDER BY {} FETCH FIRST {} ROWS WITH TIES").format(join_with_commas(rows.key("t")), CHUNK_ROWS)
     while True:

@@ -5,7 +5,7 @@ They are apart from :mod:`.archived_copies`, so that the agent and the web app n
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from ...core.values import keeps_unknown_keys, named
 
@@ -23,13 +23,21 @@ class ArchivedTable(TypedDict):
     bytes: int
 
 
+#: Why a table was archived: it is copied from scratch, it had local data, or it differs too much for the quarantine.
+ArchiveReason = Literal["copied", "local", "too_many"]
+
+
 class OnlyArchivedTable(TypedDict):
-    """A newly shared table whose rows were too many for the quarantine. ``copy`` is its archived copy, as in SQL."""
+    """A table whose former rows are only in the archive. ``copy`` is its archived copy, as in SQL.
+
+    ``peer_rows`` is counted only for the reason ``too_many``, which is the only one of version 0.11.
+    """
 
     table: str
     copy: str
     rows: int
     peer_rows: int
+    reason: NotRequired[ArchiveReason]
 
 
 @named("AsideSet")

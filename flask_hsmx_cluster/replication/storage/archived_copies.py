@@ -18,7 +18,7 @@ from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables
 from ..postgres.connections import Connection, fetch_first_value, table
 from ..postgres.row_sql import join_identifiers, join_with_commas
-from .archive_info import Archive, ArchivedTable, OnlyArchivedTable
+from .archive_info import Archive, ArchivedTable
 from .schema import grant_read_to_owners
 
 #: The schema of the current archive. The schemas of older archives have a timestamp suffix.
@@ -45,19 +45,21 @@ FROM pg_class c WHERE c.relnamespace = to_regnamespace(%s) AND c.relkind = 'r' O
 """
 
 
-def archive_tables(connection: Connection, names: Iterable[Name], stamp: str = "") -> None:
+def archive_tables(connection: Connection, names: Iterable[Name], stamp: str = "") -> list[tuple[str, str, int]]:
     """Copy tables into the archive. Each copy's comment holds the original table's full name.
 
     :param stamp: a name prefix that distinguishes these copies from earlier copies of the same tables.
+    :return: each table's full name, its copy's name as in SQL, and its number of rows.
     """
-    for source in describe_tables(connection, [TableSpec(*name) for name in names]).values():
-        _copy_table(connection, source, stamp)
+    sources = describe_tables(connection, [TableSpec(*name) for name in names]).values()
+    copies = [_copy_table(connection, source, stamp) for source in sources]
     grant_read_to_owners(connection)
+    return copies
 
 
-def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None:
+def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> tuple[str, str, int]:
     qualified_name = f"{source.schema}.{source.name}"
-    copy = _name_copy(qualified_name, stamp)
+    copy = table(ASIDE, _shorten_name(f"{stamp} {qualified_name}" if stamp else qualified_name))
     if not fetch_first_value(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
         connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(ASIDE)))
         at = fetch_first_value(
@@ -72,34 +74,20 @@ def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None
     types = [column.declared if column.type.portable else "text" for column in source.every.values()]
     with owner_rights.transaction(connection) as owners:
         rows = owners.of(source.oid).select(sql.SQL("SELECT {} FROM {}").format(columns, source.only), types)
-        connection.execute(sql.SQL("CREATE TABLE {} ({}) AS {}").format(copy, join_identifiers(source.every), rows))
+        create = sql.SQL("CREATE TABLE {} ({}) AS {}").format(copy, join_identifiers(source.every), rows)
+        count = connection.execute(create).rowcount
     connection.execute(sql.SQL("COMMENT ON TABLE {} IS {}").format(copy, sql.Literal(qualified_name)))
     connection.execute(sql.SQL("ANALYZE {}").format(copy))  # This gives the archive list its row estimate.
+    return qualified_name, copy.as_string(connection), count
 
 
-def _name_copy(qualified_name: str, stamp: str) -> sql.Identifier:
-    return table(ASIDE, _shorten_name(f"{stamp} {qualified_name}" if stamp else qualified_name))
-
-
-def record_only_archived(connection: Connection, source: SharedTable, rows: int, peer_rows: int) -> None:
-    """Note that the operator must be told of a table that this transaction archives under its timestamp."""
-    name = f"{source.schema}.{source.name}"
-    copy = _name_copy(name, make_timestamp(connection)).as_string(connection)
-    connection.execute("INSERT INTO hsmx_cluster.only_archived VALUES (%s, %s, %s, %s)", (name, copy, rows, peer_rows))
-
-
-def take_only_archived(connection: Connection) -> list[OnlyArchivedTable]:
-    """Return and forget the tables of :func:`record_only_archived`."""
-    taken = connection.execute("DELETE FROM hsmx_cluster.only_archived RETURNING name, copy, own_rows, peer_rows")
-    return [OnlyArchivedTable(table=name, copy=copy, rows=own, peer_rows=peer) for name, copy, own, peer in taken]
-
-
-def rotate_archive(connection: Connection) -> None:
-    """Rename the current archive, so that the next copy starts a new one."""
-    if fetch_first_value(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
-        rename = sql.SQL("ALTER SCHEMA {} RENAME TO {}")
-        former = sql.Identifier(f"{ASIDE}_{make_timestamp(connection)}")
-        connection.execute(rename.format(sql.Identifier(ASIDE), former))
+def rotate_archive(connection: Connection) -> str:
+    """Rename the current archive, so that the next copy starts a new one. Return its new name, or "" without one."""
+    if not fetch_first_value(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
+        return ""
+    name = f"{ASIDE}_{make_timestamp(connection)}"
+    connection.execute(sql.SQL("ALTER SCHEMA {} RENAME TO {}").format(sql.Identifier(ASIDE), sql.Identifier(name)))
+    return name
 
 
 def list_archives(connection: Connection) -> list[Archive]:

@@ -42,9 +42,6 @@ CREATE TABLE IF NOT EXISTS hsmx_cluster.identified (relation oid PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS hsmx_cluster.unreplicated (relation regclass PRIMARY KEY);
 -- Tables that this gateway has begun to share, until it has copied them or has served its own rows.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.newly_shared (relation regclass PRIMARY KEY);
--- Tables that were too large for the quarantine, until the agent has warned of them.
-CREATE TABLE IF NOT EXISTS hsmx_cluster.only_archived (
-    name text NOT NULL, copy text PRIMARY KEY, own_rows bigint NOT NULL, peer_rows bigint NOT NULL);
 
 CREATE OR REPLACE FUNCTION hsmx_cluster.mentions(source text, wanted text, after text DEFAULT '(^|\W)') RETURNS boolean
 IMMUTABLE RETURN strpos(lower(source COLLATE "C"), replace(lower(wanted COLLATE "C"), '"', '""')) > 0

@@ -18,7 +18,9 @@ from ..postgres.connections import Connection, DatabaseFailure, fetch_first_valu
 from ..postgres.names import PUBLICATIONS, SCHEMA
 from ..postgres.row_sql import join_identifiers
 from . import (
+    archive_notices,
     event_triggers,
+    local_data,
     long_values,
     migration_triggers,
     publication_checks,
@@ -496,6 +498,8 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
         connection.execute(resync_report.FUNCTION)
         connection.execute(migration_triggers.FUNCTIONS.encode())
         event_triggers.install(connection)
+        archive_notices.install(connection)
+        connection.execute(local_data.TABLES)
         identity.install_identity_record(connection)
         replica_identity.set_replica_identity_of_cluster_tables(connection)
         grant_read_to_owners(connection)

@@ -18,7 +18,7 @@ from ..postgres.names import PUBLICATION, PUBLICATION_BULK, PUBLICATION_ROWS, PU
 from ..postgres.row_sql import join_identifiers
 from ..prepare import table_checks
 from ..scope.scope import Scope, TableScope
-from ..storage import event_triggers, long_values, publication_checks
+from ..storage import event_triggers, local_data, long_values, publication_checks
 from ..storage.schema import grant_read_to_owners
 from ..storage.schema import read_peer_id as recorded_peer_id
 from .sequences import SharedSequences
@@ -50,10 +50,11 @@ def publish(connection: Connection, scope: Scope) -> None:
         record_change_of_scope(connection, scope)
         # Drop and create in one transaction: a row written while a publication is missing would block the slot for
         # good.
-        unpublish(connection)
-        _create_publication(connection, PUBLICATION, [*map(_published_tables_sql, whole), *ours], _ALL)
-        _create_publication(connection, PUBLICATION_ROWS, [*map(_published_tables_sql, some)], _WITHOUT_TRUNCATE)
-        _create_publication(connection, PUBLICATION_BULK, [*map(_published_tables_sql, bulk)], _ALL)
+        with local_data.record_local_parts(connection):
+            unpublish(connection)
+            _create_publication(connection, PUBLICATION, [*map(_published_tables_sql, whole), *ours], _ALL)
+            _create_publication(connection, PUBLICATION_ROWS, [*map(_published_tables_sql, some)], _WITHOUT_TRUNCATE)
+            _create_publication(connection, PUBLICATION_BULK, [*map(_published_tables_sql, bulk)], _ALL)
         publication_checks.record_publications(connection)
         event_triggers.record_local_columns(connection, scope)
         grant_read_to_owners(connection)

@@ -16,7 +16,7 @@ from collections.abc import Iterable
 
 from psycopg import sql
 
-from ..postgres.catalog import Name, SharedTable, read_published_tables, read_shared_tables
+from ..postgres.catalog import Name, SharedTable, read_published_tables
 from ..postgres.connections import Connection
 from ..postgres.names import APPLY_ROLE, PUBLICATIONS, SCHEMA
 from ..scope.scope import Scope
@@ -62,9 +62,6 @@ _RECORD_UNREPLICATED = f"""
 INSERT INTO hsmx_cluster.unreplicated SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE (nspname, relname) IN (SELECT * FROM unnest(%s::text[], %s::text[])) AND c.oid IN ({_COMPLETE})
 ON CONFLICT DO NOTHING
-"""
-_RECORD_NAMED_UNREPLICATED = b"""
-INSERT INTO hsmx_cluster.unreplicated SELECT format('%%I.%%I', %s::text, %s::text)::regclass::oid ON CONFLICT DO NOTHING
 """
 #: The entry of a table that is still local here stays, because the app may go on writing to it.
 _TAKE_UNREPLICATED = f"""
@@ -158,12 +155,6 @@ def forget_newly_shared_tables(active: Connection) -> None:
     active.execute("DELETE FROM hsmx_cluster.newly_shared")
 
 
-def record_unreplicated_tables(own: Connection, names: Iterable[Name]) -> None:
-    """Record that only this gateway may have some rows of these tables."""
-    for name in names:
-        own.execute(_RECORD_NAMED_UNREPLICATED, name)
-
-
 def take_unreplicated_tables(own: Connection, published: Iterable[SharedTable]) -> list[Name]:
     """Return and forget the tables that the peer shares again, and of which only this gateway may have some rows."""
     return list(own.execute(_TAKE_UNREPLICATED.encode(), _split_into_schema_and_table_arrays(published)))
@@ -195,14 +186,9 @@ def record_replicated_tables(active: Connection) -> None:
     active.execute(_RECORD_REPLICATED, (SCHEMA,))
 
 
-def list_never_shared_tables(own: Connection, peer: Connection) -> list[Name]:
-    """Return the tables that the peer publishes, and whose rows here were never replicated in either direction."""
-    followed = {oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")}
-    followed |= {oid for (oid,) in peer.execute("SELECT there FROM hsmx_cluster.followed")}
-    present = own.execute(
-        _CURRENT_OIDS.encode(), _split_into_schema_and_table_arrays(read_shared_tables(peer, PUBLICATIONS).values())
-    )
-    return [(schema, name) for schema, name, local_oid, _ in present if local_oid not in followed]
+def list_tables_followed_by_peer(peer: Connection) -> list[int]:
+    """Return the oids of this gateway's tables that the peer has copied."""
+    return [oid for (oid,) in peer.execute("SELECT there FROM hsmx_cluster.followed")]
 
 
 def _split_into_schema_and_table_arrays(published: Iterable[SharedTable]) -> tuple[list[str], list[str], list[int]]:

@@ -1,0 +1,138 @@
+"""Records which columns and rows of shared tables were local, because only this gateway may have their values.
+
+The publications forget that as soon as they share more, but the peer's rows may replace the values much later. So the
+table ``local_part`` lists each part until :mod:`..resync.keeping` has dealt with it, or both gateways have the same.
+
+A migration may rename local data, or move it into new columns. So ``former_column`` lists what was there before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Final
+
+from ..postgres.catalog import Name, SharedTable
+from ..postgres.connections import Connection, fetch_first_value
+
+# These tables are created outside the versioned schema migrations, so that a downgrade stays possible.
+TABLES: Final = b"""
+CREATE TABLE IF NOT EXISTS hsmx_cluster.local_part (
+    relation regclass, attnum int2, row_filter text, archived text, PRIMARY KEY (relation, attnum, row_filter));
+CREATE TABLE IF NOT EXISTS hsmx_cluster.former_column (relation regclass, attnum int2, was_shared boolean)
+"""
+_PUBLISHED: Final = """(SELECT r.* FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
+    WHERE pubname IN ('hsmx_cluster', 'hsmx_cluster_rows', 'hsmx_cluster_bulk')) AS published"""
+#: Selects the host's stored columns.
+_COLUMNS: Final = """
+SELECT attrelid::regclass AS relation, attnum FROM pg_attribute
+JOIN pg_class c ON c.oid = attrelid JOIN pg_namespace n ON n.oid = relnamespace
+WHERE attnum > 0 AND NOT attisdropped AND attgenerated = '' AND relkind IN ('r', 'p') AND NOT relispartition
+    AND nspname !~ '^(pg_|information_schema$|hsmx_cluster($|_aside))'"""
+_UNPUBLISHED: Final = f"""
+SELECT relation, attnum, text '' FROM {_PUBLISHED} JOIN ({_COLUMNS}) AS c ON relation = prrelid
+WHERE attnum <> ALL (prattrs::int2[])
+UNION SELECT prrelid::regclass, int2 '0', pg_get_expr(prqual, prrelid) FROM {_PUBLISHED} WHERE prqual IS NOT NULL"""
+_RECORD: Final = f"INSERT INTO hsmx_cluster.local_part {_UNPUBLISHED} ON CONFLICT DO NOTHING".encode()
+# A part that stays local is recorded anew, because the app may have written to it since it was archived.
+_FORGET_OUTDATED: Final = b"""DELETE FROM hsmx_cluster.local_part WHERE archived IS NOT NULL
+    OR NOT EXISTS (SELECT FROM pg_class WHERE oid = relation)"""
+_PARTS: Final = f"""
+SELECT nspname::text, relname::text, relation::oid, part.attnum, coalesce(attname::text, ''), row_filter, archived,
+    (relation, part.attnum, row_filter) NOT IN ({_UNPUBLISHED})
+FROM hsmx_cluster.local_part AS part JOIN pg_class c ON c.oid = relation JOIN pg_namespace n ON n.oid = relnamespace
+LEFT JOIN pg_attribute a ON (attrelid, a.attnum) = (c.oid, part.attnum) WHERE attisdropped IS NOT TRUE
+""".encode()
+_IS_PART: Final = "(relation::oid, attnum, row_filter) = (%s::oid, %s, %s)"
+_SET_ARCHIVED: Final = f"UPDATE hsmx_cluster.local_part SET archived = %s WHERE {_IS_PART}".encode()
+_FORGET: Final = f"DELETE FROM hsmx_cluster.local_part WHERE {_IS_PART}".encode()
+# Version 0.11 has no such table.
+_MAY_FORGET: Final = "SELECT has_table_privilege(to_regclass('hsmx_cluster.local_part'), 'DELETE')"
+_RECORD_FORMER: Final = f"""
+INSERT INTO hsmx_cluster.former_column SELECT relation, attnum,
+    (relation IN (SELECT here FROM hsmx_cluster.followed) OR relation = ANY(%s::oid[])) AND EXISTS (
+        SELECT FROM {_PUBLISHED} WHERE prrelid = relation AND attnum = ANY (prattrs::int2[]) IS NOT FALSE)
+FROM ({_COLUMNS}) AS c""".encode()
+# If local data has gone, the migration may have moved it into any new column.
+_TAKE_FORMER: Final = f"""
+WITH former AS (DELETE FROM hsmx_cluster.former_column RETURNING *), present AS ({_COLUMNS})
+INSERT INTO hsmx_cluster.local_part SELECT relation, attnum, '' FROM present LEFT JOIN former USING (relation, attnum)
+WHERE relation = ANY(%s::oid[]) AND coalesce(
+    NOT was_shared, EXISTS (SELECT relation, attnum FROM former WHERE NOT was_shared EXCEPT TABLE present))
+ON CONFLICT DO NOTHING""".encode()
+
+
+@dataclass(frozen=True)
+class LocalPart:
+    """A column that was local, or the rows that a filter did not share.
+
+    :param archived: None until the part is archived. Then a digest of the archived values, if one was taken.
+    :param is_shared: whether this database publishes it by now.
+    """
+
+    table: Name
+    oid: int
+    attnum: int
+    column: str
+    row_filter: str
+    archived: str | None
+    is_shared: bool
+
+    @property
+    def table_name(self) -> str:
+        """The table's name as a comparison reports it."""
+        return ".".join(self.table).removeprefix("public.")
+
+    def is_sent_with(self, published: SharedTable) -> bool:
+        """Return whether the peer's publication of the table may cover some of this part."""
+        return self.column in published.columns if self.column else self.row_filter != published.rows
+
+
+@contextmanager
+def record_local_parts(own: Connection) -> Iterator[None]:
+    """Record what the publications leave out, before and after the block recreates them."""
+    own.execute(_RECORD)  # version 0.11 has recorded nothing
+    yield
+    own.execute(_FORGET_OUTDATED)
+    own.execute(_RECORD)
+
+
+def read_parts(connection: Connection) -> list[LocalPart]:
+    """Return the recorded parts. The database may be the peer's."""
+    if not fetch_first_value(connection, _MAY_FORGET):
+        return []
+    return [LocalPart((schema, name), *more) for schema, name, *more in connection.execute(_PARTS)]
+
+
+def list_endangered_parts(own: Connection, published: Iterable[SharedTable]) -> list[LocalPart]:
+    """Return the parts that are not archived, and that the rows of these tables of the peer would replace."""
+    tables = {(table.schema, table.name): table for table in published}
+    parts = (part for part in read_parts(own) if part.archived is None and part.table in tables)
+    return [part for part in parts if part.is_sent_with(tables[part.table])]
+
+
+def mark_archived(own: Connection, parts: Iterable[LocalPart], digest: str = "") -> None:
+    for part in parts:
+        own.execute(_SET_ARCHIVED, (digest, part.oid, part.attnum, part.row_filter))
+
+
+def forget_shared_parts(connection: Connection, parts: Iterable[LocalPart]) -> None:
+    """Forget parts whose values are safe, unless the app can still write to them."""
+    for part in parts:
+        if part.is_shared:
+            connection.execute(_FORGET, (part.oid, part.attnum, part.row_filter))
+
+
+def record_columns_before_migration(own: Connection, followed_by_peer: Iterable[int]) -> None:
+    """Record all columns, and whether they were replicated.
+
+    :param followed_by_peer: the oids of this gateway's tables that the peer has copied.
+    """
+    own.execute("DELETE FROM hsmx_cluster.former_column")
+    own.execute(_RECORD_FORMER, (list(followed_by_peer),))
+
+
+def record_migrated_parts(own: Connection, tables: Iterable[SharedTable]) -> None:
+    """After a migration, record the columns of these tables that may have what was local before."""
+    own.execute(_TAKE_FORMER, ([table.oid for table in tables],))
