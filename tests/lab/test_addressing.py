@@ -88,7 +88,8 @@ class Gateway:
         self.lease = create_address_lease(membership, self.requests, ports, ensure_virtual_devices(membership, ports))
 
     def claim(self) -> None:
-        self.lease.hold_for(600)
+        self.lease.resize(600)
+        self.lease.hold()
         self.active = True
 
     def nft(self, script: str) -> None:

@@ -161,11 +161,11 @@ def test_a_withdrawn_network_is_no_longer_a_default_route(lab: Lab) -> None:
     wait_until(lambda: default_routes(lab) == [router(lab)] and not own_address(lab).get("deprecated"))
 
 
-def test_the_last_gateway_withdraws_its_router_advertisement_when_it_stops(lab: Lab) -> None:
+def test_the_last_gateway_withdraws_its_router_advertisement_when_it_leaves(lab: Lab) -> None:
     active = wait_for_roles(lab)
     lab.faults.power_off(lab.other(active))
     wait_until(lambda: "peer" in alarms(active))
-    lab.faults.stop_agent(active)
+    active.cli("leave", "--force", "--yes")
     wait_until(lambda: not default_routes(lab))
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from flask_hsmx_cluster.core.decision import events
-from flask_hsmx_cluster.core.decision.model import MIN_RESTART_S, Cause, CauseKind, Timing
+from flask_hsmx_cluster.core.decision.model import MIN_RESTART_S, RESTART_S, Cause, CauseKind, Timing
 
 from . import operators
 from .arbiter import ROUND_TRIP_S, ArbiterWorld
@@ -111,6 +111,22 @@ def restart_dead_agent(world: World, fault: Fault) -> None:
     machine.trap = None
     if machine.powered and machine.member and machine.runtime is None:
         world.start(fault.who, machine_boot=False)
+
+
+def _restart_lone_agent(world: World, fault: Fault) -> None:
+    """Power the peer off, and end the agent as ``which`` says. The peer is back after ``lasts``.
+
+    The agent ends when it has been alone for the share ``how`` of that time, and starts again 3 s later at most.
+    """
+    end_agent = {"kill": _kill_agent, "stop": operators.stop_agent, "reload": operators.restart_agent}[fault.which]
+    alone_s = fault.how * fault.lasts
+    _power_off(world, Fault(fault.at, "power_off", world.other(fault.who).name))
+    world.at(alone_s, end_agent, world, replace(fault, how=RESTART_S))
+    world.at(min(alone_s + 3, fault.lasts), restart_dead_agent, world, fault)
+
+
+def _power_on_peer(world: World, fault: Fault) -> None:
+    _power_on(world, Fault(fault.at, "power_off", world.other(fault.who).name))
 
 
 def _crash_between_effects(world: World, fault: Fault) -> None:
@@ -538,6 +554,14 @@ KINDS: dict[str, FaultKind] = {
         operators.restart_agent,
         restart_dead_agent,
         _make_duration_drawer(0.3, 7, how=lambda d: d.uniform(MIN_RESTART_S, 6)),
+        3,
+    ),
+    "lone_restart": FaultKind(
+        _restart_lone_agent,
+        _power_on_peer,
+        _make_duration_drawer(
+            7, 30, how=lambda d: d.uniform(0.4, 0.99), which=lambda d: d.choice(["kill", "stop", "reload"])
+        ),
         3,
     ),
     "parting": FaultKind(

@@ -26,6 +26,7 @@ class SimulatedLease:
         self.brings_route = adds_guest_route(self.addresses[0])
         self.refused: dict[tuple[int, str], KernelRefusal] = {}
         self._held = False
+        self._lease_s = machine.plan_lease_s
 
     def hold(self) -> None:
         self._extend()
@@ -34,8 +35,8 @@ class SimulatedLease:
     def renew(self) -> None:
         self._extend() if self._held else self.hold()
 
-    def hold_for(self, lease_s: int) -> None:
-        self._extend(float(lease_s))
+    def resize(self, lease_s: float) -> None:
+        self._lease_s = float(int(lease_s))
 
     def release(self) -> None:
         self._held = False
@@ -48,7 +49,7 @@ class SimulatedLease:
     def remove(self, copies: list[KernelAddress]) -> None:
         self.machine.drop_address()
 
-    def _extend(self, lease_s: float | None = None) -> None:
+    def _extend(self) -> None:
         machine = self.machine
         if machine.trap is not None:
             machine.trap()
@@ -59,4 +60,4 @@ class SimulatedLease:
             raise NetworkError("Permission denied")
         machine.prefixlen = self.addresses[0].interface.network.prefixlen
         machine.leased_route = self.brings_route
-        machine.lease_address(self.address, lease_s or machine.plan_lease_s)
+        machine.lease_address(self.address, self._lease_s)

@@ -27,6 +27,7 @@ from .fault_rules import FaultRules
 from .graceful_restart import Restart
 from .guest_ports import GuestPorts
 from .handback import Handback
+from .lease_length import LeaseLength
 from .model import (
     NEVER,
     REFUSED,
@@ -80,6 +81,7 @@ class Core(GatewayState):
         self.announcements = Announcements(state)
         self.port_monitor = PortMonitor(state)
         self.stalls = StallTracker(state)
+        self.lease_length = LeaseLength(state)
         self.peer_restart = PeerRestart(state)
         self.guest_ports = GuestPorts(state)
         self.questions = Questions(state)
@@ -309,6 +311,7 @@ class Core(GatewayState):
         self.passive.observe_peer_anew()
         self._next_beat = now
         self.newest.on_stall()
+        self.lease_length.on_stall(gap_s)
         return self._drain()
 
     def beat(
@@ -390,6 +393,7 @@ class Core(GatewayState):
         if self.peer_at is None or self.now - self.peer_at > self.plan.timing.path_down_s / 2:
             self.contact_since = self.now
         self.peer_at = self.now
+        self.lease_length.on_heartbeat()
         if beat.kind is MessageType.BEAT:
             self._align_next_heartbeat()
         before = self.peer

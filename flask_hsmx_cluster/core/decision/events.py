@@ -136,11 +136,13 @@ class GuestsChecked:
 class AddressLeaseRenewed:
     """The kernel has confirmed the address lease at ``at``, in seconds on the boot clock.
 
-    ``extended`` is true for the longer lease that covers a restart of the agent.
+    :param extended: this answers :class:`ExtendAddressLease`.
+    :param lease_s: the length of the lease; 0 stands for that of the settings.
     """
 
     at: float
     extended: bool = False
+    lease_s: float = 0.0
 
 
 @dataclass(slots=True)

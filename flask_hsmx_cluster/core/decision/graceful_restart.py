@@ -1,9 +1,10 @@
 """Graceful restart of an agent: the addresses stay, and the peer waits.
 
 The active gateway asks first. If the peer agrees, or there is no peer, it extends the write lease and the address
-lease, and sends a shutdown notice with the duration. If the peer is silent, one ordinary lease must suffice. The new
-process continues the term (hard case ``agent_restart``); meanwhile the kernel answers for the addresses. The peer takes
-over if the new process is late or the machine dies.
+lease, and sends a shutdown notice with the duration. If the peer is silent, the usual leases must suffice, which
+:mod:`.lease_length` makes long for the addresses of a lone gateway. The new process continues the term (hard case
+``agent_restart``); meanwhile the kernel answers for the addresses. The peer takes over if the new process is late or
+the machine dies.
 
 The *address lease* is the addresses' lifetime in the kernel. The *write lease* is the time for which the database
 accepts writes without a renewal by the agent. :mod:`.peer_restart` tracks how long a restarting peer may be away.
@@ -108,7 +109,12 @@ class Restart:
             self.core.active.end_handover(False, ROLE_UNCONFIRMED)
             return
         self._extending = True
-        self.core.emit(ExtendAddressLease(self.within_s))
+        self.core.emit(ExtendAddressLease(self._choose_address_lease_s()))
+
+    def _choose_address_lease_s(self) -> float:
+        """Return the time for the restart, or the lease of a lone gateway if that is longer."""
+        usual_s = self.core.lease_length.choose_s()
+        return max(self.within_s, usual_s) if usual_s > self.core.plan.timing.lease_s else self.within_s
 
     def on_address_lease_extended(self) -> None:
         """Send the shutdown notice, now that the kernel has accepted the long lease."""
@@ -120,7 +126,7 @@ class Restart:
             "info",
             Sentence(
                 "This gateway's agent is restarting. The virtual IPs stay for %(seconds)s s",
-                seconds=f"{self.within_s:.0f}",
+                seconds=f"{core.leased_s:.0f}",
             ),
         )
         self._send_shutdown_notice()
@@ -138,8 +144,6 @@ class Restart:
         lease_s = self.core.leased_s
         if self.within_s and kind is MessageType.OFFER:
             lease_s = self.within_s + OFFER_MARGIN_S
-        elif self.over:
-            lease_s = self.within_s
         return max(0.0, renewed_at + lease_s - self.core.now)
 
     # The peer -------------------------------------------------------------------------------------------

@@ -395,7 +395,7 @@ class NodeRuntime:
             self._remove_addresses()
 
     def withdraw_router_if_alone(self) -> None:
-        """Before shutdown, withdraw the IPv6 router if no peer can take over."""
+        """Before leaving the cluster, withdraw the IPv6 router if no peer can take over."""
         core = self.core
         if core.peer_at is None or boot_time_s() - core.peer_at > core.plan.timing.path_down_s:
             self.advertiser.withdraw_router()
@@ -502,6 +502,8 @@ class NodeRuntime:
     def _claim(self, effect: events.Claim) -> None:
         self.watch_added_addresses(False)
         self.remember_term(effect.term)
+        lease_s = self.core.lease_length.choose_s()
+        self.lease.resize(lease_s)
         try:
             self.lease.hold()
         except NetworkError as error:
@@ -514,7 +516,7 @@ class NodeRuntime:
         self._announce()
         announced_at = boot_time_s()
         self.advertiser.start(announced_at)
-        self.perform(self.core.handle(events.AddressLeaseRenewed(boot_time_s()), boot_time_s()))
+        self.perform(self.core.handle(events.AddressLeaseRenewed(boot_time_s(), lease_s=lease_s), boot_time_s()))
         self._record_outage(announced_at, effect.released)
         if self.core.plan.peer and effect.term != self.core.start.adopt:
             self.writer.submit(lambda: self.writer.store.count_takeover())
@@ -603,6 +605,8 @@ class NodeRuntime:
     def _renew_lease(self) -> None:
         before = boot_time_s()
         refused = set(self.lease.refused)
+        lease_s = self.core.lease_length.choose_s()
+        self.lease.resize(lease_s)
         try:
             self.lease.renew()
         except NetworkError as error:
@@ -621,7 +625,7 @@ class NodeRuntime:
         self.services.writes_wait &= not self.core.commit_mode.writable
         self.services.feed_watchdog(before, self.core.plan.timing.lease_s)
         self.renewal_slowest_s = max(self.renewal_slowest_s, after - before)
-        self.dispatch(events.AddressLeaseRenewed(after))
+        self.dispatch(events.AddressLeaseRenewed(after, lease_s=lease_s))
         self._report_addresses_refused_by_kernel()
         if refused - self.lease.refused.keys() and self.core.role is Role.ACTIVE:
             self._announce()  # announce the addresses that the kernel accepts again
@@ -634,14 +638,15 @@ class NodeRuntime:
 
     def _extend_lease(self, lease_s: float) -> None:
         """Extend the lease of all addresses over a restart of the agent."""
+        self.lease.resize(lease_s)
         try:
-            self.lease.hold_for(int(lease_s))
+            self.lease.hold()
         except NetworkError as error:
             self.writer.record(
                 "renew_failed", "critical", Sentence("The lease could not be extended: %(why)s", why=error.message)
             )
             return
-        self.dispatch(events.AddressLeaseRenewed(boot_time_s(), extended=True))
+        self.dispatch(events.AddressLeaseRenewed(boot_time_s(), extended=True, lease_s=lease_s))
 
     def _probe_addresses(self) -> None:
         self._seen.clear()  # the answer counts, however soon it follows the last one

@@ -179,9 +179,7 @@ class AddressLease:
         #: The route error of the last attempt, or "".
         self.route_problem = ""
         self._switched = list({*switched, *(address.index for address in self.addresses if address.switched)})
-        adding = _AddressMessageBuilder(lease_s, RTM_NEWADDR)
         deleting = _AddressMessageBuilder(lease_s, RTM_DELADDR)
-        self._adding = {address.key: adding.build(address) for address in self.addresses}
         self._link_locals = [
             address
             for address in self.addresses
@@ -191,7 +189,6 @@ class AddressLease:
         aliases = [address.key for address in self.addresses if address.alias]
         self._first = [address.key for address in self.addresses if not address.alias]
         self._turns = [aliases[turn::ALIAS_GROUPS] for turn in range(ALIAS_GROUPS)]
-        self._routes = [_build_route_message(route, lease_s, RTM_NEWROUTE) for route in self.routes]
         # Delete in reverse order, or the kernel would promote each secondary address in turn.
         self._release = [deleting.build(address) for address in reversed(self.addresses)]
         self._switches_off = [build_up_down_message(index, up=False) for index in self._switched]
@@ -200,14 +197,30 @@ class AddressLease:
         first = {(address.port, address.network): address for address in reversed(self.addresses) if address.network}
         #: The first address of each network.
         self.networks = list(first.values())
-        fallbacks = {
+        self._fallback_routes = {
             address.key: SharedRoute(network, None, address.interface.ip, address.index)
             for (_port, network), address in first.items()
         }
-        self._fallbacks = {key: _build_route_message(route, lease_s, RTM_NEWROUTE) for key, route in fallbacks.items()}
-        self._no_routes += [_build_route_message(route, lease_s, RTM_DELROUTE) for route in fallbacks.values()]
-        self._held = False
+        self._no_routes += [
+            _build_route_message(route, lease_s, RTM_DELROUTE) for route in self._fallback_routes.values()
+        ]
         self._turn = 0
+        self._build_renewals(lease_s)
+
+    def _build_renewals(self, lease_s: int) -> None:
+        self._lease_s = lease_s
+        adding = _AddressMessageBuilder(lease_s, RTM_NEWADDR)
+        self._adding = {address.key: adding.build(address) for address in self.addresses}
+        self._routes = [_build_route_message(route, lease_s, RTM_NEWROUTE) for route in self.routes]
+        self._fallbacks = {
+            key: _build_route_message(route, lease_s, RTM_NEWROUTE) for key, route in self._fallback_routes.items()
+        }
+        self._held = False
+
+    def resize(self, lease_s: float) -> None:
+        """Use this lifetime from now on. If it is new, the next renewal covers all aliases."""
+        if int(lease_s) != self._lease_s:
+            self._build_renewals(int(lease_s))
 
     def hold(self) -> None:
         """Add or renew all addresses with a full lease. A rejected address does not block the others.
@@ -228,13 +241,6 @@ class AddressLease:
             return
         self._turn = (self._turn + 1) % ALIAS_GROUPS
         self._send(self._first + self._turns[self._turn])
-
-    def hold_for(self, lease_s: int) -> None:
-        """Add or renew all addresses once with a different lifetime.
-
-        :raises NetworkError: the kernel refused every one.
-        """
-        AddressLease(self._requests, self.addresses, lease_s, self.routes).hold()
 
     def release(self) -> None:
         """Delete all addresses and routes, ignoring missing ones.

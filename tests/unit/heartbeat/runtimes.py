@@ -40,6 +40,7 @@ def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRunt
         send=lambda *frame: True,
         hold=lambda: None,
         renew=lambda: None,
+        resize=lambda lease_s: None,
         keys=frozenset(),
         refused={},
         release=lambda: None,

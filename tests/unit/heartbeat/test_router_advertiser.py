@@ -312,7 +312,7 @@ def test_handover_does_not_withdraw_the_advertised_ipv6_router(forwarding: Simpl
     assert not wire.sent
 
 
-def test_shutdown_without_a_peer_withdraws_the_router_but_no_prefix(forwarding: SimpleNamespace) -> None:
+def test_leaving_without_a_peer_withdraws_the_router_but_no_prefix(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = start_advertiser(wire, make_port(), make_port(3))
     advertiser.withdraw_router()
@@ -321,7 +321,7 @@ def test_shutdown_without_a_peer_withdraws_the_router_but_no_prefix(forwarding: 
 
 
 @pytest.mark.parametrize(("heard_s", "leaves"), [(None, True), (0.3, False), (30.0, True)])
-def test_shutdown_withdraws_the_router_only_if_the_peer_is_silent(
+def test_leaving_withdraws_the_router_only_if_the_peer_is_silent(
     forwarding: SimpleNamespace, monkeypatch: pytest.MonkeyPatch, heard_s: float | None, leaves: bool
 ) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.core.heartbeat.runtime.boot_time_s", lambda: 2000.0)

@@ -143,16 +143,19 @@ def test_release_removes_routes_then_addresses_in_reverse_order() -> None:
     assert len(kernel.take()) == 13
 
 
-def test_extended_lease_covers_all_addresses_and_does_not_affect_later_renewals() -> None:
+def test_first_renewal_with_another_lifetime_covers_all_addresses() -> None:
     kernel = FakeKernel()
     lease = make_lease(kernel, routes=())
     lease.hold()
     kernel.take()
-    lease.hold_for(17)
-    assert kernel.lifetimes == [17] * 12
-    assert len(kernel.take()) == 12
+    for lease_s in (60, 2):
+        lease.resize(lease_s)
+        lease.renew()
+        assert kernel.lifetimes == [lease_s] * 12
+        assert len(kernel.take()) == 12
+    lease.resize(2)
     lease.renew()
-    assert set(kernel.lifetimes) == {2}
+    assert len(kernel.take()) < 12
 
 
 @pytest.mark.parametrize("number", [errno.ENETUNREACH, errno.EINVAL])
