@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from flask_hsmx_cluster.errors import RequestRefused
 from sample_app.lab import Gateway, Lab, roles, wait_for_roles
 from sample_app.lab.namespace import Namespace, run
 from sample_app.lab.privileges import AGENT_UID, GROUP
@@ -56,6 +57,20 @@ def test_a_cloned_disk_stays_out_of_the_cluster(lab: Lab) -> None:
         assert within(10, lambda: "foreign_machine" in alarm_keys(copy)), copy.log("agent")[-2000:]
         assert copy.role() == "standalone"
         assert wait_for_roles(lab) is lab.a
+        lab.faults.power_off(lab.b)
+        refuse_takeover(copy, "The other gateway is heard|answers for")  # beside the serving peer
+        lab.faults.power_on(lab.b)
+        lab.faults.power_off(lab.a)
+        refuse_takeover(copy, "this gateway's identity is heard|answers for")  # beside its original
+    lab.faults.power_on(lab.a)
+    wait_for_roles(lab)
+
+
+def refuse_takeover(copy: Gateway, why: str) -> None:
+    with pytest.raises(RequestRefused, match=why):
+        copy.call("take_over", by="Ann")
+    assert "foreign_machine" in alarm_keys(copy)
+    assert copy.role() == "standalone"
 
 
 @pytest.mark.thorough

@@ -285,7 +285,8 @@ HARD_CASES: tuple[HardCase, ...] = (
     HardCase(
         "clones",
         "A copy of a gateway, including its disk, is switched on",
-        "A gateway's identity is bound to its machine, so a copy starts outside any cluster. Another machine that "
+        "A gateway's identity is bound to its machine, so a copy starts outside any cluster. An operator can move "
+        "it to a new machine, unless a gateway is heard. Another machine that "
         "proves the same identity raises an alarm, and this gateway does not take over while that machine is running.",
         (
             "unit/node/test_api.py::test_cloned_gateway_is_excluded_with_an_alarm",
@@ -294,6 +295,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_CLONES}::test_cloned_gateway_loses_the_tie_break",
             f"{_CLONES}::test_active_gateway_stays_active_despite_a_clone",
             f"{_CLONES}::test_live_clone_blocks_a_takeover_even_after_the_peers_lease_has_expired",
+            "web/test_moved_disk.py::test_disk_is_refused_while_another_machine_of_the_cluster_runs",
             "lab/test_clones.py::test_a_cloned_disk_stays_out_of_the_cluster",
             "lab/test_clones.py::test_a_cloned_identity_blocks_takeover_until_one_machine_is_gone",
         ),

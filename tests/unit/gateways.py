@@ -202,6 +202,9 @@ class FakeHeartbeat:
         places = [(port, address) for port, addresses in wanted.items() for address in addresses]
         return {place: [self.guests[place[1]]] for place in places if place[1] in self.guests}
 
+    def find_running_gateway(self, membership: Membership) -> str:
+        return "The other gateway is heard on lan0." if self.other and self.other.membership else ""
+
     def peer_macs(self) -> dict[str, str]:
         return {"lan0": self.other.mac} if self.other and self.membership else {}
 

@@ -187,6 +187,7 @@ declare_alarms(
     #: The term counter is exhausted, so failover is disabled. Fix: Let both gateways leave, and form the cluster again.
     AlarmKind("terms", Sentence("term counter exhausted"), is_threat=True),
     #: The state directory is from another machine. Fix: Replace this gateway on the other one, and join again.
+    #: If no gateway serves, and the former machine is off for good, run ``flask cluster take-over``.
     AlarmKind("foreign_machine", Sentence("disk from another machine")),
 )
 declare_alarms(

@@ -31,6 +31,7 @@ EVENT_TITLES = {
     "clone": Sentence("Cloned gateway"),
     "clone_alive": Sentence("Cloned gateway"),
     "foreign_machine": Sentence("Disk from another machine"),
+    "disk_adopted": Sentence("Disk moved to this machine"),
     "applied": Sentence("Settings applied"),
     "apply_failed": Sentence("Settings not applied"),
     "restore_failed": Sentence("Settings not restored"),

@@ -24,7 +24,7 @@ from ..linux.packet_socket import AddressClaim, PortSocket
 from ..linux.packets import build_neighbour_request_frame, pack_mac
 from ..linux.ports import Port, read_ports
 from ..linux.virtual_mac import is_virtual_mac_device, virtual_mac
-from ..settings.model import find_router_network
+from ..settings.model import Settings, find_router_network
 from . import topology
 from .topology import Membership
 
@@ -59,6 +59,15 @@ def describe_port(port: Port, shared: frozenset[str] = frozenset()) -> PortJson:
         "kind": port.kind,
         "mtu": port.mtu,
     }
+
+
+def require_virtual_ip_ports(settings: Settings, ports: Mapping[str, Port]) -> None:
+    """Raise :class:`NetworkError` if the port of a virtual IP is missing. Networks and aliases can wait for theirs."""
+    if missing := sorted({vip.port for vip in settings.virtual_ips} - ports.keys()):
+        raise NetworkError(
+            Sentence("This gateway has no interface %(port)s.", port=", ".join(missing)),
+            Sentence("Choose an existing interface, or connect the missing one."),
+        )
 
 
 def ensure_virtual_devices(membership: Membership, ports: dict[str, Port]) -> dict[str, Port]:
@@ -133,9 +142,9 @@ def find_address_owners(port: str, address: str, timeout_s: float) -> list[str]:
         raise NetworkError(
             Sentence("This gateway has no interface %(port)s.", port=port), Sentence("Choose an existing interface.")
         )
-    probe = _build_probe(device, address)
+    probe = build_probe(device, address)
     answers: dict[tuple[str, str], set[str]] = {}
-    with _open_socket(device) as wire:
+    with open_socket(device) as wire:
         end = time.monotonic() + timeout_s
         while not answers and (left := end - time.monotonic()) > 0:
             wire.send(probe)
@@ -143,11 +152,11 @@ def find_address_owners(port: str, address: str, timeout_s: float) -> list[str]:
     return sorted(answers.get((port, address), ()))
 
 
-def _open_socket(port: Port) -> closing[PortSocket]:
+def open_socket(port: Port) -> closing[PortSocket]:
     return closing(PortSocket(port.name, port.index, pack_mac(port.mac)))
 
 
-def _build_probe(port: Port, address: str) -> bytes:
+def build_probe(port: Port, address: str) -> bytes:
     packed = ip_address(address).packed
     return build_neighbour_request_frame(bytes(len(packed)), pack_mac(port.mac), packed)
 
@@ -158,9 +167,9 @@ def find_owners_of_addresses(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[
     :raises NetworkError: a port cannot be probed.
     """
     ports = [port for port in ports_now() if port.name in wanted and port.mac]
-    probes = {port.name: [(address, _build_probe(port, address)) for address in wanted[port.name]] for port in ports}
+    probes = {port.name: [(address, build_probe(port, address)) for address in wanted[port.name]] for port in ports}
     with ExitStack() as stack:
-        wires = {port.name: stack.enter_context(_open_socket(port)) for port in ports}
+        wires = {port.name: stack.enter_context(open_socket(port)) for port in ports}
         return {place: sorted(macs) for place, macs in probe_at_safe_rate(wires, probes).items()}
 
 

@@ -76,7 +76,7 @@ class Agent(AgentCore):
         self.membership = MembershipManager(self)
         session_keys = SessionKeyMonitor(self)
         readiness = ReadinessManager(self, lambda snapshot: self.status.list_own_alarms(snapshot), session_keys)
-        self.failover = FailoverManager(self, readiness, exit_process)
+        self.failover = FailoverManager(self, self.membership, readiness, exit_process)
         self.newest_data = NewestDataManager(self)
         self.status: StatusReporter = StatusReporter(
             self,

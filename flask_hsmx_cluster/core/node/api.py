@@ -103,8 +103,13 @@ class TakeoverResult(TypedDict):
     by: str
 
 
-class TakeOver(ControlRequest[TakeoverResult], name="take_over", changes=True, rest="POST take-over"):
-    """Take over from a gateway that is silent."""
+class TakeOver(
+    ControlRequest[TakeoverResult], name="take_over", changes=True, rest="POST take-over", timeout_s=FAILOVER_TIMEOUT_S
+):
+    """Take over from a gateway that is silent.
+
+    On a disk from another machine, this confirms that the former machine is off for good.
+    """
 
     by: Annotated[str, _OPERATOR_NAME, Description("The name to record with this decision.")]
 

@@ -105,6 +105,10 @@ class Cluster:
         self._store.reset_identity(self.machine_id(), self._read_network_card_macs())
         self.foreign = self._copied = False
 
+    def adopt_identity(self) -> None:
+        """Make this machine the gateway whose disk it has. :meth:`identify` then accepts it."""
+        self._store.bind_identity(self.node_id, self.machine_id(), self._read_network_card_macs())
+
     def machine_id(self) -> str:
         return machine_id(Path(self._config.state_dir))
 

@@ -1,17 +1,19 @@
 """Applies the stored membership when the agent starts, and retries while that fails.
 
 A member stays out of its cluster, with an alarm, if its settings cannot be applied, if its disk comes from another
-machine, or if another gateway has replaced it. Joining and leaving are in the feature ``membership/``.
+machine, or if another gateway has replaced it. An operator can let a new machine adopt the disk.
+Joining and leaving are in the feature ``membership/``.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ...errors import ClusterError, Replaced
+from ...errors import ClusterError, Replaced, RequestRefused
 from ..health.alarms import Alarm
 from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
+from .cluster import REPEAT_TIMEOUT_S
 from .manager import Manager
 from .part import AgentCore, AgentPart
 from .scheduler import Periodic
@@ -78,6 +80,37 @@ class MembershipManager(AgentPart, Manager):
             self._apply_error = None
         return "in force"
 
+    def adopt_disk(self, operator: str) -> None:
+        """Let this machine continue as the gateway whose disk it has, which then starts as after a boot.
+
+        A moved disk looks like a copy. So the operator vouches for the former machine, and no gateway may be heard.
+
+        :raises ClusterError: nothing was changed.
+        """
+        cluster = self._cluster
+        with cluster.change(REPEAT_TIMEOUT_S):
+            if not cluster.foreign:
+                return  # its cards have appeared, or the same request has just been served
+            membership = cluster.membership(self._store.revision_state() or cluster.require_revision_state())
+            if membership is None:
+                raise Replaced
+            if sign := self._heartbeat.find_running_gateway(membership):
+                raise RequestRefused(
+                    sign,
+                    Sentence(
+                        "Nothing was changed. If a gateway serves, run `flask cluster replace` there, and join this "
+                        "machine. If this disk is to serve instead, switch the other machines off, and try again."
+                    ),
+                )
+            cluster.adopt_identity()
+            self._store.record(
+                "disk_adopted",
+                "warning",
+                Sentence("%(by)s confirmed that this machine replaces the one whose disk it has.", by=operator),
+                [Sentence("no gateway was heard, and no shared address answered")],
+            )
+        self._retry_start()
+
     def _wake_dormant_jobs(self) -> None:
         conditions = [self._cluster.revision_state(), *(manager.wake_condition() for manager in self._managers)]
         if conditions != self._woken_for:
@@ -109,7 +142,8 @@ class MembershipManager(AgentPart, Manager):
                 "critical",
                 Sentence("The node store was written on another machine. This gateway stays out of the cluster."),
                 Sentence(
-                    "If this disk is a copy, join the cluster again here. The original is not affected. If this "
-                    "machine's network cards are only late, it rejoins automatically when one appears."
+                    "If the disk was moved here and no gateway serves, run `flask cluster take-over`. If it is a copy, "
+                    "join the cluster again here. The original is not affected. If this machine's network cards are "
+                    "only late, it rejoins automatically when one appears."
                 ),
             )

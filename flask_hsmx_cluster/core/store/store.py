@@ -182,7 +182,7 @@ class NodeStore:
         with self.file.open_cache_clearing_session() as session:
             identity = session.get(m.Identity, 1)
             if identity is None:
-                self._create_identity(session, machine, macs)
+                self._create_identity(session, uuid4().hex, machine, macs)
                 return True
             if identity.machine_digest != _hash_machine_id(machine):
                 return False
@@ -199,14 +199,18 @@ class NodeStore:
     def reset_identity(self, machine: str, macs: Mapping[str, str]) -> None:
         """Give this machine a new node id, and forget its cluster."""
         self.forget_cluster()
+        self.bind_identity(uuid4().hex, machine, macs)
+
+    def bind_identity(self, node_id: str, machine: str, macs: Mapping[str, str]) -> None:
+        """Give this machine a node id, and forget the machine on which the store was written."""
         with self.file.open_cache_clearing_session() as session:
             session.execute(delete(m.Identity))
             session.execute(delete(m.IdentityMac))
-            self._create_identity(session, machine, macs)
+            self._create_identity(session, node_id, machine, macs)
 
     @staticmethod
-    def _create_identity(session: Session, machine: str, macs: Mapping[str, str]) -> None:
-        session.add(m.Identity(node_id=uuid4().hex, machine_digest=_hash_machine_id(machine)))
+    def _create_identity(session: Session, node_id: str, machine: str, macs: Mapping[str, str]) -> None:
+        session.add(m.Identity(node_id=node_id, machine_digest=_hash_machine_id(machine)))
         NodeStore._remember_macs(session, macs, MAX_MACS)
 
     @staticmethod
