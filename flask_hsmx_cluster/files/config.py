@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields
 from itertools import permutations
 from typing import Annotated, Literal
@@ -45,16 +45,11 @@ ALWAYS_EXCLUDED = (
     "ssl",
     "tls",
     "certs",
-    "certificates",
     "letsencrypt",
     "id_rsa*",
     "id_ed25519*",
     "id_ecdsa*",
     ".ssh",
-    "licence",
-    "license",
-    "licence.*",
-    "license.*",
     "*.lic",
     "*.licence",
     "*.license",
@@ -62,6 +57,10 @@ ALWAYS_EXCLUDED = (
     TEMPORARY,
     STAGING,
 )
+#: These names are as likely a guest's driving licence or gift certificate as the gateway's own. A path with one of
+#: them is *restricted*: it is replicated only if it is an *upload*, which is a picture or a PDF.
+UPLOADS_ONLY = ("licence", "license", "licence.*", "license.*", "certificates")
+_UPLOADS = ("*.jpg", "*.jpeg", "*.png", "*.gif", "*.webp", "*.heic", "*.pdf")
 #: The maximum number of replicated directories, and of exclusion patterns per directory.
 MAX_TREES = 16
 MAX_PATTERNS = 100
@@ -119,8 +118,16 @@ def find_exclusion_pattern_problem(pattern: object) -> str:
 
 
 def render_exclude_rules(patterns: Iterable[str]) -> str:
-    """Return the text of a file for rsync's option ``exclude-from``."""
-    return "".join(f"- {_make_case_insensitive(pattern)}\n" for pattern in (*ALWAYS_EXCLUDED, *patterns))
+    """Return the text of a file for rsync's option ``exclude-from``.
+
+    The first rule that matches decides, so rules for single paths must precede these.
+    """
+    rules = (
+        *(f"- {pattern}" for pattern in (*ALWAYS_EXCLUDED, *patterns)),
+        *(f"+ {pattern}" for pattern in ("*/", *_UPLOADS)),
+        *(f"- {pattern}{below}" for pattern in UPLOADS_ONLY for below in ("", "/**")),
+    )
+    return "".join(f"{_make_case_insensitive(rule)}\n" for rule in rules)
 
 
 def render_path_filter_rules(paths: Iterable[bytes], kind: bytes = b"-") -> bytes:
@@ -132,17 +139,13 @@ def render_path_filter_rules(paths: Iterable[bytes], kind: bytes = b"-") -> byte
 
 
 def compile_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
-    """Return a regular expression that fully matches each excluded name."""
+    """Return a regular expression that fully matches each excluded name. See also :func:`is_local_file`."""
     return re.compile(_join_patterns((*ALWAYS_EXCLUDED, *patterns)), re.IGNORECASE | re.DOTALL)
 
 
-def compile_default_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
-    """Return a regular expression that fully matches the names which only the built-in list leaves out.
-
-    Those are neither excluded by the host's ``patterns``, nor the cluster's own directories.
-    """
-    intended = _join_patterns((*patterns, TEMPORARY, STAGING, HOLDING, FETCHED))
-    return re.compile(b"(?!(?:%b)\\Z)(?:%b)" % (intended, _join_patterns(ALWAYS_EXCLUDED)), re.IGNORECASE | re.DOTALL)
+def compile_intended_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
+    """Return a regular expression for the names that the host excludes, and those of the cluster's own directories."""
+    return re.compile(_join_patterns((*patterns, TEMPORARY, STAGING, HOLDING, FETCHED)), re.IGNORECASE | re.DOTALL)
 
 
 def _join_patterns(patterns: Iterable[str]) -> bytes:
@@ -151,6 +154,26 @@ def _join_patterns(patterns: Iterable[str]) -> bytes:
         b"".join(wild.get(character) or re.escape(os.fsencode(character)) for character in pattern)
         for pattern in patterns
     )
+
+
+_RESTRICTED_PATH = re.compile(b"(?:^|/)(?:%b)(?:/|\\Z)" % _join_patterns(UPLOADS_ONLY), re.IGNORECASE | re.DOTALL)
+_UPLOAD_PATH = re.compile(_join_patterns(_UPLOADS), re.IGNORECASE | re.DOTALL)
+
+
+def is_restricted(path: bytes) -> bool:
+    """Return whether a path in a tree has one of the names in :data:`UPLOADS_ONLY`, at any depth."""
+    return _RESTRICTED_PATH.search(path) is not None
+
+
+def is_local_file(path: bytes) -> bool:
+    """Return whether a file stays on its gateway, because its path is restricted and it is no upload."""
+    return is_restricted(path) and not _UPLOAD_PATH.fullmatch(path)
+
+
+def list_parents(path: bytes) -> Iterator[bytes]:
+    """Yield the directories above a relative path, the nearest first."""
+    while path := os.path.dirname(path):
+        yield path
 
 
 def _escape_path_for_rsync(path: bytes) -> bytes:
@@ -222,7 +245,7 @@ class Tree:
             raise self._build_config_error(
                 f"{path} is a system directory", "Declare only the directory with the firmware's files."
             )
-        never = compile_exclusions(())
+        never = compile_exclusions(UPLOADS_ONLY)
         for part in path.split("/"):
             if never.fullmatch(os.fsencode(part)):
                 raise self._build_config_error(

@@ -37,6 +37,7 @@ from .control.keys import KeyExchange, has_file_sync_keys
 from .control.offers import Offers
 from .control.proof import MAX_LAG_S, SyncEvidence
 from .control.sync_state import SyncState, build_tree_status
+from .control.upload_merge import UploadMerge
 from .control.worker_client import WorkerClient
 from .peer_api import (
     CredentialsReply,
@@ -79,7 +80,8 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         self._keys = KeyExchange(core, self._files, state)
         self.offers = Offers(core, self._client, state, may_follow)
         self.changes = ChangeFeed(core, state, self._keys, self.offers)
-        self.comparer = Comparer(core, self._client, state, self._keys, self.offers)
+        self._uploads = UploadMerge(core, self._client, state)
+        self.comparer = Comparer(core, self._client, state, self._keys, self.offers, self._uploads)
         self._alarms = FileAlarms(core, self._files, state)
         self._reader_token: object = None
 
@@ -108,6 +110,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
                 self.changes.forget_last_report()
                 self._state.forget_peer()
                 self.offers.forget_peer()
+                self._uploads.forget_peer()
                 return "there is no other gateway"
             self._ensure_running()
             was_active = self.offers.is_term_open
@@ -168,7 +171,10 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
                 if message.get("event") == "changed":
                     self.changes.add(
                         PullChanges(
-                            incarnation=message["incarnation"], revision=message["revision"], trees=message["trees"]
+                            incarnation=message["incarnation"],
+                            revision=message["revision"],
+                            trees=message["trees"],
+                            knows_uploads=True,
                         )
                     )
                 else:  # A synchronisation has ended, or another program has changed a file on the passive gateway.
@@ -229,6 +235,8 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
 
     @handles(PullChanges)
     def pull_changes(self, request: PullChanges) -> None:
+        if not request.knows_uploads:  # a pull would take the uploads that the peer does not send for deleted
+            self._uploads.stop_sharing()
         self.changes.receive(request)
 
     @handles(api.SyncFiles)
@@ -299,8 +307,8 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
 
     def list_unreadable_files(self) -> dict[str, tuple[str, ...]]:
         """Return the paths that the web app is asked to share; see :mod:`.private_files`."""
-        trees = self._state.report.trees
-        return {name: summary.unreadable_paths for name, summary in trees.items() if summary.unreadable_paths}
+        report = self._state.report
+        return {name: paths for name in report.trees if (paths := report.list_closed_paths(name))}
 
     def directories(self) -> list[str]:
         """Return the replicated directories that exist on this gateway."""

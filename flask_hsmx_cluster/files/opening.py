@@ -19,10 +19,10 @@ from functools import cache
 from pathlib import Path
 
 from ..errors import cause_of_errno
-from .config import Tree, compile_exclusions
+from .config import Tree, is_restricted, list_parents
 from .disk import acl
 from .disk.entries import Entry, open_directory, open_entry
-from .disk.walk import walk
+from .disk.walk import walk_shared
 
 #: A file's ``ctime`` comes from a coarse clock, which lags by less than this.
 _CTIME_LAG_NS = 100_000_000
@@ -69,13 +69,19 @@ class Opening:
                     return
             self._open(directory, root, [])
             # The listing may be misled by a link. It only supplies names, which are then opened without following any.
-            for relative, _listed in walk(root.path, compile_exclusions(self._tree.exclude).fullmatch):
-                self._open(directory / os.fsdecode(relative), root, relative.split(b"/"))
+            opened: set[bytes] = set()
+            for relative, listed in walk_shared(root.path, self._tree.exclude):
+                if is_restricted(relative) and listed.is_dir(follow_symlinks=False):
+                    continue  # without an upload, it is this gateway's own
+                folders = sorted(set(filter(is_restricted, list_parents(relative))) - opened)
+                opened.update(folders)
+                for each in (*folders, relative):
+                    self._open(directory / os.fsdecode(each), root, each.split(b"/"))
 
     def _open(self, path: Path, root: Entry, names: list[bytes]) -> None:
         with self._record_failure(path), open_entry(root, names) as entry:
             is_copied = stat.S_ISREG(entry.status.st_mode) and entry.status.st_size <= self._tree.file_mb * 1024 * 1024
-            if entry.is_directory or is_copied:
+            if (entry.is_directory or is_copied) and not entry.stays_local(names, self._uid, self._gids):
                 self._open_to_agent(path, entry, entry.needed_rights, entry.list_readers(root), self._restores_readers)
 
     def _open_to_agent(self, path: Path, entry: Entry, rights: int, readers: acl.Acl, restore: bool = False) -> None:

@@ -16,8 +16,8 @@ from ..core.agent_config import AgentConfig
 from ..core.i18n.sentence import Sentence
 from ..errors import Finding, RequestRefused
 from .access import build_access_remedy
-from .config import Files, compile_default_exclusions, compile_exclusions, read_files_config
-from .disk.walk import walk
+from .config import Files, compile_exclusions, compile_intended_exclusions, is_local_file, read_files_config
+from .disk.walk import walk, walk_shared
 from .transport.dry_run import printable_path
 from .transport.ssh import parse_public_key
 
@@ -74,7 +74,7 @@ def count_files(config: AgentConfig) -> int | None:
     """Return the number of files in the shared directories, without excluded ones; None if none is shared."""
     if not (trees := read_files_config(config.files).trees):
         return None
-    entries = (entry for tree in trees for _path, entry in walk(tree.path, compile_exclusions(tree.exclude).fullmatch))
+    entries = (entry for tree in trees for _path, entry in walk_shared(tree.path, tree.exclude))
     files = (entry for entry in entries if entry.is_file(follow_symlinks=False))
     return sum(1 for _file in islice(files, MAX_COUNTED_FILES))
 
@@ -83,9 +83,13 @@ def list_files_local_by_name(files: Files) -> list[str]:
     """Return the paths in the shared directories that only the built-in list of names leaves out."""
     found = []
     for tree in files.trees:
-        is_local = compile_default_exclusions(tree.exclude).fullmatch
-        entries = islice(walk(tree.path, is_leaf=compile_exclusions(tree.exclude).fullmatch), MAX_COUNTED_FILES)
-        found += sorted(f"{tree.path}/{printable_path(path)}" for path, entry in entries if is_local(entry.name))
+        is_excluded = compile_exclusions(()).fullmatch
+        entries = walk(tree.path, compile_intended_exclusions(tree.exclude).fullmatch, is_leaf=is_excluded)
+        found += sorted(
+            f"{tree.path}/{printable_path(path)}"
+            for path, entry in islice(entries, MAX_COUNTED_FILES)
+            if is_excluded(entry.name) or (is_local_file(path) and not entry.is_dir(follow_symlinks=False))
+        )
     return found
 
 

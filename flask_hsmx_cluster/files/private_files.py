@@ -41,6 +41,8 @@ def _share(tree: Tree, names: list[bytes], agent: os.stat_result) -> None:
     The agent can create links in the tree, so none is followed.
     """
     with open_directory(tree.path) as root, open_entry(root, names) as entry:
+        if entry.stays_local(names, agent.st_uid, [agent.st_gid]):
+            return
         is_single_file = stat.S_ISREG(entry.status.st_mode) and entry.status.st_nlink == 1
         if entry.status.st_uid == os.geteuid() and (entry.is_directory or is_single_file):
             _grant(entry, agent, entry.list_readers(root))

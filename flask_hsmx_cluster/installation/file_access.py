@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ..errors import Finding
-from ..files.config import ALWAYS_EXCLUDED, compile_exclusions
+from ..files.config import ALWAYS_EXCLUDED, UPLOADS_ONLY, compile_exclusions
 from .processes import find_entry
 
 
@@ -44,8 +44,9 @@ def list_commands(directory: Path, exclude: Sequence[str], agent: str, web_uid: 
     # A default ACL replaces the umask, which let all who may enter a directory read its new files.
     if not missing and (status := directory.stat()).st_mode & stat.S_IXGRP:
         defaults.append(f"g:{status.st_gid}:rX")
-    # An entry changes a file's mode, and ssh, for example, then refuses its key.
-    names = [word for pattern in (*ALWAYS_EXCLUDED, *exclude) for word in ("-o", "-iname", pattern)][1:]
+    # An entry changes a file's mode, and ssh, for example, then refuses its key. Uploads that lie beside
+    # keys are opened singly, once the agent asks for them.
+    names = [word for pattern in (*ALWAYS_EXCLUDED, *UPLOADS_ONLY, *exclude) for word in ("-o", "-iname", pattern)][1:]
     yield (
         *("find", str(directory), "!", "-samefile", str(directory), "(", *names, ")", "-prune", "-o"),
         *("!", "-type", "l", "-exec", "setfacl", "-P", "-m", ",".join(entries), "{}", "+"),
@@ -55,7 +56,7 @@ def list_commands(directory: Path, exclude: Sequence[str], agent: str, web_uid: 
 
 
 def _list_owners(directory: Path, exclude: Sequence[str]) -> Iterator[int]:
-    excluded = compile_exclusions(exclude)
+    excluded = compile_exclusions((*UPLOADS_ONLY, *exclude))
     for path, directories, _files in os.walk(bytes(directory)):
         directories[:] = [name for name in directories if not excluded.fullmatch(name)]
         with suppress(FileNotFoundError):  # the app is running

@@ -208,7 +208,12 @@ class Offers(AgentPart):
         if not waiting or (left_s := deadline - boot_time_s()) <= 0:
             return True
         offers = self._select_differing(waiting, own)
-        request = ExchangeDigests(trees=own, details=extract_tree_details(report), offers=offers)
+        request = ExchangeDigests(
+            trees=own,
+            details=extract_tree_details(report),
+            offers=offers,
+            shares_uploads=StateFiles(self._config.state_dir).shares_uploads() or None,
+        )
         try:
             reply = self._rpc.send(request, left_s, peer)
         except PeerUnavailable:  # a hook of the takeover may be reloading its web server

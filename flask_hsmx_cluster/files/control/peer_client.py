@@ -41,7 +41,7 @@ def extract_tree_details(report: WorkerReport) -> dict[str, TreeDetails]:
             unreadable=bool(summary.unreadable_count),
             links=tuple(fingerprint for _path, fingerprint in summary.links),
             complete=name in report.complete,
-            closed=bool(summary.unreadable_paths),
+            closed=bool(report.list_closed_paths(name)),
         )
         for name, summary in report.trees.items()
     }

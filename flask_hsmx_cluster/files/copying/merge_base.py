@@ -16,7 +16,7 @@ from pathlib import Path
 
 from ...core import values
 from ...core.linux import file_io
-from ..config import Tree, compile_exclusions
+from ..config import Tree
 from ..tracking.manifest import FileVersionStamp, make_file_stamp
 from .moves import list_files_changed_since
 
@@ -66,7 +66,7 @@ class MergeBase:
         except (OSError, ValueError):
             self.versions = {path: f"{_DELETED}{saved_ns}" for path, saved_ns in tombstones.items()}
             self.versions |= dict.fromkeys(copies, _OWN)
-            for path in list_files_changed_since(tree.path, 0, compile_exclusions(tree.exclude).fullmatch):
+            for path in list_files_changed_since(tree, 0):
                 self.versions[path] = _OWN
                 with suppress(FileNotFoundError, NotADirectoryError):
                     status = os.lstat(os.path.join(self._root, path))

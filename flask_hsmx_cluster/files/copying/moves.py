@@ -9,11 +9,12 @@ from __future__ import annotations
 import os
 import stat
 from collections import defaultdict
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
 
+from ..config import Tree
 from ..disk.modes import open_subdirectory
-from ..disk.walk import walk
+from ..disk.walk import walk_shared
 from ..tracking.manifest import hash_file
 
 
@@ -34,10 +35,10 @@ def read_sizes(root: str, paths: Iterable[bytes]) -> dict[bytes, int]:
     return sizes
 
 
-def list_files_changed_since(root: str, since_ns: int, is_excluded: Callable[[bytes], object]) -> Iterator[bytes]:
+def list_files_changed_since(tree: Tree, since_ns: int) -> Iterator[bytes]:
     """Yield the files whose ``ctime`` is later than a time."""
-    for path, entry in walk(root, is_excluded):
-        if not entry.is_dir(follow_symlinks=False) and read_ctime_ns(root, path) > since_ns:
+    for path, entry in walk_shared(tree.path, tree.exclude):
+        if not entry.is_dir(follow_symlinks=False) and read_ctime_ns(tree.path, path) > since_ns:
             yield path
 
 

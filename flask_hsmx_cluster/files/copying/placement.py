@@ -12,7 +12,7 @@ import stat
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 
-from ..config import FETCHED
+from ..config import FETCHED, list_parents
 from ..disk import renames
 from ..disk.modes import create_directory, pin
 from ..transport.dry_run import RsyncItem
@@ -45,7 +45,7 @@ class Placement:
                 renames.rename_without_replacing(held, place)
                 return
         del self._base.versions[path]
-        for parent in _list_parents(path):
+        for parent in list_parents(path):
             if parent in self._peer_items and not stat.S_ISDIR(self._peer_items[parent].mode):
                 with suppress(OSError), pin(self._root, parent) as place:  # it stays unless it is empty
                     os.rmdir(place)
@@ -53,7 +53,7 @@ class Placement:
     def install(self, path: bytes) -> bool:
         """Move a fetched file to its path. Return False if the outdated file stays there, because it is open."""
         base = self._base
-        for parent in reversed(list(_list_parents(path))):
+        for parent in reversed(list(list_parents(path))):
             if parent in self._peer_items and self._peer_items[parent].update == "c":
                 create_directory(self._root, parent, self._peer_items[parent].mode)
         with (
@@ -133,8 +133,3 @@ def _was_touched(path: bytes, version: str) -> bool:
     """Return whether a program has opened, changed or replaced a file that was idle."""
     # The version comes first, because the agent may be unable to open a replacement.
     return read_version(path) != version or not _is_idle(path, version)
-
-
-def _list_parents(path: bytes) -> Iterator[bytes]:
-    while path := os.path.dirname(path):
-        yield path

@@ -11,7 +11,6 @@ import os
 from collections.abc import Callable, Iterable
 
 from ...core.linux.clock import boot_time_s
-from ..config import compile_exclusions
 from ..transport import dry_run
 from ..transport.rsync import pull
 from . import moves
@@ -26,7 +25,7 @@ class PullPass(SyncPass):
 
     def pull_paths(self, paths: set[str]) -> None:
         """Copy only these files. Without any, the pass tests the connection and the free disk space."""
-        names = sorted(map(os.fsencode, paths))
+        names = sorted(filter(self._admit, map(os.fsencode, paths)))
         if not names:
             require_free_disk_space(self._tree, 0)
         self._state.record_new_files(self._tree, names)
@@ -49,12 +48,11 @@ class PullPass(SyncPass):
         if not self._state.knows_arrivals and common_ns:
             # A moved file first arrives under its new name, and then loses its old one. The worker may have restarted
             # in between, so every recent file counts as a possible new name.
-            is_excluded = compile_exclusions(self._tree.exclude).fullmatch
-            self._state.record_arrivals(moves.list_files_changed_since(self._tree.path, common_ns, is_excluded))
+            self._state.record_arrivals(moves.list_files_changed_since(self._tree, common_ns))
         self._state.knows_arrivals = True
         arrived_before = self._state.arrived.copy()
         dry = self._build_dry_run_command(checksum=repair)
-        changes = run_dry(dry)
+        changes = self._select_admitted(run_dry(dry))
         self._files.forget_merge_base(self._tree.name)
         # Set the permissions first, so that no new content lands in a file that too many users may read.
         mode_problem = self._apply_file_permissions(self._tree, changes)
@@ -99,8 +97,7 @@ class PullPass(SyncPass):
         self._result.partly = self._result.partly or mode_problem
         remove_staging_directories(self._tree)
         if self._state.needs_first_pass:
-            is_excluded = compile_exclusions(self._tree.exclude).fullmatch
-            self._state.archive.record_listing(moves.list_files_changed_since(self._tree.path, 0, is_excluded))
+            self._state.archive.record_listing(moves.list_files_changed_since(self._tree, 0))
         with self._state.lock:
             # These arrivals were no moves, or the dry run would have listed their old names as deleted.
             if not moved and not asks:
@@ -148,6 +145,7 @@ class PullPass(SyncPass):
                     max_deletions=deletions,
                     backup_dir=holding,
                     checksum=repair,
+                    skipped=self._obstacles,
                 )
                 self._transfer_files(argv, self._tree, received)
         return received

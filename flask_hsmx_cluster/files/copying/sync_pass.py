@@ -10,14 +10,16 @@ import os
 import shutil
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from urllib.parse import quote
 
 from ...core.i18n.sentence import Sentence, join_sentences
 from ...errors import ClusterError, cause_of
-from ..access import ACCESS_REMEDY, build_access_remedy, find_closed_parent
-from ..config import FETCHED, STAGING, TEMPORARY, Tree
+from ..access import ACCESS_REMEDY, build_access_remedy, find_closed_parent, is_closed_directory
+from ..config import FETCHED, STAGING, TEMPORARY, Tree, compile_exclusions, is_local_file, is_restricted, list_parents
 from ..disk.modes import apply_file_permissions
 from ..disk.walk import walk
 from ..state_files import StateFiles
+from ..tracking.restricted import find_obstacle
 from ..transport import dry_run
 from ..transport.rsync import Source, pull
 from ..transport.rsync_runner import RsyncRunner, SourceUnreachable, SyncPassAborted
@@ -28,6 +30,8 @@ from .tree_state import TreeState
 
 #: A dry run must list every deletion, so it gets a limit that no tree reaches.
 _ALL_DELETIONS = 10**9
+#: A pass asks the web app to open at most this many folders.
+_MAX_CLOSED = 50
 
 
 class SyncPass:
@@ -50,10 +54,12 @@ class SyncPass:
         self._source = source
         self._progress = progress
         self._result = result
+        self._shares_uploads = files.shares_uploads()
+        self._obstacles: set[bytes] = set()
 
     def _get_rule_files(self) -> tuple[str, str]:
         return (
-            str(self._files.get_receiver_exclude_file_path(self._tree)),
+            str(self._files.get_receiver_exclude_file_path(self._tree, self._shares_uploads)),
             str(self._files.get_deletion_protection_file_path(self._tree)),
         )
 
@@ -70,12 +76,37 @@ class SyncPass:
             exact=exact,
         )
 
+    def _admit(self, path: bytes, is_directory: bool = False) -> bool:
+        """Return whether the peer's entry may be copied here. Only a restricted path may not."""
+        if not is_restricted(path):
+            return True
+        if not self._shares_uploads:
+            return False
+        if obstacle := find_obstacle(self._tree.path, path + b"/" if is_directory else path):
+            self._obstacles.add(obstacle)
+            if not is_directory:
+                self._result.partly = Sentence(
+                    "The other gateway has uploads in %(path)s. Here, that is a file, a link or a closed folder.",
+                    path=Path(self._tree.path, dry_run.printable_path(obstacle)),
+                )
+            return False
+        root = os.fsencode(self._tree.path)
+        for parent in () if is_directory else filter(is_restricted, list_parents(path)):
+            if quote(parent) not in self._result.closed and is_closed_directory(os.path.join(root, parent)):
+                self._result.closed = (*self._result.closed, quote(parent))[:_MAX_CLOSED]
+        return True
+
+    def _select_admitted(self, changes: Iterable[dry_run.RsyncItem]) -> list[dry_run.RsyncItem]:
+        return [item for item in changes if item.is_deleted or self._admit(item.path, item.is_directory)]
+
     def _apply_file_permissions(self, tree: Tree, changes: Iterable[dry_run.RsyncItem]) -> str:
         """Give the local entries the modes that a dry run has listed; return the first failure, or ""."""
         archive = self._state.archive
         problem = ""
         for item in (item for item in changes if not item.is_deleted):
             self._rsync.abort_if_stopped()
+            if item.is_directory and _guards_local_files(tree, item.path):
+                continue
             is_replica = archive.is_replica(tree.path, item.path)
             try:
                 if apply_file_permissions(tree.path, item.path, item.mode) and is_replica:
@@ -158,6 +189,17 @@ class SyncPass:
         self._progress.files = files
         self._progress.size = size
         require_free_disk_space(tree, 0)
+
+
+def _guards_local_files(tree: Tree, folder: bytes) -> bool:
+    """Return whether a restricted folder holds something that is not copied. It then keeps its mode and its owner."""
+    if not is_restricted(folder):
+        return False
+    is_excluded = compile_exclusions(tree.exclude).fullmatch
+    return any(
+        is_excluded(entry.name) or (entry.is_file() and is_local_file(os.path.join(folder, path)))
+        for path, entry in walk(os.path.join(tree.path, os.fsdecode(folder)), lambda name: name == STAGING.encode())
+    )
 
 
 def prepare_tree(tree: Tree) -> None:

@@ -49,9 +49,16 @@ def read_defaults(directory: str, gid: int) -> Acl:
     return named
 
 
-def write(path: str, acl: Acl) -> None:
+def write(path: str, acl: Acl, attribute: str = _ACCESS) -> None:
     entries = (_ENTRY.pack(tag, rights, named) for (tag, named), rights in sorted(acl.items()))
-    os.setxattr(path, _ACCESS, _HEADER + b"".join(entries))
+    os.setxattr(path, attribute, _HEADER + b"".join(entries))
+
+
+def inherit(directory: str, parent: str) -> None:
+    """Give a directory without a default ACL the ACLs that it would have got in ``parent``."""
+    if not read(directory, _DEFAULT) and (defaults := read(parent, _DEFAULT)):
+        write(directory, defaults)
+        write(directory, defaults, _DEFAULT)
 
 
 def from_mode(mode: int, readers: Acl) -> Acl:

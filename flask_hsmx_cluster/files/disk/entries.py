@@ -8,11 +8,12 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from ..config import is_local_file, is_restricted
 from . import acl
 
 #: Linux follows at most this many links in a path.
@@ -50,6 +51,21 @@ class Entry:
         The shared directory itself, ``root``, has no copy. So its mode keeps everybody out.
         """
         return acl.read_defaults(self.parent.path, root.status.st_gid) if self.parent and self is not root else {}
+
+    def stays_local(self, names: Sequence[bytes], uid: int, gids: Collection[int]) -> bool:
+        """Return whether a restricted path must not be opened: it is no upload, or a folder on it shuts the agent out.
+
+        :param names: the components of this entry's path in its tree.
+        """
+        path = b"/".join(names)
+        if not is_restricted(path) or self.parent is None:
+            return False
+        if self.is_directory:
+            entries = acl.read(self.path) or acl.from_mode(self.status.st_mode, {})
+            is_local = not acl.allows(entries, self.status, uid, gids, acl.READ | acl.EXECUTE)
+        else:
+            is_local = is_local_file(path)
+        return is_local or self.parent.stays_local(names[:-1], uid, gids)
 
 
 @contextmanager

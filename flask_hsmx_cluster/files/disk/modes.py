@@ -12,7 +12,8 @@ import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from ..config import TEMPORARY
+from ..config import TEMPORARY, is_restricted
+from . import acl
 
 #: rsync's ``--chmod`` rule: owner and group may read and write each copy, and others may not write.
 RSYNC_CHMOD = "ug+rwX,o-w"
@@ -42,6 +43,10 @@ def apply_file_permissions(root: str, path: bytes, original: int) -> bool:
         if stat.S_IFMT(status.st_mode) != stat.S_IFMT(original):
             return False  # the file type differs, so the transfer replaces the entry
         is_own = status.st_uid == os.geteuid()
+        if is_own and stat.S_ISDIR(status.st_mode) and is_restricted(path):
+            # `setup` gives a restricted folder no ACL, so the app could not write into the copies of its subfolders.
+            acl.inherit(f"/proc/self/fd/{entry}", root)
+            status = os.fstat(entry)
         if (status.st_mode & 0o777 if is_own else compute_permissions_of_copy(status.st_mode)) == wanted:
             return False
         try:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+
+from ..config import compile_exclusions, is_local_file
 
 
 def walk(
@@ -25,3 +27,10 @@ def walk(
                 if entry.is_dir(follow_symlinks=False) and not is_leaf(entry.name):
                     waiting.append(path)
                 yield path, entry
+
+
+def walk_shared(root: str, exclude: Iterable[str]) -> Iterator[tuple[bytes, os.DirEntry[bytes]]]:
+    """Yield the entries that neither the built-in names nor the patterns in ``exclude`` leave out."""
+    for path, entry in walk(root, compile_exclusions(exclude).fullmatch):
+        if entry.is_dir(follow_symlinks=False) or not is_local_file(path):
+            yield path, entry

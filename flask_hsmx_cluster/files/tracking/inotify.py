@@ -105,9 +105,12 @@ class _InotifyEventQueue:
 
 
 class Inotify:
-    """Watches the directories of one tree. Paths are relative to ``root``, and ``ignored`` names are no changes."""
+    """Watches the directories of one tree. Paths are relative to ``root``, and ignored ones are no changes.
 
-    def __init__(self, root: bytes, ignored: Callable[[bytes], bool]) -> None:
+    :param ignored: takes a path, and whether it is a directory.
+    """
+
+    def __init__(self, root: bytes, ignored: Callable[[bytes, bool], bool]) -> None:
         self._root = root
         self._ignored = ignored
         self._changes = _InotifyEventQueue(_WANTED)
@@ -153,7 +156,7 @@ class Inotify:
             self._remounted = False
             changes.whole = True
         for mask, name, path in self._changes.take():
-            if name and self._ignored(name):
+            if name and self._ignored(path, bool(mask & _IS_DIR)):
                 changes.ignored.add(path)
             elif mask & (_OVERFLOW | _UNMOUNT | _IS_DIR | _DELETE_SELF | _MOVE_SELF):
                 changes.whole = True

@@ -28,14 +28,18 @@ from ..access import is_closed_directory, is_unwritable_directory
 from ..config import (
     MAX_LINKS,
     Tree,
-    compile_default_exclusions,
     compile_exclusions,
+    compile_intended_exclusions,
     is_inside_directory,
+    is_local_file,
+    is_restricted,
     is_system_path,
+    list_parents,
 )
 from ..disk.modes import compute_permissions_of_copy
 from ..transport.dry_run import printable_path
 from ..worker_api import Summary
+from .restricted import RestrictedFolders, may_enter
 
 #: A file that is read within this time after a change may change again without getting a new timestamp.
 _TIMESTAMP_RESOLUTION_NS = 50_000_000
@@ -76,7 +80,12 @@ class Manifest:
         self._root = os.fsencode(tree.path)
         self._max_size = tree.file_mb * 1024 * 1024
         self._excluded = compile_exclusions(tree.exclude)
-        self._excluded_by_default = compile_default_exclusions(tree.exclude)
+        self._intended = compile_intended_exclusions(tree.exclude)
+        #: False leaves restricted paths out of the summary, as the peer does: see :mod:`.upload_merge`.
+        self.shares_uploads = True
+        self._restricted: set[bytes] = set()  # the restricted paths among the entries, and some former ones
+        self._closed: set[bytes] = set()  # the restricted folders that this process may not enter
+        self._restricted_links: set[bytes] = set()
         self._entries: dict[bytes, _ManifestEntry] = {}
         #: The files and directories that only the built-in list of names leaves out.
         self._local_by_name: set[bytes] = set()
@@ -88,14 +97,35 @@ class Manifest:
         #: The files that were deleted last, each with its ``mtime`` in nanoseconds.
         self.tombstones: deque[tuple[bytes, int]] = deque(maxlen=_MAX_TOMBSTONES)
 
-    def is_excluded(self, name: bytes) -> bool:
-        """Return whether a file or directory of this name is never sent."""
-        return self._excluded.fullmatch(name) is not None
+    def is_excluded(self, path: bytes, is_directory: bool) -> bool:
+        """Return whether a file or directory is never sent, although its parent is."""
+        return bool(self._excluded.fullmatch(os.path.basename(path))) or (not is_directory and is_local_file(path))
+
+    def select_shared(self, paths: Iterable[bytes]) -> set[bytes]:
+        """Return those paths that the peer is to have now."""
+        return set(paths) if self.shares_uploads else set(paths) - self._restricted
+
+    def list_unsent(self) -> set[bytes]:
+        """Return the links and other paths that are not copied, but that no pattern keeps rsync from."""
+        return self.left_out.keys() | self._restricted_links
+
+    def list_sent_directories(self) -> set[bytes]:
+        local = self.sort_out_restricted_folders().local
+        restricted = self._restricted & self.directories
+        return self.directories - {path for path in restricted if not local.isdisjoint((path, *list_parents(path)))}
+
+    def sort_out_restricted_folders(self) -> RestrictedFolders:
+        folders = self._restricted & self.directories
+        uploads = (self._restricted - folders) & self._entries.keys()
+        return RestrictedFolders.sort_out(folders, uploads, self._local_by_name, self._closed)
 
     def clear(self) -> None:
         """Remove all entries from the index."""
         self._entries = {}
         self._local_by_name = set()
+        self._restricted = set()
+        self._closed = set()
+        self._restricted_links = set()
         self.left_out = {}
         self.unreadable = set()
         self._unwritable = set()
@@ -110,8 +140,7 @@ class Manifest:
             above = waiting.pop()
             if is_unwritable_directory(self._full_path(above)):
                 self._unwritable.add(above or b".")
-            for name, status in self._list_directory(above):
-                path = above + b"/" + name if above else name
+            for path, status in self._list_directory(above):
                 if self._add_path_to_index(path, status, former.get(path)):
                     waiting.append(path)
         self._record_deletions(former)
@@ -131,10 +160,18 @@ class Manifest:
 
     def update_excluded(self, paths: Iterable[bytes]) -> bool:
         """Note that excluded names have come or gone. Return whether that changes the summary."""
-        paths = {path for path in paths if self._excluded_by_default.fullmatch(os.path.basename(path))}
+        paths = {path for path in paths if not self._intended.fullmatch(os.path.basename(path))}
         changed = {path for path in paths if os.path.lexists(self._full_path(path)) != (path in self._local_by_name)}
         self._local_by_name ^= changed
+        self._restricted_links -= changed
+        for path in changed & self._local_by_name:
+            self._add_local_path(path)
         return bool(changed)
+
+    def _add_local_path(self, path: bytes) -> None:
+        self._local_by_name.add(path)
+        if is_restricted(path) and os.path.islink(self._full_path(path)):
+            self._restricted_links.add(path)
 
     def _record_deletions(self, former: Mapping[bytes, _ManifestEntry | None]) -> None:
         for path, entry in former.items():
@@ -177,8 +214,8 @@ class Manifest:
 
     def stamps(self) -> dict[bytes, FileVersionStamp]:
         """Return the size and timestamps of each file that could be read."""
-        entries = self._entries.items()
-        return {path: entry.stamp for path, entry in entries if entry.stamp and path not in self.unreadable}
+        paths = self.select_shared(self._entries) - self.unreadable
+        return {path: stamp for path in paths if (stamp := self._entries[path].stamp)}
 
     def size(self, path: bytes) -> int:
         """Return a file's size at the last scan, in bytes."""
@@ -198,7 +235,8 @@ class Manifest:
         modes = bytearray()  # the mode of each entry, in the order of the names
         counted = {b""}
         files = size = 0
-        for path, entry in sorted(self._entries.items()):
+        shared = [(path, self._entries[path]) for path in sorted(self.select_shared(self._entries))]
+        for path, entry in shared:
             if entry.content != _DIRECTORY:
                 contents.update(len(path).to_bytes(4, "big") + path + entry.content)
                 modes.append(entry.mode & 0xFF)
@@ -207,7 +245,11 @@ class Manifest:
                 # A directory is added to the digest only with its first file, so empty directories do not count.
                 while (path := path.rpartition(b"/")[0]) not in counted:
                     counted.add(path)
-                    modes.extend(mode & 0xFF for mode in self.modes([path]).values())
+                    if path not in self._restricted:  # its mode may guard this gateway's keys
+                        modes.extend(mode & 0xFF for mode in self.modes([path]).values())
+        folders = self.sort_out_restricted_folders()
+        unwritable = {path for path in self._unwritable if not folders.is_in_unused(path)}
+        local = folders.local | {path for path in self._local_by_name if folders.local.isdisjoint(list_parents(path))}
         unprotected, links = self._classify_uncopied_paths(replicated or {})
         return Summary(
             digest=contents.hexdigest(),
@@ -216,19 +258,19 @@ class Manifest:
             left_out=len(self.left_out),
             unreadable=_pick_example_paths(self.unreadable),
             unreadable_count=len(self.unreadable),
-            unreadable_paths=tuple(self._pick_closed_paths()),
-            changed_ns=max((entry.stamp.ctime_ns for entry in self._entries.values() if entry.stamp), default=0),
+            unreadable_paths=tuple(self._pick_closed_paths(unwritable)),
+            changed_ns=max((entry.stamp.ctime_ns for _path, entry in shared if entry.stamp), default=0),
             modes=hashlib.sha256(modes).hexdigest(),
-            unwritable=_pick_example_paths(self._unwritable),
+            unwritable=_pick_example_paths(unwritable),
             unprotected=_pick_example_paths(unprotected),
             links=tuple(links),
-            local_by_name=_pick_example_paths(self._local_by_name),
-            local_by_name_count=len(self._local_by_name),
+            local_by_name=_pick_example_paths(local),
+            local_by_name_count=len(local),
         )
 
-    def _pick_closed_paths(self) -> Iterator[str]:
+    def _pick_closed_paths(self, unwritable: set[bytes]) -> Iterator[str]:
         """Yield paths for the web app to open. It can open only its own, so the owners take turns."""
-        closed = self.unreadable | {path for path in self._unwritable if is_closed_directory(self._full_path(path))}
+        closed = self.unreadable | {path for path in unwritable if is_closed_directory(self._full_path(path))}
         by_owner = defaultdict(list)
         for path in sorted(closed, key=lambda path: (len(path), path)):
             with contextlib.suppress(OSError):  # it is gone, or its directory must be opened first
@@ -264,20 +306,27 @@ class Manifest:
         try:
             with os.scandir(self._full_path(directory)) as entries:
                 for entry in entries:
-                    if not self.is_excluded(entry.name):
+                    path = directory + b"/" + entry.name if directory else entry.name
+                    if not self.is_excluded(path, entry.is_dir(follow_symlinks=False)):
                         try:
-                            yield entry.name, entry.stat(follow_symlinks=False)
+                            yield path, entry.stat(follow_symlinks=False)
                         except FileNotFoundError:
                             continue
-                    elif self._excluded_by_default.fullmatch(entry.name):
-                        self._local_by_name.add(os.path.join(directory, entry.name))
+                    elif not self._intended.fullmatch(entry.name):
+                        self._add_local_path(path)
         except FileNotFoundError:
             self.directories.discard(directory)
         except OSError:
             self.unreadable.add(directory or b".")
 
     def _add_path_to_index(self, path: bytes, status: os.stat_result, former: _ManifestEntry | None) -> bool:
-        """Record a path; return whether it is a directory."""
+        """Record a path; return whether it is a directory to be scanned."""
+        if is_restricted(path):
+            self._restricted.add(path)
+            if stat.S_ISDIR(status.st_mode) and not may_enter(self._full_path(path)):
+                self._closed.add(path)
+                self._local_by_name.add(path)
+                return False
         if stat.S_ISDIR(status.st_mode):
             self._entries[path] = _ManifestEntry(_DIRECTORY, compute_permissions_of_copy(status.st_mode))
             self.directories.add(path)

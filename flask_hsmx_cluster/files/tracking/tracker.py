@@ -186,11 +186,14 @@ class Tracker:
                 return False
             changes = self._watch.take()
             whole = self._resolve_root() or changes.whole or now - self._read_at > self._compute_scan_interval_s()
+            if (shares_uploads := self._state.shares_uploads()) != self._manifest.shares_uploads:
+                self._manifest.shares_uploads = shares_uploads
+                whole = True
             changed, new_modes = self._update(changes, now) if self._location else (set(), False)
             existing = set(filter(self._manifest.has_path, changed))
             if existing:
                 # Report single files first, because a full pass is slow and compares only sizes and times.
-                self._on_change(self._tree.name, existing - self._manifest.unreadable)
+                self._on_change(self._tree.name, self._manifest.select_shared(existing) - self._manifest.unreadable)
             if (whole and self._scan(now)) or changed - existing or new_modes:  # deletions and modes need a full pass
                 self._on_change(self._tree.name, None)
             self.checked_at = now
@@ -257,9 +260,9 @@ class Tracker:
         self._open.record_changed_open_files(unreported, now)
         changed |= unreported
         new_modes = any(modes[path] != mode for path, mode in manifest.modes(modes).items())
-        if candidates or changed:  # update rsync's filter rules before the peer is notified
-            self._state.write_rules_for_uncopied_paths(self._tree, manifest.left_out)
         has_other_names = manifest.update_excluded(changes.ignored)
+        if candidates or changed or has_other_names:  # update rsync's filter rules before the peer is notified
+            self._write_rules()
         if changed or new_modes or has_other_names or left_out != manifest.left_out:
             self.summary = self._update_tree_summary()
         return changed, new_modes
@@ -267,7 +270,7 @@ class Tracker:
     def _scan(self, now: float) -> bool:
         """Scan the whole tree; return whether it has changed. Each directory is watched before it is read."""
         manifest = self._manifest
-        before = self.summary, manifest.directories
+        before = self.summary, manifest.list_sent_directories()
         began_s = time.thread_time()
         known: set[bytes] = set()
         self._watch.unwatched.clear()
@@ -280,13 +283,17 @@ class Tracker:
                 break
         else:
             manifest.clear()
-        self._state.write_rules_for_uncopied_paths(self._tree, manifest.left_out)
+        self._write_rules()
         self.summary = self._update_tree_summary()
         self._read_at = now
         # Limit the estimated cost of the next scan, because a scan that hashes new files is unusually slow.
         self._scan_cost_s = min(time.thread_time() - began_s, self.summary.files * MAX_STAT_S)
         self.known.set()
-        return (self.summary, manifest.directories) != before
+        return (self.summary, manifest.list_sent_directories()) != before
+
+    def _write_rules(self) -> None:
+        folders = self._manifest.sort_out_restricted_folders()
+        self._state.write_rules_for_uncopied_paths(self._tree, self._manifest.list_unsent(), folders)
 
     def _update_tree_summary(self) -> Summary:
         if self._refusal:

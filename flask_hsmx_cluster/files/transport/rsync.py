@@ -6,10 +6,11 @@ listens on 873/tcp. The sender therefore enforces the exclusions, whatever the p
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import os
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from ..config import STAGING, TEMPORARY, Tree
+from ..config import STAGING, TEMPORARY, Tree, render_path_filter_rules
 from ..disk.modes import RSYNC_CHMOD
 
 #: The daemon's login name; not a system account.
@@ -111,6 +112,7 @@ def pull(
     backup_dir: str = "",
     checksum: bool = False,
     exact: bool = False,
+    skipped: Iterable[bytes] = (),
 ) -> list[str]:
     """Return the command that updates the local copy of a tree.
 
@@ -125,6 +127,7 @@ def pull(
     :param backup_dir: the backup directory for replaced and deleted files; empty for no backup.
     :param checksum: compare contents instead of sizes and times.
     :param exact: compare times to the nanosecond.
+    :param skipped: further paths to leave alone.
     """
     argv = [
         rsync,
@@ -136,6 +139,9 @@ def pull(
         "--no-specials",
         "--perms" if dry else "--no-perms",
         f"--chmod={RSYNC_CHMOD}",
+        # The first rule that matches decides, and `rules` includes directories.
+        *(f"--filter={os.fsdecode(rule)}" for rule in render_path_filter_rules(skipped).splitlines()),
+        *(() if paths else (f"--filter=merge {protected}",)),
         f"--exclude-from={rules}",
         f"--max-size={tree.file_mb}m",
         f"--timeout={IO_TIMEOUT_S}",
@@ -153,7 +159,7 @@ def pull(
         # These files have changed, even if size and mtime (in seconds) have not.
         argv += ["--from0", "--files-from=-", "--ignore-missing-args", "--ignore-times"]
     if max_deletions:
-        argv += [f"--filter=merge {protected}", "--delete-delay", f"--max-delete={max_deletions}"]
+        argv += ["--delete-delay", f"--max-delete={max_deletions}"]
     if backup_dir and not dry:
         argv += ["--backup", f"--backup-dir={backup_dir}"]
     if exact:

@@ -42,7 +42,7 @@ def test_file_that_another_group_may_read_keeps_that_group(portal: Path) -> None
     logo.chmod(0o640)
     before = logo.stat()
     agent_group = before.st_gid + 1
-    state_dir = SimpleNamespace(stat=lambda: SimpleNamespace(st_gid=agent_group))
+    state_dir = SimpleNamespace(stat=lambda: SimpleNamespace(st_uid=60001, st_gid=agent_group))
     share_private_files(Files((Tree("portal", str(portal), ()),)), {"portal": ["logo.png"]}, state_dir)
     assert (logo.stat().st_gid, logo.stat().st_mode) == (before.st_gid, before.st_mode)
     assert struct.pack("<HHI", 8, 4, agent_group) in os.getxattr(logo, "system.posix_acl_access")

@@ -200,9 +200,9 @@ def test_names_that_only_the_built_in_list_leaves_out_are_counted_but_no_change(
     for name in ("certificates", ".hsmx-displaced.bak", ".hsmx-temp"):
         (tree.root / name).mkdir()
         (tree.root / name / "gift.pem").touch()
-    (tree.root / "Licence.jpg").touch()
+    (tree.root / "Licence.txt").touch()
     for after_s in (0.5, tracker.MAX_SCAN_INTERVAL_S):
         assert tree.reported(after_s) == []
-        assert (tree.summary.local_by_name, tree.summary.local_by_name_count) == (("Licence.jpg", "certificates"), 2)
-    (tree.root / "Licence.jpg").unlink()
+        assert (tree.summary.local_by_name, tree.summary.local_by_name_count) == (("Licence.txt", "certificates"), 2)
+    (tree.root / "Licence.txt").unlink()
     assert (tree.reported(), tree.summary.local_by_name) == ([], ("certificates",))

@@ -393,7 +393,7 @@ def test_setup_needs_acls_only_for_a_directory_that_is_closed_to_the_agent(
 
 def test_the_plan_lists_what_is_local_only_by_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "portal").mkdir()
-    (tmp_path / "portal/licence.jpg").touch()
+    (tmp_path / "portal/licence.txt").touch()
     metadata = MetaData()
     for name in ("license_plates", "voucher"):
         Table(name, metadata, Column("id", Integer, primary_key=True))
@@ -403,5 +403,5 @@ def test_the_plan_lists_what_is_local_only_by_its_name(tmp_path: Path, monkeypat
     ) as gateway:
         plan = require_success(gateway.setup(f"{CREATE} --dry-run")).output
     assert 'cluster.scope("license_plates", "shared")' in plan
-    assert f"{tmp_path}/portal/licence.jpg" in plan
+    assert f"{tmp_path}/portal/licence.txt" in plan
     assert "voucher" not in plan

@@ -1,0 +1,152 @@
+"""Pictures and PDFs are copied although their paths look like a licence or a certificate, and nothing else there is."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from flask_hsmx_cluster.files.config import Files, Tree, render_exclude_rules
+from flask_hsmx_cluster.files.copying.fetcher import Fetcher
+from flask_hsmx_cluster.files.disk import acl
+from flask_hsmx_cluster.files.opening import Opening
+from flask_hsmx_cluster.files.private_files import share_private_files
+from flask_hsmx_cluster.files.tracking.manifest import Manifest
+
+from .gateway import RSYNC, Gateway
+
+pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")
+UPLOADS = (
+    *("room12/license.jpg", "LICENCE.front.JPEG", "licence/4711.png", "a/License/b/c.heic"),
+    *("certificates/gift.pdf", "certificates/a\nb.gif", "certificates/2030/gift.webp"),
+)
+OWN = (
+    *("LICENSE", "license.dat", "license.jpg.txt", "licence/serial", "certificates/gateway.key", "talk.key"),
+    *("certificates/2030/chain", "certificates/x.pdf/secret", "license.d/serial", "x.license"),
+    *("certificates/backup/gift.pdf", "certs/gift.pdf", "backups/license.jpg"),
+)
+
+
+@pytest.fixture
+def gateway(tmp_path: Path) -> Gateway:
+    return Gateway(tmp_path)
+
+
+def save(root: Path, *names: str, text: str = "x") -> None:
+    for name in names:
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+
+
+def read(root: Path) -> dict[str, str]:
+    return {str(path.relative_to(root)): path.read_text() for path in root.rglob("*") if path.is_file()}
+
+
+def scan(root: Path, *exclude: str) -> Manifest:
+    manifest = Manifest(Tree("portal", str(root), exclude))
+    manifest.read()
+    return manifest
+
+
+@pytest.mark.parametrize(
+    ("exclude", "excluded"), [((), ()), (("certificates", "*.jpg"), ("room12/license.jpg", *UPLOADS[4:]))]
+)
+def test_rsync_and_the_scan_take_only_the_uploads_that_the_site_does_not_exclude(
+    tmp_path: Path, exclude: tuple[str, ...], excluded: tuple[str, ...]
+) -> None:
+    save(source := tmp_path / "source", *UPLOADS, *OWN)
+    (tmp_path / "rules").write_text(render_exclude_rules(exclude))
+    subprocess.run([RSYNC, "-r", f"--exclude-from={tmp_path}/rules", f"{source}/", f"{tmp_path}/copy/"], check=True)
+    scanned = set(map(os.fsdecode, scan(source, *exclude).stamps()))
+    assert read(tmp_path / "copy").keys() == scanned == set(UPLOADS) - set(excluded)
+
+
+@pytest.mark.parametrize("paths", [(), (*UPLOADS, *OWN)], ids=["whole", "named"])
+def test_pull_brings_the_uploads_and_leaves_each_gateway_its_own_files(gateway: Gateway, paths: tuple[str]) -> None:
+    gateway.pull()
+    save(gateway.active_root, *UPLOADS, *OWN, text="theirs")
+    save(gateway.passive_root, *OWN, text="ours")
+    (gateway.passive_root / "certificates").chmod(0o750)
+    assert not gateway.pull(*paths).error
+    assert read(gateway.passive_root) == dict.fromkeys(UPLOADS, "theirs") | dict.fromkeys(OWN, "ours")
+    assert (gateway.passive_root / "certificates").stat().st_mode & 0o777 == 0o750
+    assert scan(gateway.passive_root).summary().digest == scan(gateway.active_root).summary().digest
+
+
+def test_folder_without_uploads_is_neither_sent_nor_deleted(gateway: Gateway) -> None:
+    save(gateway.active_root, "licence/2030/serial")
+    (gateway.passive_root / "certificates").mkdir()
+    folders = [scan(root).sort_out_restricted_folders() for root in (gateway.active_root, gateway.passive_root)]
+    assert (folders[0].local, folders[1].unused) == ({b"licence"}, {b"certificates"})
+    both = type(folders[0])(folders[1].unused, folders[0].local)  # both ends use the same state directory
+    gateway.state_files.write_rules_for_uncopied_paths(gateway.tree, (), both)
+    assert not gateway.pull().error
+    assert [path.name for path in gateway.passive_root.glob("[!.]*")] == ["certificates"]
+
+
+@pytest.mark.parametrize("paths", [(), ("license/4711.png", "certificates/gift.pdf", "page")], ids=["whole", "named"])
+def test_upload_replaces_neither_a_licence_nor_a_link_to_certificates(gateway: Gateway, paths: tuple[str]) -> None:
+    gateway.pull()
+    save(gateway.active_root, "license/4711.png", "certificates/gift.pdf", "page")
+    save(gateway.passive_root, "license", text="ours")
+    (gateway.passive_root / "certificates").symlink_to("elsewhere")
+    assert "The other gateway has uploads in" in gateway.pull(*paths).partly
+    assert read(gateway.passive_root) == {"license": "ours", "page": "x"}
+    assert (gateway.passive_root / "certificates").is_symlink()
+
+
+def test_nothing_is_sent_through_a_link_with_a_restricted_name(gateway: Gateway) -> None:
+    gateway.pull()
+    save(gateway.active_root, "backup/invoice.pdf")
+    (gateway.active_root / "certificates").symlink_to("backup")
+    gateway.state_files.write_rules_for_uncopied_paths(gateway.tree, scan(gateway.active_root).list_unsent())
+    gateway.pull("certificates/invoice.pdf")
+    assert not read(gateway.passive_root)
+
+
+def test_until_the_merge_uploads_are_left_alone_and_out_of_the_digest(gateway: Gateway) -> None:
+    gateway.state_files.set_shares_uploads(False)
+    save(gateway.active_root, "licence/theirs.png")
+    save(gateway.passive_root, "licence/ours.png")
+    assert not gateway.pull().error + gateway.pull("licence/theirs.png").error
+    assert list(read(gateway.passive_root)) == ["licence/ours.png"]
+    manifest = scan(gateway.passive_root)
+    manifest.shares_uploads = False
+    summary, former = manifest.summary(), scan(gateway.passive_root, "licence").summary()
+    assert (summary.digest, summary.modes, manifest.stamps()) == (former.digest, former.modes, {})
+
+
+def test_merge_adds_the_missing_uploads_and_changes_nothing_else(tmp_path: Path) -> None:
+    active = Gateway(tmp_path, Fetcher)
+    here, there = active.passive_root, active.active_root
+    active.become_active()
+    active.state_files.set_shares_uploads(False)
+    save(here, "licence/ours.png", "licence/clash.png", "room7", text="ours")
+    save(there, "licence/clash.png", "room7/license.jpg", "room12/license.jpg", "deleted", "licence/serial", text="old")
+    before = read(here)
+    assert active.pull("any").has_merged
+    assert read(here) == before | {"room12/license.jpg": "old"}
+
+
+@pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("setfacl"), reason="needs root and acl")
+@pytest.mark.parametrize("opener", ["root", "app"])
+def test_only_uploads_and_their_open_folders_are_opened(tmp_path: Path, opener: str) -> None:
+    root = tmp_path / "portal"
+    names = ("certificates/gift.pdf", "certificates/chain", "license.dat", "licence/scan.png", "licence/serial")
+    save(root, *names)
+    for name in names:
+        (root / name).chmod(0o600)
+    (root / "licence").chmod(0o700)
+    subprocess.run(["setfacl", "-m", "u:60001:rwx,d:u:60001:rwx", root], check=True)
+    state_dir = SimpleNamespace(stat=lambda: SimpleNamespace(st_uid=60001, st_gid=60001))
+    tree = Tree("portal", str(root))
+    if opener == "root":
+        Opening(tree, state_dir).run(root)
+    else:
+        share_private_files(Files((tree,)), {"portal": ["certificates", "licence", *names]}, state_dir)
+    changed = [path for path in root.rglob("*") if acl.read(str(path)) or path.stat().st_gid == 60001]
+    assert sorted(changed) == [root / "certificates", root / "certificates/gift.pdf"]
