@@ -44,7 +44,7 @@ from .replication.scope.host_app import HostDatabase, host_database
 from .replication.scope.host_database import hide_cluster_tables_from_alembic
 from .services.config import Check, Hook, ServicesConfig
 from .signals import send_event
-from .web import dropped_writes, psycopg_watch, read_only, sessions, writers
+from .web import dropped_writes, form_limit, psycopg_watch, read_only, sessions, writers
 from .web.blueprint import create_blueprint
 from .web.dropped_writes import Writer
 
@@ -230,7 +230,7 @@ class HSMXCluster:
 
     def _attach(self, app: Flask, app_state: _State) -> None:
         if EXTENSION_KEY not in app.extensions:
-            for module in (layout, read_only, dropped_writes, writers, psycopg_watch, sessions):
+            for module in (layout, read_only, dropped_writes, writers, psycopg_watch, sessions, form_limit):
                 module.register(app)
         app.extensions[EXTENSION_KEY] = app_state
         app.cli.add_command(build_cluster_command(app))

@@ -57,6 +57,8 @@ _OWN_LAYOUT = "hsmx_cluster/base.html"
 
 #: Sent with the ``error`` of a refused write that gets its page. This signal is internal.
 refusal_answered = Signal()
+#: Sent in a request that has met a refused write, perhaps several times. This signal is internal too.
+refusal_met = Signal()
 
 ErrorHandler = Callable[[Any], Any]
 
@@ -88,8 +90,9 @@ def refused_write(error: BaseException) -> Response | None:
     if not is_refused_write(error):
         return None
     roll_back()
+    refusal_met.send(get_app())
     refusal_answered.send(get_app(), error=error)
-    return _build_answer()
+    return build_answer(_fetch_status())
 
 
 def answer_caught_refusal() -> Response | None:
@@ -100,11 +103,11 @@ def answer_caught_refusal() -> Response | None:
     if not has_request_context() or not request.environ.get(_MET_REFUSAL) or is_cluster_view():
         return None
     roll_back()
-    return _build_answer()
+    return build_answer(_fetch_status())
 
 
-def _build_answer() -> Response:
-    status = _fetch_status()
+def build_answer(status: Status | None) -> Response:
+    """Return the response that sends the user to the active gateway."""
     refused = _build_not_active_error(status)
     send_safely(write_refused, get_app(), active=refused.active)
     if request.is_json or wants_json() or _is_flask_restful_view():
@@ -169,6 +172,7 @@ def _record_caught_write_refusal(context: ExceptionContext) -> None:
     error = context.sqlalchemy_exception
     if error and has_request_context() and is_refused_write(error):
         request.environ[_MET_REFUSAL] = True
+        refusal_met.send(get_app())
         if _is_flask_restful_view() or _blueprint_has_catch_all_handler(error):
             request.environ[_REFUSAL] = error
 

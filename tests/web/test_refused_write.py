@@ -293,12 +293,14 @@ def test_the_link_back_stays_on_this_site_and_needs_no_post(make_app: Callable[.
 
 
 def add_catching_view(app: Flask) -> None:
-    @app.post("/rooms/<int:status>")
     def add(status: int) -> Any:
         with suppress(SQLAlchemyError):
             if "valid" in request.json:
                 write_through_an_engine()
         return {"message": "Check your input."}, status
+
+    for status in (200, 400, 401, 404, 422, 500):  # one endpoint would refuse its sixth form
+        app.add_url_rule(f"/rooms/{status}", f"rooms_{status}", partial(add, status), methods=["POST"])
 
 
 @pytest.mark.parametrize("cors_first", [False, True])
