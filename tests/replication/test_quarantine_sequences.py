@@ -31,10 +31,11 @@ def test_sequences_move_past_the_applied_rows_and_never_back(pair: Pair) -> None
         fork = two.promote(two.b, two.a)
         for name in NAMES:
             two.app(two.a, f"INSERT INTO {name} VALUES (4000), (4001)")
+        two.app(two.a, "INSERT INTO ahead VALUES (1000000)")  # imported
         two.app(two.b, "SELECT setval('ahead_id_seq', 4001); ALTER SEQUENCE restarted_id_seq RESTART 90000")
         two.app(two.b, "INSERT INTO plate VALUES (1)")
         two.rejoin(two.a, two.b, fork)
-        assert Quarantine(two).do("reapply")["done"] == 2 * len(NAMES)
+        assert Quarantine(two).do("reapply")["done"] == 2 * len(NAMES) + 1
 
         def draw(sequence: str) -> int:
             return int(two.app(two.b, f"SELECT nextval('{sequence}')")[0][0])

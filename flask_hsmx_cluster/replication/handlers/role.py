@@ -179,9 +179,9 @@ class DatabaseRole:
         return self._writes_stopped
 
     def publish_final_sequence_positions(self) -> None:
-        """Send the sequences' positions to the peer, unless it can derive them all from its rows."""
-        if self._sequences is not None and not self._sequences.all_positions_derivable_from_rows:
-            self._sequences.refreshed(self._databases.connection()).publish_positions(self._databases.connection())
+        """Send the sequences' positions to the peer. Its rows would not show a jump of the last second."""
+        if self._sequences is not None:
+            self._sequences.publish_final_positions(self._databases.connection())
 
     @handles(failover_api.Demote)
     def demote(self) -> None:

@@ -1,8 +1,9 @@
 """Advances sequences at a takeover. Logical replication omits them, and no number may be used twice.
 
 The active gateway writes its sequence positions to a replicated table every second, and the passive gateway stays ahead
-of them. Numbers drawn since then are found at the promotion, as the maximum of the indexed column. Where that fails, as
-for a number inside a text, a trigger records the position in the same transaction as the rows.
+of them. Numbers drawn since then are found at the promotion, in the indexed column. Where that fails, as for a number
+inside a text, a trigger records the position in the same transaction as the rows. Numbers beyond a wide gap in the
+column were imported, not drawn, so no sequence moves there: the next import would overwrite the rows that it numbers.
 """
 
 from __future__ import annotations
@@ -31,6 +32,16 @@ from ..scope.scope import Scope, TableScope
 SAFETY_MARGIN: Final = 1000
 #: How many sequence numbers are skipped if a locked table hides the last number in use.
 LOCKED_TABLE_MARGIN: Final = 100_000
+#: Numbers in use count as drawn from a sequence up to a gap of more than this many.
+MAX_GAP: Final = 100_000
+#: They are followed with at most this many queries. After that, all the numbers in the column count.
+_MAX_GAP_QUERIES = 50
+#: The limits of such a query are settings, because each distinct query stays prepared for the session.
+_SET_LIMITS: Final = b"SELECT set_config('hsmx_cluster.least', %s, true), set_config('hsmx_cluster.most', %s, true)"
+_LIMITS: Final = (
+    sql.SQL("current_setting('hsmx_cluster.least')::int8"),
+    sql.SQL("current_setting('hsmx_cluster.most')::int8"),
+)
 #: At most one in this many of a sequence's remaining numbers is skipped.
 #: The first value applies if the rows reveal the last number in use, and the second if they do not.
 _ONE_IN_VISIBLE = 1000
@@ -134,6 +145,17 @@ class SequenceNumbering:
         plenty = (self.most - self.least) // abs(self.step) >= SAFETY_MARGIN * _ONE_IN_VISIBLE
         return SAFETY_MARGIN // 10 * abs(self.step) if plenty and not self.cycles else 0
 
+    def is_beyond_gap(self, number: int, last: int) -> bool:
+        """Return whether a number is too far ahead of ``last`` to have been drawn after it."""
+        return not self.cycles and (number - last) // self.step > MAX_GAP
+
+    def follow(self, last: int, used: Iterable[int]) -> int:
+        """Return the furthest of these numbers that no wide gap parts from ``last``; ``last`` if there is none."""
+        for number in sorted(used, reverse=self.step < 0):
+            if (number - last) * self.step > 0 and not self.is_beyond_gap(number, last):
+                last = number
+        return last
+
     def target(self, own: int | None, used: int | None, reported: Sequence[int], leap: bool = False) -> int | None:
         """Return the value to set the sequence to, or None if it needs no change.
 
@@ -220,7 +242,7 @@ class _Sequence:
                 if text and numbering.least <= (number := Decimal(text)) <= numbering.most and number != numbering.end:
                     yield int(number)
 
-    def build_last_used_sql(self, column: _SequenceColumn) -> sql.Composed:
+    def build_last_used_sql(self, column: _SequenceColumn, limits: Sequence[sql.SQL] = ()) -> sql.Composed:
         """Return SQL for the last number of this sequence that a column contains.
 
         A value equal to the sequence's limit is ignored, because the host may use it as a sentinel.
@@ -230,8 +252,7 @@ class _Sequence:
             sql.SQL("max" if numbering.step > 0 else "min"),
             sql.Identifier(column.name),
             sql.Identifier(*column.table),
-            numbering.least,
-            numbering.most,
+            *(limits or (numbering.least, numbering.most)),
             numbering.end,
         )
 
@@ -262,11 +283,6 @@ class SharedSequences:
         self._readings: dict[tuple[int, ...] | None, _PositionQuery] = {}
         self._report = b""
 
-    @property
-    def all_positions_derivable_from_rows(self) -> bool:
-        """Whether the position of every sequence can be derived from the rows alone."""
-        return all(sequence.numbering.visible for sequence in self._all)
-
     def refreshed(self, connection: Connection) -> SharedSequences:
         """Return the current sequences: a migration may have created, renamed or dropped sequences or their columns."""
         return (
@@ -279,6 +295,13 @@ class SharedSequences:
             self._report = self._report or self._build_publish_positions_query(connection)
             with contextlib.suppress(LockNotAvailable), nonblocking_transaction(connection):
                 connection.execute(self._report, prepare=True)
+
+    def publish_final_positions(self, connection: Connection) -> None:
+        """Publish the positions at a handover. The sequences are looked up again only if needed, which takes time."""
+        if all(sequence.numbering.visible for sequence in self._all):
+            with contextlib.suppress(ProgrammingError, InternalError):  # as in move()
+                return self.publish_positions(connection)
+        return self.refreshed(connection).publish_positions(connection)
 
     def advance_ahead_of_peer(self, connection: Connection) -> int:
         """On the passive gateway: advance the sequences that are not far enough ahead, and return their number."""
@@ -308,8 +331,8 @@ class SharedSequences:
             used = list(sequence.list_numbers(table, key, rows))
             if numbering.cycles or not used:
                 continue
-            last = (max if numbering.step > 0 else min)(used)
             own = _read_position(connection, sequence)
+            last = (max if numbering.step > 0 else min)(used) if own is None else numbering.follow(own, used)
             is_behind = own is None or (last - own) * numbering.step > 0
             if is_behind and (target := numbering.target(own, last, ())) is not None:
                 connection.execute(_MOVE_FORWARD, (sequence.oid, target, numbering.step))
@@ -370,8 +393,16 @@ class SharedSequences:
                 used[sequence.oid].append(number)
         targets = {}
         for sequence, own_value in zip(self._all, own, strict=True):
-            last = (max if sequence.numbering.step > 0 else min)(used[sequence.oid], default=None)
-            if (target := sequence.numbering.target(own_value, last, reported[sequence.label], leap)) is not None:
+            numbering, positions = sequence.numbering, reported[sequence.label]
+            furthest = max if numbering.step > 0 else min
+            last = highest = furthest(used[sequence.oid], default=None)
+            if positions and highest is not None and numbering.is_beyond_gap(highest, furthest(positions)):
+                last = _read_last_drawn(connection, sequence, furthest(positions), highest)
+                # Version 0.11 has moved it just past the imported numbers, and so does a pass before the first report.
+                is_in_import = own_value is not None and 0 <= (own_value - highest) // numbering.step <= SAFETY_MARGIN
+                if is_in_import and last != highest and numbering.all_shared:
+                    own_value = last
+            if (target := numbering.target(own_value, last, positions, leap)) is not None:
                 targets[sequence.oid] = target
         if targets:
             connection.execute(_MOVE, (list(targets), list(targets.values())), prepare=True)
@@ -420,6 +451,30 @@ class SharedSequences:
         return _PositionQuery(
             sql.SQL("SELECT {}").format(join_with_commas(arrays)).as_bytes(connection), tuple(sequences)
         )
+
+
+def _read_last_drawn(connection: Connection, sequence: _Sequence, last: int, highest: int) -> int:
+    """Follow the numbers in the indexed columns from a reported position towards ``highest``, up to a wide gap."""
+    numbering = sequence.numbering
+    columns = [column for column in sequence.columns if column.most is not None and column.indexed]
+    arrays = [
+        owner_rights.build_integer_array_sql(
+            connection,
+            role,
+            (sequence.build_last_used_sql(each, _LIMITS) for each in columns if each.table_oid in oids),
+        )
+        for role, oids in owner_rights.group_by_reading_role(connection, (each.table_oid for each in columns)).items()
+    ]
+    query = sql.SQL("SELECT {}").format(join_with_commas(arrays))
+    for _ in range(_MAX_GAP_QUERIES):
+        if not numbering.is_beyond_gap(highest, last):
+            break
+        connection.execute(_SET_LIMITS, [str(limit) for limit in sorted((last, last + MAX_GAP * numbering.step))])
+        found = chain(*connection.execute(query).fetchall()[0])
+        if (further := numbering.follow(last, (number for number in found if number is not None))) == last:
+            return last
+        last = further
+    return highest
 
 
 def _read_position(connection: Connection, sequence: _Sequence) -> int | None:
