@@ -60,6 +60,15 @@ def list_servers() -> Iterator[tuple[Process, str]]:
                 yield process, address
 
 
+def read_umask(pid: int) -> int | None:
+    """Return a process's umask; None if it has ended."""
+    try:
+        lines = Path(f"/proc/{pid}/status").read_bytes().splitlines()
+    except OSError:
+        return None
+    return next((int(line.split()[1], 8) for line in lines if line.startswith(b"Umask:")), None)
+
+
 def read_directory(pid: int) -> str:
     return _read_link(PROC / str(pid) / "cwd")
 

@@ -277,7 +277,7 @@ class Setup:
         commands = [
             command
             for path, exclude in directories.items()
-            for command in file_access.list_commands(path, exclude, agent, web_uid)
+            for command in file_access.list_commands(path, exclude, agent, web_uid, self._options.web.read_umask())
         ]
         plan = [
             f"Let the user {agent} read and write the shared files:",

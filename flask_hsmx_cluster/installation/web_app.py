@@ -1,7 +1,8 @@
 """How the host's app runs: as which user, in which directory, with which variables. Its web server's unit tells.
 
 Root's commands load the app in that way, and so does the service that loads it for the agent. Only the user id of a
-unit that starts as root is taken from a running process, because a process can forge everything else about itself.
+unit that starts as root, and the umask of the app's own files, are taken from a running process, because a process can
+forge everything else about itself.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from ..core.linux.nftables import run
 from ..errors import ConfigError
 from . import environment_file, unit
 from .footprint import Footprint
-from .processes import find_entry, list_servers, read_directory
+from .processes import find_entry, list_servers, read_directory, read_umask
 
 with suppress(ImportError):  # Windows lacks them, and loads this module
     import grp
@@ -36,7 +37,7 @@ _DIRECTORIES = {
     "Configuration": "/etc",
 }
 _PROPERTIES = (
-    *("Id", "LoadState", "User", "Group", "SupplementaryGroups", "WorkingDirectory"),
+    *("Id", "LoadState", "User", "Group", "SupplementaryGroups", "WorkingDirectory", "UMask"),
     *("ExecStart", "Environment", "EnvironmentFiles", *(f"{kind}Directory" for kind in _DIRECTORIES)),
 )
 #: ``module:object`` or ``module:factory(...)`` on a server's command line.
@@ -67,6 +68,7 @@ class WebApp:
     :param workers: the ids of the web server's processes that listen as the app's user.
     :param is_directory_chosen: True if the directory comes from the caller, not from the unit.
     :param footprint: what this command saw when it had loaded the app.
+    :param umask: the unit's ``UMask=``; None if no unit is known.
     """
 
     uid: int | None = None
@@ -83,6 +85,7 @@ class WebApp:
     workers: tuple[int, ...] = ()
     is_directory_chosen: bool = False
     footprint: Footprint | None = field(default=None, repr=False)
+    umask: int | None = None
 
     @property
     def running_directory(self) -> str:
@@ -92,6 +95,12 @@ class WebApp:
     def account(self) -> pwd.struct_passwd:
         uid = os.geteuid() if self.uid is None else self.uid
         return find_entry(pwd.getpwuid, uid) or pwd.struct_passwd((str(uid), "", uid, uid, "", "/", ""))
+
+    def read_umask(self) -> int | None:
+        """Return the umask of the app's running workers, which may have set their own, or else that of its unit."""
+        running = (read_umask(pid) for pid in reversed(self.workers))
+        # A server that detaches itself sets 0, which says nothing about the site's wishes.
+        return next(filter(None, running), self.umask)
 
     def with_user(self, uid: int) -> WebApp:
         """Return the circumstances of an app that has no known unit, if it runs as a user in its file's directory."""
@@ -352,7 +361,8 @@ def _read_unit(name: str, worker_uid: int | None = 0) -> WebApp:
     variables |= _read_assignments(_split(shown.get("Environment", "")))
     directory = shown.get("WorkingDirectory", "").removeprefix("!")  # the mark of one that may be missing
     directory = account.pw_dir if directory == "~" else directory
-    web = WebApp(account.pw_uid, groups, directory, "", variables, files, shown["Id"])
+    umask = int(shown["UMask"], 8) if shown.get("UMask") else None
+    web = WebApp(account.pw_uid, groups, directory, "", variables, files, shown["Id"], umask=umask)
     return _add_command_line(web, "".join(re.findall(r"argv\[\]=(.*?) ; ignore_errors=", shown.get("ExecStart", ""))))
 
 

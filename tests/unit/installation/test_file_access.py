@@ -12,8 +12,8 @@ from flask_hsmx_cluster.installation import file_access
 AGENT = "54321"
 
 
-def grant(directory: Path, *exclude: str, web_uid: int = os.getuid()) -> None:
-    *_for_parents, command = file_access.list_commands(directory, exclude, AGENT, web_uid)
+def grant(directory: Path, *exclude: str, web_uid: int = os.getuid(), umask: int | None = None) -> None:
+    *_for_parents, command = file_access.list_commands(directory, exclude, AGENT, web_uid, umask)
     check_call(command)
 
 
@@ -46,6 +46,25 @@ def test_others_who_may_enter_a_directory_can_only_read_its_new_files(tmp_path: 
     grant(tmp_path)
     (tmp_path / "new").touch()
     assert f"other::{rights}" in read_acl(tmp_path / "new").split()
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+@pytest.mark.parametrize(
+    ("umask", "group", "others"), [(0o077, False, False), (0o027, True, False), (0o022, True, True)]
+)
+def test_new_files_stay_closed_to_whom_the_apps_umask_closed_them(
+    tmp_path: Path, umask: int, group: bool, others: bool, is_known: bool
+) -> None:
+    (folder := tmp_path / "room").mkdir()
+    tmp_path.chmod(0o755)
+    if not is_known:
+        (tmp_path / "first").touch(0o666 & ~umask)
+    for _ in range(2):
+        grant(tmp_path, umask=umask if is_known else None)
+    (folder / "new").touch()
+    entries = read_acl(folder / "new").split()
+    assert any(entry.startswith("group:") and ":r" in entry for entry in entries) is group
+    assert ("other::r--" in entries) is others
 
 
 @pytest.mark.parametrize(
