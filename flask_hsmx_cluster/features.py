@@ -26,6 +26,7 @@ FEATURES = (
     "replication.quarantine",
     "services",
     "files",
+    "archives",
     "firewall",
     "interfaces",
     "network",

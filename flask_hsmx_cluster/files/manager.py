@@ -174,7 +174,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
                             incarnation=message["incarnation"],
                             revision=message["revision"],
                             trees=message["trees"],
-                            knows_uploads=True,
+                            shares_uploads=self._uploads.is_shared(),
                         )
                     )
                 else:  # A synchronisation has ended, or another program has changed a file on the passive gateway.
@@ -235,7 +235,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
 
     @handles(PullChanges)
     def pull_changes(self, request: PullChanges) -> None:
-        if not request.knows_uploads:  # a pull would take the uploads that the peer does not send for deleted
+        if not request.shares_uploads:  # the pull must not take those that the peer lacks for deleted
             self._uploads.stop_sharing()
         self.changes.receive(request)
 

@@ -25,7 +25,7 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/files", "files", files, methods=["GET"])
     blueprint.add_url_rule("/files/sync", "sync_files", sync_files, methods=["POST"])
     blueprint.add_url_rule("/files/<name>/allow", "allow_deletions", allow_deletions, methods=["POST"])
-    add_menu_entry(MenuEntry(DATA_MENU, 40, Sentence("Files"), "files", is_offered=_has_files))
+    add_menu_entry(MenuEntry(DATA_MENU, 40, Sentence("Files"), "files", is_offered=has_files))
     add_status_context(_build_status_context)
     register_polled_status_templates("files", measured=True)
 
@@ -34,7 +34,7 @@ def _build_status_context(status: Status) -> dict[str, object]:
     return {"files": text.describe(status), "pending_fetch": text.describe_pending_fetch(status)}
 
 
-def _has_files(status: Status | None) -> bool:
+def has_files(status: Status | None) -> bool:
     return bool(state().part(Files).trees or (status and STATUS.of(status)))
 
 

@@ -90,6 +90,15 @@ def test_the_first_sync_archives_files_that_only_the_passive_gateway_had(lab: La
     wait_until(lambda: "files_aside" in {event["kind"] for event in lab.b.call("events")["events"]})
 
 
+def test_archived_files_are_listed_and_deleted_from_the_other_gateway(lab: Lab) -> None:
+    wait_alike(lab)
+    node = lab.b.call("status")["node"]["id"]
+    [archive] = lab.a.call("file_archives", node=node)["archives"]
+    assert (archive["files"], archive["bytes"]) == (2, len(b"only here" + b"another one"))
+    assert lab.a.call("file_archive_delete", node=node, name=archive["name"]) == archive
+    assert not Path(archive["path"]).exists()
+
+
 def test_changed_files_and_new_directories_are_synchronised_automatically(lab: Lab) -> None:
     wait_alike(lab)
     data = os.urandom(3000)

@@ -20,6 +20,7 @@ FEATURE_TESTS = {
     "replication.quarantine": "lab/test_data.py::test_writes_during_a_split_brain",
     "services": "lab/test_services.py::test_services_run_in_order",
     "files": "lab/test_files.py::test_changed_files",
+    "archives": "lab/test_files.py::test_archived_files",
     "firewall": "lab/test_manual.py::test_joining_needs_open_ports",
     "interfaces": "lab/test_interfaces.py",
     "network": "lab/test_shared_networks.py::test_shared_networks_move",

@@ -180,6 +180,13 @@ def make_archive(stamp: str = "", **changes: Any) -> Json:
     }
 
 
+def make_file_archive(name: str = "portal/000001-2030-05-06T07.08.09Z", **changes: Any) -> Json:
+    """Return an archive of files, as the agent reports it."""
+    path = f"/var/lib/hsmx-cluster/files/aside/{name}"
+    kept_at = "2030-05-06T07:08:09+00:00"
+    return {"name": name, "path": path, "kept_at": kept_at, "files": 3, "bytes": 2048, "unfetched": False, **changes}
+
+
 def make_quarantine_row(number: int, **changes: Any) -> Json:
     """Return a row of the quarantine, as the agent reports it."""
     row = {

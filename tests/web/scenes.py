@@ -76,6 +76,7 @@ def list_successes() -> dict[str, object]:
         "discard": {"discarded": 1},
         "reapply": {"made": True},
         "aside_delete": replies.make_archive(),
+        "file_archive_delete": replies.make_file_archive(),
         "files_sync": {"begun": True},
         "files_allow": {"allowed": 300},
         "pppoe": lambda **wish: wish,

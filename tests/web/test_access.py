@@ -29,6 +29,7 @@ FOR_VIEWERS = {
         "/api/data/quarantine/sweep",
         "/api/data/verify",
         "/api/events",
+        "/api/files/archives",
         "/api/firewall",
         "/api/history",
         "/api/history/graphs",

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 from flask import Flask
 
-from flask_hsmx_cluster.errors import PeerUnavailable
+from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable
 from flask_hsmx_cluster.replication.quarantine import text
 
 from .conftest import PREFIX
 from .real_agent import OWN_ID, PEER_ID, Json, RealAgent
-from .replies import data_status, make_archive, make_quarantine_list, make_quarantine_row
+from .replies import data_status, make_archive, make_file_archive, make_quarantine_list, make_quarantine_row
 
 PAGE = PREFIX + "/aside"
 FORMER = "_20290102030405"
@@ -134,3 +134,20 @@ def test_archives_are_listed_and_deleted_by_command_and_rest(run: Any, client: A
     assert client.post(f"{path}/delete", json=form).status_code == 403
     assert client.post(f"{path}/delete", json=form, headers={"X-HSMX-Cluster": "1"}).json["tables"] == 60
     assert client.get(f"{path}?node={OWN_ID}").json["sets"] == []
+
+
+@pytest.mark.parametrize("is_database_down", [False, True])
+def test_archived_files_are_listed_and_deleted_by_page_and_command(
+    run: Any, client: Any, with_archives: RealAgent, is_database_down: bool
+) -> None:
+    archive = make_file_archive(unfetched=True)
+    with_archives.dictate(file_archives={"archives": [archive], "more": 7}, file_archive_delete=archive)
+    if is_database_down:
+        with_archives.dictate(aside=ClusterError("The database does not answer."))
+    for shown in (get_page(client, PAGE), run("database", "aside").output):
+        assert all(part in shown for part in (archive["path"], "3 files, 2.0 kB", "only copy", "6 May 2030"))
+        assert "There is no archived data" not in shown
+    assert "only copy" in get_page(client, f"{PAGE}/delete?name={archive['name']}")
+    assert client.post(f"{PAGE}/delete", data={"name": archive["name"], "sure": "y"}).status_code == 303
+    assert "Deleted: 3 files" in run("database", "aside", "--delete", archive["name"], "--yes").output
+    assert with_archives.list_arguments("file_archive_delete") == [{"name": archive["name"], "node": ""}] * 2

@@ -159,6 +159,7 @@ def test_rest_replies_throughout_a_cluster_lifecycle_match_the_openapi_document(
         ("data/quarantine/reapply", {"row_id": 2, "node": PEER_ID}),
         ("data/quarantine/discard", {"ids": [1]}),
         ("data/aside/delete", {"name": "hsmx_cluster_aside"}),
+        ("files/archives/delete", {"name": "portal/000001-2030-05-06T07.08.09Z"}),
         ("files/sync", {}),
         ("files/allow-deletions", {"tree": "portal"}),
         ("pppoe", {"name": "isp", "connect": True}),

@@ -142,6 +142,10 @@ class Manager:
         """Return whether another manager's new alarm must wait, because a brief and routine cause may explain it."""
         return False
 
+    def advise_on(self, alarm: str) -> str:
+        """Return a sentence to add to the remedy of this gateway's alarm with this key, whoever has raised it."""
+        return ""
+
     def explain_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
         """Return all alarms of this gateway, and name the root cause of each alarm that another alarm causes."""
         return alarms

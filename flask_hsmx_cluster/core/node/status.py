@@ -35,7 +35,7 @@ from ..health.status import (
 from ..health.verdict import judge
 from ..heartbeat.proofs import build_missing_peer_readiness_check
 from ..heartbeat.selector import LoopEnded
-from ..i18n.sentence import Sentence
+from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import BoundMethod, find_tagged_methods, handles
 from ..store.sqlite import StoreError
@@ -153,7 +153,11 @@ class StatusReporter(AgentPart, Manager):
 
     def list_own_alarms(self, snapshot: Snapshot) -> list[AlarmStatus]:
         """Return the alarms that this gateway has raised itself."""
-        return snapshot["alarms"] + self._collect_manager_alarms()
+        return [self._add_advice(alarm) for alarm in snapshot["alarms"] + self._collect_manager_alarms()]
+
+    def _add_advice(self, alarm: AlarmStatus) -> AlarmStatus:
+        advice = [text for manager in self._managers if (text := manager.advise_on(alarm["key"]))]
+        return {**alarm, "remedy": join_sentences([alarm["remedy"], *advice])} if advice else alarm
 
     def _list_pair_alarms(self, own: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
         """Return the alarms of both gateways, each with its root cause."""

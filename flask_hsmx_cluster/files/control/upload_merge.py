@@ -33,6 +33,9 @@ class UploadMerge(AgentPart):
         #: On the passive gateway: the active one is merging.
         self.is_awaited = False
 
+    def is_shared(self) -> bool:
+        return self._files.shares_uploads()
+
     def get_state(self, has_own_changes: bool) -> bool | None:
         """On the passive gateway: return the value of ``shares_uploads`` for a comparison.
 

@@ -1,4 +1,4 @@
-"""The commands for the quarantine (writes that never reached the peer), for archived tables, and ``verify``."""
+"""The commands for the quarantine (writes that never reached the peer), and ``verify``."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from .export import generate_export_lines
 #: Polling interval for a comparison or a bulk job, in seconds.
 POLL_INTERVAL_S = 0.5
 _CHANGE_ID = make_int_range(api.GetChange, "row_id")
-_gateway_option = click.option(
+gateway_option = click.option(
     "--on", "name", default="", metavar="GATEWAY", help="Gateway that holds the data. Default: this gateway."
 )
 
@@ -83,7 +83,7 @@ def _print_comparison(result: ComparisonResult, repaired: RepairSummary | None) 
         echo(text.describe_verdict(verdict))
 
 
-def _find_node_id(name: str) -> str:
+def find_node_id(name: str) -> str:
     """Return the id of a gateway by its name; empty for this one.
 
     :raises RequestRefused: the name is unknown.
@@ -110,7 +110,7 @@ def _find_node_id(name: str) -> str:
 @click.option("--resync", "--rejoin", "resync", default="", metavar="BATCH", help="Only the changes of one resync.")
 @click.option("--transaction", type=_CHANGE_ID, help="Only the changes committed with the change with this id.")
 @click.option("--export", type=click.Choice(["csv", "json"]), help="Print all changes in this format.")
-@_gateway_option
+@gateway_option
 def quarantine(
     after: int,
     table: str,
@@ -125,7 +125,7 @@ def quarantine(
 
     These are writes that never reached the other gateway.
     """
-    node = _find_node_id(name)
+    node = find_node_id(name)
     if row is not None:
         return Output(send(api.GetChange(row_id=row, node=node)), _print_row)
     only = Filter(node, "" if state == "all" else state, table, resync, after=after, transaction=transaction or 0)
@@ -181,7 +181,7 @@ def _bulk_options(function: Function) -> Function:
 @click.argument("row_ids", type=_CHANGE_ID, nargs=-1)
 @click.option("--overwrite", is_flag=True, help="Overwrite a row that has changed since. For a single change only.")
 @_bulk_options
-@_gateway_option
+@gateway_option
 def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Apply quarantined changes again.
 
@@ -194,7 +194,7 @@ def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, **options: Unp
             raise RequestRefused("--overwrite works on one change at a time.", "Pass exactly one id.")
         return _run_bulk_action("reapply", row_ids, name, options)
     try:
-        reply = send(api.ReapplyChange(row_id=row_ids[0], overwrite=overwrite, node=_find_node_id(name)))
+        reply = send(api.ReapplyChange(row_id=row_ids[0], overwrite=overwrite, node=find_node_id(name)))
     except DataConflict as error:
         if not wants_json():
             _print_columns(text.compare_conflicting_rows(error), "quarantined", "current", err=True)
@@ -206,7 +206,7 @@ def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, **options: Unp
 @subcommand(database)
 @click.argument("row_ids", type=_CHANGE_ID, nargs=-1)
 @_bulk_options
-@_gateway_option
+@gateway_option
 def discard(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Discard quarantined changes.
 
@@ -216,7 +216,7 @@ def discard(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]
     _refuse_ids_with_filter(row_ids, options)
     if not row_ids:
         return _run_bulk_action("discard", row_ids, name, options)
-    reply = send(api.DiscardChanges(ids=list(row_ids), node=_find_node_id(name)))
+    reply = send(api.DiscardChanges(ids=list(row_ids), node=find_node_id(name)))
     return Output(reply, text.describe_processed_change_count("discard", reply["discarded"]))
 
 
@@ -229,7 +229,7 @@ def _names_file(params: Mapping[str, Any]) -> bool:
 @click.argument("row_ids", type=IdOrFile(_CHANGE_ID.min, _CHANGE_ID.max), nargs=-1, metavar="FILE | ID...")
 @click.option("--local", is_flag=True, help="With FILE: also replace this gateway's local tables, rows and columns.")
 @_bulk_options
-@_gateway_option
+@gateway_option
 def restore(row_ids: tuple[int | str, ...], local: bool, name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Restore a backup, or discarded changes.
 
@@ -251,7 +251,7 @@ def restore(row_ids: tuple[int | str, ...], local: bool, name: str, **options: U
 @click.argument("row_ids", type=_CHANGE_ID, nargs=-1)
 @click.option("--state", type=click.Choice(["discarded", "reapplied"]), help="Only changes in this state.")
 @_bulk_options
-@_gateway_option
+@gateway_option
 def delete(row_ids: tuple[int, ...], state: str | None, name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Delete applied or discarded changes.
 
@@ -283,7 +283,7 @@ def _refuse_ids_with_filter(row_ids: tuple[int, ...], options: _BulkOptions) -> 
 def _run_bulk_action(
     action: api.Action, row_ids: tuple[int, ...], name: str, options: _BulkOptions, state: str = ""
 ) -> Output:
-    node = _find_node_id(name)
+    node = find_node_id(name)
     if not row_ids and not _has_filter(options):
         raise RequestRefused("No change was selected.", "Pass ids, or use --table, --resync or --all.")
     selection: Json = {"ids": list(row_ids)}
@@ -330,37 +330,3 @@ def _print_bulk_result(job: api.BulkActionState) -> None:
         )
     if job["error"]:
         echo(f"The action then failed: {job['error']} {job['remedy']}".rstrip(), err=True)
-
-
-@subcommand(database)
-@click.option("--delete", "delete", default="", metavar="NAME", help="Delete this archive permanently.")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@_gateway_option
-def aside(delete: str, yes: bool, name: str) -> Output:
-    """List or delete archived data.
-
-    A gateway archives its own data before the initial copy replaces it.
-    """
-    node = _find_node_id(name)
-    archives = send(api.ListArchives(node=node))
-    if not delete:
-        return Output(archives, _print_archives)
-    archive = next((archive for archive in archives["sets"] if archive["name"] == delete), None)
-    if archive is None:
-        raise RequestRefused(
-            "There is no archived data with that name.", "`flask cluster database aside` lists the archives."
-        )
-    if not yes:
-        click.confirm(f"Delete {text.format_archive_size(archive)} permanently?", abort=True, err=True)
-    deleted = send(api.DeleteArchive(name=delete, node=node))
-    return Output(deleted, f"Deleted: {text.format_archive_size(deleted)}.")
-
-
-def _print_archives(archives: api.GatewayArchives) -> None:
-    if not archives["sets"]:
-        echo("There is no archived data.")
-    for archive in archives["sets"]:
-        echo(f"{archive['name']}: {text.format_archive_title(archive)}: {text.format_archive_size(archive)}")
-        for table in archive["listed"]:
-            echo(f"  {text.format_archive_view_command(archives['database'], archive['name'], table['copy'])}")
-        echo(f"  {text.format_dump_command(archives['database'], archive['name'])}")

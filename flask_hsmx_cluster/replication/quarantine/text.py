@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from types import SimpleNamespace
+from typing import Any
 
 from ...core.i18n.formats import escape_controls, format_estimate, format_size
 from ...core.i18n.sentence import shorten
@@ -397,7 +399,7 @@ def describe_conflict_kind(kind: str) -> str:
 # ---- archived copies ----
 
 
-def format_archive_title(archive: Archive) -> str:
+def format_archive_title(archive: Mapping[str, Any]) -> str:
     if archive["kept_at"]:
         return _("Archived on %(at)s", at=format_time(archive["kept_at"]))
     return _("Date unknown")

@@ -1,4 +1,4 @@
-"""The pages and read-only REST endpoints for the quarantine, the archived tables and the comparison of databases.
+"""The pages and read-only REST endpoints for the quarantine and the comparison of databases.
 
 The quarantine holds writes that never reached the other gateway. The views only send requests to the agent
 (:mod:`.api`).
@@ -22,7 +22,6 @@ from ...core.rpc.request import ControlRequest, Reply
 from ...core.values import Json
 from ...core.web import forms
 from ...core.web.access import requires_permission
-from ...core.web.form_fields import make_required_validator
 from ...core.web.masks import register_secret_mask
 from ...core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry, register_help_page_query
 from ...core.web.page import (
@@ -59,12 +58,6 @@ class ReapplyForm(forms.BaseForm):
     sure = BooleanField()
 
 
-class DeleteArchiveForm(forms.BaseForm):
-    """Delete an archived copy."""
-
-    sure = BooleanField(validators=[make_required_validator(Sentence("Tick this if the data is no longer needed."))])
-
-
 def register(blueprint: Blueprint) -> None:
     """Add the quarantine's routes and menu entries, and the functions that hide row values in replies."""
     for method, path, endpoint, view in (
@@ -76,9 +69,6 @@ def register(blueprint: Blueprint) -> None:
         ("POST", "/verify", "verify", start_comparison),
         ("POST", "/verify/repair", "repair_data", start_repair),
         ("GET", "/verify/progress", "verify_progress", show_comparison_progress),
-        ("GET", "/aside", "aside", show_archives),
-        ("GET", "/aside/delete", "aside_delete_page", confirm_archive_deletion),
-        ("POST", "/aside/delete", "aside_delete", delete_archive),
         ("GET", "/quarantine/many", "sweep_page", confirm_bulk_action),
         ("POST", "/quarantine/many", "sweep", start_bulk_action),
         ("GET", "/quarantine/many/progress", "sweep_progress", show_bulk_progress),
@@ -93,7 +83,6 @@ def register(blueprint: Blueprint) -> None:
 
     add_menu_entry(MenuEntry(DATA_MENU, 10, Sentence("Quarantine"), "quarantine", is_offered=has_database))
     add_menu_entry(MenuEntry(DATA_MENU, 20, Sentence("Compare the data"), "verify_page", is_offered=has_database))
-    add_menu_entry(MenuEntry(DATA_MENU, 30, Sentence("Archived data"), "aside", is_offered=has_database))
     register_help_page_query(api.QUARANTINE_TOPIC, _build_url_args_for_waiting_changes)
 
     register_secret_mask(api.ListChanges, masking.mask_page)
@@ -156,7 +145,7 @@ def _parse_length_limited_filter(fields: Mapping[str, str]) -> Filter:
     return replace(only, table=only.table[:200], batch=only.batch[:40])
 
 
-def _try_send(agent_request: ControlRequest[Reply]) -> tuple[Reply | None, ClusterError | None]:
+def try_send(agent_request: ControlRequest[Reply]) -> tuple[Reply | None, ClusterError | None]:
     """Return the reply or the error. A page stays usable while the peer is unreachable."""
     try:
         return send(agent_request), None
@@ -211,11 +200,11 @@ def show_quarantine() -> PageResponse:
         _parse_length_limited_filter(request.args), node=node, after=max(0, request.args.get("after", 0, type=int))
     )
     grouped = not (only.row or only.transaction)
-    changes, problem = _try_send(api.ListChanges.matching(replace(only, grouped=grouped)))
+    changes, problem = try_send(api.ListChanges.matching(replace(only, grouped=grouped)))
     # An agent of version 0.2.0 refuses grouping, so the request is repeated without it.
     if isinstance(problem, RequestRefused) and grouped:
-        changes, problem = _try_send(api.ListChanges.matching(only))
-    bulk_state, problem = (None, problem) if problem else _try_send(api.GetBulkAction(node=node))
+        changes, problem = try_send(api.ListChanges.matching(only))
+    bulk_state, problem = (None, problem) if problem else try_send(api.GetBulkAction(node=node))
     for gateway in gateways:
         if changes is not None and gateway["node"] == node:
             gateway["waiting"] = changes["waiting"]
@@ -268,7 +257,7 @@ def _list_other_transaction_changes(row: api.Change, node: str) -> list[api.Chan
     if not text.describe_transaction(row):
         return []
     only = Filter(node, state="", transaction=row["id"], limit=MAX_COMPANIONS)
-    listed, _problem = _try_send(api.ListChanges.matching(only))
+    listed, _problem = try_send(api.ListChanges.matching(only))
     return [other for other in listed["rows"] if other["id"] != row["id"]] if listed else []
 
 
@@ -365,7 +354,7 @@ def show_comparison_progress() -> PageResponse:
 
 
 def _build_comparison_context() -> dict[str, object]:
-    comparison, problem = _try_send(api.GetComparison())
+    comparison, problem = try_send(api.GetComparison())
     verdict = get_overall_verdict(comparison["result"]) if comparison and comparison["result"] else None
     return {
         "compared": comparison,
@@ -378,66 +367,6 @@ def _build_comparison_context() -> dict[str, object]:
         "may": may_administer(),
         "form": forms.ActionForm(formdata=None),
     }
-
-
-# ---- archived copies ----
-
-
-@requires_permission("view")
-def show_archives() -> PageResponse:
-    """List a gateway's archives."""
-    status = send(GetStatus())
-    gateways = _list_gateways(status)
-    node = request.args.get("node") or status["node"]["id"]
-    archives, problem = _try_send(api.ListArchives(node=node))
-    return page(
-        "aside",
-        status=status,
-        gateways=gateways,
-        node=node,
-        name=_gateway_name(status, node),
-        found=archives,
-        problem=problem,
-        say=text.TEMPLATE_NAMES,
-    )
-
-
-@requires_permission("administer")
-def confirm_archive_deletion() -> PageResponse:
-    """Ask the operator to confirm the deletion of an archive."""
-    return _render_deletion_form(
-        DeleteArchiveForm(formdata=None), request.args.get("node", ""), request.args.get("name", "")
-    )
-
-
-@requires_permission("administer")
-def delete_archive() -> PageResponse:
-    """Delete an archive."""
-    form = DeleteArchiveForm()
-    node = request.form.get("node", "")
-    name = request.form.get("name", "")
-    if not form.validate_on_submit() and form.sure.errors and not form.expired():
-        return _render_deletion_form(form, node, name)
-    require_valid_form(form)
-    archive = send(api.DeleteArchive(name=name[:63], node=node))
-    show_message(_("Deleted: %(what)s.", what=text.format_archive_size(archive)))
-    return redirect(url_for(".aside", node=node), 303)
-
-
-def _render_deletion_form(form: DeleteArchiveForm, node: str, name: str) -> PageResponse:
-    status = send(GetStatus())
-    archive = next((archive for archive in send(api.ListArchives(node=node))["sets"] if archive["name"] == name), None)
-    if archive is None:
-        raise RequestRefused(_("There is no archived data with that name."), _("Reload the list."))
-    return page(
-        "aside_delete",
-        status=status,
-        node=node,
-        name=_gateway_name(status, node),
-        kept=archive,
-        form=form,
-        say=text.TEMPLATE_NAMES,
-    )
 
 
 # ---- bulk actions ----
@@ -464,7 +393,7 @@ def confirm_bulk_action() -> PageResponse:
     else:
         only = Filter(node, state, ids=_parse_selected_ids(request.args), limit=1)
         selected = len(only.ids)
-        counts, _problem = _try_send(api.ListChanges.matching(only))
+        counts, _problem = try_send(api.ListChanges.matching(only))
         total = counts.get("affected", selected) if counts else selected
         examples = [send(api.GetChange(row_id=row, node=node)) for row in only.ids[:MAX_EXAMPLES]]
     if not total:
