@@ -7,7 +7,7 @@ the passive gateway. So they are merged first, and until then both gateways leav
 2. The active gateway adds those that it lacks (:mod:`.fetcher`). It then shares them, and says so in its reply.
 3. The passive gateway shares them too. Its next pull archives each file of which the active one has another version.
 
-A peer with the older version ends the sharing, so that the next upgrade merges again.
+Going back to that version on either gateway ends the sharing, so that the next upgrade merges again.
 """
 
 from __future__ import annotations

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -16,6 +17,7 @@ from flask_hsmx_cluster.files.disk import acl
 from flask_hsmx_cluster.files.opening import Opening
 from flask_hsmx_cluster.files.private_files import share_private_files
 from flask_hsmx_cluster.files.tracking.manifest import Manifest
+from flask_hsmx_cluster.files.worker_api import PeerKeys
 
 from .gateway import RSYNC, Gateway
 
@@ -118,6 +120,16 @@ def test_until_the_merge_uploads_are_left_alone_and_out_of_the_digest(gateway: G
     manifest.shares_uploads = False
     summary, former = manifest.summary(), scan(gateway.passive_root, "licence").summary()
     assert (summary.digest, summary.modes, manifest.stamps()) == (former.digest, former.modes, {})
+
+
+@pytest.mark.parametrize("has_gone_back", [False, True])
+def test_merge_is_due_again_after_an_older_version_has_run(gateway: Gateway, has_gone_back: bool) -> None:
+    files = gateway.state_files
+    files.make_keys()
+    if has_gone_back:
+        files.get_receiver_exclude_file_path(gateway.tree).write_text("- backup\n- license\n")
+    files.write([replace(gateway.tree, exclude=("*.tmp",))], PeerKeys(), 22, False, RSYNC)
+    assert files.shares_uploads() is not has_gone_back
 
 
 def test_merge_adds_the_missing_uploads_and_changes_nothing_else(tmp_path: Path) -> None:
