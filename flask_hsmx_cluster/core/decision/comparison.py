@@ -42,6 +42,7 @@ class Loss(NamedTuple):
     """
 
     guests: int  #: the present guests behind dead ports
+    unreachable: bool  #: guests do not even reach the portal, which they do without an uplink
     all_ports: bool  #: every guest port is dead
     forwarding: bool  #: IP forwarding is off
     ports_with_guests: int  #: the dead ports that have ever had guests
@@ -76,6 +77,7 @@ class Comparison:
             with_guests = self.guest_ports.ever_served() or with_hosts
         return Loss(
             guests=self.count_guests(dead & in_use),
+            unreachable=bool(dead) and self.find_dead_ports(causes - {UPLINK_DOWN}) >= self.guest_ports.with_guests(),
             all_ports=bool(dead) and dead >= self.guest_ports.all(),
             forwarding=NOT_FORWARDING in causes,
             ports_with_guests=len(dead & with_guests),
