@@ -52,6 +52,10 @@ def build_arp_probe(mac: bytes) -> bytes:
     return BROADCAST + mac + bytes.fromhex("0806 0001 0800 06 04 0001") + mac + bytes(10) + bytes((10, 0, 0, 7))
 
 
+def build_arp_request(mac: bytes, source: str, target: str) -> bytes:
+    return build_arp_probe(mac)[:28] + socket.inet_aton(source) + bytes(6) + socket.inet_aton(target)
+
+
 #: The frames that hosts in a trunk's other VLANs send.
 TAGGED = (
     add_vlan_tag(build_arp_probe(b"\xc2\0\0\0\0\1"), 100),
@@ -324,4 +328,4 @@ class Lan:
             if is_reached and world.dice.random() >= world.loss:
                 guest.hear_announcement(sender, address)
         if to == BROADCAST and self.carries_to_peer(sender) and world.dice.random() >= world.loss:
-            world.at(FRAME_S, sender.peer.receive_frame, AddressClaim(sender.mac, address))
+            world.at(FRAME_S, sender.peer.receive_frame, parse_frame(build_arp_request(sender.mac, address, address)))

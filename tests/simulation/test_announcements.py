@@ -6,10 +6,12 @@ import pytest
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import Role
+from flask_hsmx_cluster.core.linux.packet_socket import parse_frame
 
+from .lan import build_arp_request
 from .machine import MACS
 from .wiring import Place
-from .world import World, active
+from .world import ADDRESS, World, active
 
 GUEST_PATHS = {"service", "lan0 (Ethernet)"}
 
@@ -118,11 +120,21 @@ def test_follow_up_waits_for_the_end_of_a_handover(world: World) -> None:
     assert core.role is Role.ACTIVE and not core.active.handover and announced
 
 
-@pytest.mark.parametrize("since_takeover_s", [8.5, 9.3, 70])
-def test_follow_ups_do_not_hide_a_port_that_only_sends(world: World, since_takeover_s: float) -> None:
+@pytest.mark.parametrize("since_takeover_s", [8.5, 9.3, 70, 100])
+def test_announcements_do_not_hide_a_port_that_only_sends(world: World, since_takeover_s: float) -> None:
     world.fail_over("a")
     world.run(since_takeover_s)
     world.lan.ignores_questions = True
     world.lan.deaf.add("b")
     world.run(10)
     assert active(world) == ["a"], world.log
+
+
+def test_kernels_arp_requests_do_not_hide_a_port_that_only_sends(world: World) -> None:
+    """It asks from the shared address for a phone that has left."""
+    world.lan.ignores_questions = True
+    world.lan.deaf.add("a")
+    for _ in range(20):
+        world.machines["b"].receive_frame(parse_frame(build_arp_request(MACS["a"], ADDRESS, "10.0.0.77")))
+        world.run(0.5)
+    assert active(world) == ["b"], world.log

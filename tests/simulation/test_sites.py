@@ -26,12 +26,9 @@ SITES = [
     ("*/idle_vlan/*/old_call/*", ["lasting"]),
     ("*/idle_vlan/*/unheard/*", ["lasting"]),
 ]
-#: The cells that still fail, as they do with version 0.10.0. In most, a dead trunk or cable parts an idle host from the
-#: guests. Those are a single call, or guests whom the spare doesn't know. Or the guests have left, and a trial returns
-#: the role to a port that only sends.
+#: The cells that still fail, as they do with the last release. In most, a dead trunk or cable parts an idle host from
+#: the guests. Those are a single call, or guests whom the spare doesn't know.
 MISSES = (
-    "*/one_vlan/no_idle_host/departed/port_a_deaf/lasting",
-    "trunk_guests_at_b/one_vlan/no_idle_host/departed/trunk_to_a/lasting",
     "trunk_guests_at_b/one_vlan/*_host_at_a/unheard/trunk*/lasting",
     "virtual_machines/one_vlan/*_host_at_a/unheard/cable_a/lasting",
     "trunk_guests_at_b/one_vlan/recent_host_at_a/*call/trunk/lasting",
@@ -41,7 +38,7 @@ MISSES = (
     "trunk_guests_at_a/idle_vlan/old_host_at_b/*call/trunk/lasting",
     "virtual_machines/idle_vlan/old_host_at_b/*call/cable_b/lasting",
 )
-VERSION_0_8, VERSION_0_9, VERSION_0_10 = "ae959a1f", "fba5f8f8", "dcab0e07"
+VERSION_0_8, VERSION_0_9, VERSION_0_10, LAST_RELEASE = "ae959a1f", "fba5f8f8", "dcab0e07", "2845fd08"
 
 
 def play(out: Path, *patterns: str, former: str = "") -> Table:
@@ -59,9 +56,9 @@ def check_misses(table: Table) -> None:
 
 
 @pytest.mark.parametrize(("site", "courses"), SITES, ids=[site for site, _ in SITES])
-def test_role_ends_with_the_guests_who_lose_no_more_than_with_version_0_10(site, courses, tmp_path: Path) -> None:
+def test_role_ends_with_the_guests_who_lose_no_more_than_with_the_last_release(site, courses, tmp_path: Path) -> None:
     patterns = [f"{site}/{course}" for course in courses]
-    new, old = play(tmp_path / "new", *patterns), play(tmp_path / "old", *patterns, former=VERSION_0_10)
+    new, old = play(tmp_path / "new", *patterns), play(tmp_path / "old", *patterns, former=LAST_RELEASE)
     check_misses(new)
     assert not [name for name in new if loses_more(new[name], old[name])]
 

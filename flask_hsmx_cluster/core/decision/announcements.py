@@ -20,9 +20,6 @@ SPACING_S = 1.1
 #: The seconds from the first announcement to each repeat, and to each follow-up.
 REPEAT_DELAYS_S = (SPACING_S, 5.0)
 FOLLOW_UP_DELAYS_S = (SPACING_S, *range(5, 61, 5))
-#: A port seems only to send if the peer hears it, but wasn't heard there for this long, in seconds. At slow heartbeats
-#: that is also true between two of them, so a follow-up is tried again after half of that time.
-DEAF_AFTER_S = 1.0
 #: A peer that was silent for longer, in seconds, may have served, and have forgotten that term at a reboot.
 BRIEF_SILENCE_S = 10.0
 
@@ -104,17 +101,4 @@ class Announcements:
         self._follow_ups = [at for at in self._follow_ups if at > now]
         if now >= self._repeats[0]:
             self._repeats = self._repeats[1:] or [now + self.state.plan.timing.refresh_s]
-        elif self._has_deaf_port(DEAF_AFTER_S):
-            # The peer would take a follow-up for an answer to its probes, and not report the fault.
-            if self._follow_ups and not self._has_deaf_port(self.state.plan.timing.path_down_s):
-                self._follow_ups = sorted([now + DEAF_AFTER_S / 2, *self._follow_ups])
-            return
         self.announce(again=True)
-
-    def _has_deaf_port(self, silence_s: float) -> bool:
-        """Return whether a port only sends: the peer hears this gateway there, but isn't heard."""
-        state = self.state
-        return state.is_peer_shown_as_reachable() and any(
-            report.peer_seen and not port.hears_peer(state.now, silence_s)
-            for port, report in zip(state.ports.values(), state.peer_ports(), strict=False)
-        )

@@ -10,7 +10,17 @@ from dataclasses import dataclass, field
 from ...errors import NetworkError, cause_of
 from ..i18n.sentence import Sentence
 from .inbox import Inbox
-from .packets import ADVERTISEMENT, ARP_REPLY, ETH_ALL, ETH_ARP, ETH_HEARTBEAT, ETH_IPV6, SOLICITATION, attach_filter
+from .packets import (
+    ADVERTISEMENT,
+    ANNOUNCEMENT_FLOW_LABEL,
+    ARP_REPLY,
+    ETH_ALL,
+    ETH_ARP,
+    ETH_HEARTBEAT,
+    ETH_IPV6,
+    SOLICITATION,
+    attach_filter,
+)
 
 #: The multicast MAC for Ethernet heartbeats, used until the peer's MAC is known and to detect clones.
 GROUP_MAC = bytes.fromhex("0348534d5801")
@@ -56,6 +66,7 @@ class AddressClaim:
     mac: bytes
     address: str
     replies_to: bytes = field(default=b"", compare=False)  #: the MAC that an ARP reply is meant for
+    is_unasked: bool = field(default=False, compare=False)  #: an ARP request or an announcement, and so no answer
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,10 +190,12 @@ def parse_frame(data: bytes) -> Frame | None:
         is_credible = sender_mac == source or sender_mac.startswith(_VIRTUAL_ROUTER_PREFIX)
         if not (any(sender_ip) and is_credible):
             return OtherFrame(source, is_arp_probe=not (any(sender_ip) or is_reply))
-        return AddressClaim(sender_mac, socket.inet_ntoa(sender_ip), data[32:38] if is_reply else b"")
+        is_unasked = not is_reply or data[38:42] == sender_ip
+        return AddressClaim(sender_mac, socket.inet_ntoa(sender_ip), data[32:38] if is_reply else b"", is_unasked)
     if ethertype == ETH_IPV6 and len(data) >= 78 and data[20] == 58:
         # The MAC inside is not read, so a redundant router's advertisement counts whichever MAC it comes from.
         if data[54] == ADVERTISEMENT and data[21] == 255:  # a routed packet lacks its sender's MAC (RFC 4861)
-            return AddressClaim(source, socket.inet_ntop(socket.AF_INET6, data[62:78]))
+            is_unasked = int.from_bytes(data[15:18]) & 0xFFFFF == ANNOUNCEMENT_FLOW_LABEL
+            return AddressClaim(source, socket.inet_ntop(socket.AF_INET6, data[62:78]), is_unasked=is_unasked)
         return OtherFrame(source)
     return None

@@ -26,6 +26,8 @@ ECHO_REQUEST = {4: 8, 16: 128}
 ECHO_REPLY = {4: 0, 16: 129}
 #: The hop limit of a guest check's DNS query. No common system uses it, so the peer can tell the query from a guest's.
 PROBE_HOP_LIMIT = 99
+#: The flow label of an IPv6 announcement. Nothing else tells it from the kernel's answer to a probe, which has none.
+ANNOUNCEMENT_FLOW_LABEL = ETH_HEARTBEAT
 _SOLICITED_NODES = bytes.fromhex("ff0200000000000000000001ff")
 _DONT_FRAGMENT = 0x4000
 _SO_ATTACH_FILTER = 26

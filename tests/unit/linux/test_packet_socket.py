@@ -17,7 +17,13 @@ def test_announcements_parse_as_address_claims_and_probes_do_not(address: str) -
     mac = bytes.fromhex(MAC.replace(":", ""))
     for frame in frames.announcements:
         assert parse_frame(frame) == AddressClaim(mac, address)
+        assert parse_frame(frame).is_unasked
     assert parse_frame(frames.probe) == OtherFrame(mac)
+
+
+def test_advertisement_without_a_flow_label_is_the_kernels_answer() -> None:
+    frame = build_frames([FrameRequest("fd00::100", MAC)])[0].announcements[0]
+    assert not parse_frame(frame[:15] + bytes(3) + frame[18:]).is_unasked
 
 
 @pytest.mark.parametrize("source", [bytes(4), bytes((10, 0, 0, 7))])
@@ -27,6 +33,7 @@ def test_arp_frame_tells_a_reply_and_a_probe(operation: int, source: bytes) -> N
     frame = parse_frame(build_frame(target, sender, build_arp(operation, sender, source, target, bytes(4))))
     if any(source):
         assert frame.replies_to == (target if operation == ARP_REPLY else b"")
+        assert frame.is_unasked == (operation == ARP_REQUEST)
     else:
         assert frame.is_arp_probe == (operation == ARP_REQUEST)
 
