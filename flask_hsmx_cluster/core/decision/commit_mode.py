@@ -13,6 +13,7 @@ from ..i18n.sentence import Sentence
 from .arbiter import Arbiter
 from .events import FollowerStateReported, SetSynchronous
 from .model import DATABASE_DOWN, NEVER, HandoverReason, Heartbeat, MessageType, Position, Term
+from .own_stall import OwnStall
 from .peer_restart import PeerRestart
 from .state import GatewayState
 
@@ -35,10 +36,11 @@ _PLANNED = (HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.P
 class CommitMode:
     """Whether the database is writable, which commit mode it is in, and which one it should be in."""
 
-    def __init__(self, state: GatewayState, arbiter: Arbiter, peer_restart: PeerRestart) -> None:
+    def __init__(self, state: GatewayState, arbiter: Arbiter, peer_restart: PeerRestart, own_stall: OwnStall) -> None:
         self.state = state
         self.arbiter = arbiter
         self.peer_restart = peer_restart
+        self.own_stall = own_stall
         self.reset(state.start.degraded_since)
 
     def reset(self, degraded_since: float | None = None) -> None:
@@ -56,6 +58,8 @@ class CommitMode:
         self._released = False  #: the database has confirmed that commits do not wait
         self._acknowledge_by = NEVER  #: until when the peer may acknowledge that it is behind
         self._follow_by = NEVER  #: until when the first commits of a term wait for the peer to follow
+        self._lag = ""  #: why the follower has been behind for too long, until degraded mode begins
+        self._put_off_until: float | None = None  #: degraded mode is due, but waits for the peer's answer until then
         self.has_always_waited = False  #: every commit of this term has waited, although no test commit has ended yet
 
     def deadline(self) -> float:
@@ -63,7 +67,7 @@ class CommitMode:
         waits = self._may_wait and self._requested_mode is not False and self.arbiter.is_role_secure()
         if waits and self.state.peer_at is not None:
             silent_at = NEVER if self._is_peer_restarting() else self.state.peer_at + self._silence_timeout_s()
-            return min(silent_at, self._acknowledge_by, self._follow_by)
+            return min(max(min(silent_at, self._follow_by), self._put_off_until or -NEVER), self._acknowledge_by)
         return NEVER
 
     def _silence_timeout_s(self) -> float:
@@ -76,14 +80,29 @@ class CommitMode:
     def step(self) -> None:
         """Enter degraded mode if the peer is silent, or has not begun to replicate in time."""
         state = self.state
+        if not self.may_be_replaced():
+            self._put_off_until = None
         silent = self._may_wait and state.peer_at is not None and state.now - state.peer_at >= self._silence_timeout_s()
         if silent and not self._is_peer_restarting():
             self._enter_degraded_mode(state.describe_silence())
-        elif state.now >= self._follow_by:
+        elif self._lag:
+            self._enter_degraded_mode(self._lag)
+        elif state.now >= self._follow_by and not self._put_off_degraded_mode():
             self._follow_by = NEVER
             if self._may_wait:
                 self._enter_degraded_mode(Sentence("its database is not replicating"))
         self.switch_to_async_if_due()
+
+    def may_be_replaced(self) -> bool:
+        """Return whether the peer may have taken over, with every confirmed write, while this gateway stood still."""
+        return self.own_stall.is_role_in_doubt and self.is_peer_in_sync()
+
+    def _put_off_degraded_mode(self) -> bool:
+        """Return whether commits first wait for the peer's answer after a stall. More stalls do not prolong that."""
+        if not self.may_be_replaced():
+            return False
+        self._put_off_until = self._put_off_until or self.own_stall.resumed_at + DEGRADE_AFTER_S
+        return self.state.now < self._put_off_until
 
     def on_claim(self, grant: Heartbeat | None, has_newest_data: bool) -> None:
         """Start a term. After a planned handover the peer replicates at once, so even the first commits can wait."""
@@ -106,6 +125,7 @@ class CommitMode:
         """Choose the commit mode from the peer's replication state."""
         state = self.state
         self.caught_up = event.caught_up
+        self._lag = ""
         lost = self._requested_mode is not None and state.now - self._requested_at > REPLY_TIMEOUT_S
         if self._refused or lost:  # wait before retrying, because a full disk would refuse again
             self._requested_mode = None
@@ -124,11 +144,12 @@ class CommitMode:
                 self._lost_since = state.now
             # A handover accepts no writes, and has its own timeout for the last ones.
             if self._may_wait and state.now - self._lost_since >= DEGRADE_AFTER_S and not is_stopping_writes:
-                self._enter_degraded_mode(
+                self._lag = (
                     Sentence("its database is too slow")
                     if event.streaming
                     else Sentence("its database is not replicating")
                 )
+                self._enter_degraded_mode(self._lag)
 
     def commits_wait_for_peer(self) -> bool:
         """Return whether commits wait for the peer and will continue to."""
@@ -196,6 +217,9 @@ class CommitMode:
         state.send(MessageType.BEAT)  # until the peer knows that it is in sync, a takeover would leave it read-only
 
     def _enter_degraded_mode(self, why: str) -> None:
+        if self._put_off_degraded_mode():
+            return
+        self._lag = ""
         if self._requested_mode is False:
             return
         self._tell_peer_about_degraded_mode(why)
@@ -237,6 +261,7 @@ class CommitMode:
     def forget_peer(self) -> None:
         """Stop waiting for a peer that has left the cluster."""
         self._lost_since = None
+        self._lag = ""
         self.degraded_since = None
         self._acknowledge_by = NEVER
         if self._may_wait:

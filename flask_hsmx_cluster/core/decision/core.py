@@ -44,6 +44,7 @@ from .model import (
     Term,
 )
 from .newest_data import NewestData
+from .own_stall import OwnStall
 from .passive import Passive
 from .peer_restart import PeerRestart
 from .port_monitor import PortMonitor
@@ -87,7 +88,8 @@ class Core(GatewayState):
         self.questions = Questions(state)
         self.suspicions = Suspicions(state, self.questions)
         self.arbiter = Arbiter(state, self.peer_restart)
-        self.commit_mode = CommitMode(state, self.arbiter, self.peer_restart)
+        self.own_stall = OwnStall(state)
+        self.commit_mode = CommitMode(state, self.arbiter, self.peer_restart, self.own_stall)
         self.newest = NewestData(state, self.commit_mode)
         self.history = FailoverHistory(state, self.guest_ports, self.suspicions)
         comparison = Comparison(state, self.guest_ports, self.suspicions)
@@ -140,7 +142,7 @@ class Core(GatewayState):
         """Process one event and return its effects."""
         if self.restart.over:
             return []
-        self.now = max(self.now, now)
+        self._advance_to(now)
         match event:
             case events.HeartbeatReceived():
                 self._on_heartbeat(event)
@@ -218,7 +220,7 @@ class Core(GatewayState):
         """Run the timers that are due. Call this at :meth:`deadline`, and after each batch of events."""
         if self.restart.over:
             return []
-        self.now = max(self.now, now)
+        self._advance_to(now)
         self.heartbeat_due = now >= self._next_beat
         if self.arbiter.use:
             if timeout := self.arbiter.find_timeout():
@@ -291,7 +293,7 @@ class Core(GatewayState):
         """
         if self.restart.over:
             return []
-        self.now = max(self.now, now)
+        self._advance_to(now)
         timing = self.plan.timing
         self.passive.end_claim_attempt()
         self.active.end_handover(False, Sentence("This gateway's agent stalled during the failover"))
@@ -331,7 +333,7 @@ class Core(GatewayState):
             motive=HandoverReason.RESTART if self.restart.agreed else motive,
             listening=self.phase is Phase.LISTENING,
             maintenance=self.maintenance,
-            served=self.role is Role.ACTIVE and self.has_served_guests(),
+            served=self.role is Role.ACTIVE and self.has_served_guests() and not self.commit_mode.may_be_replaced(),
             synchronous=self.commit_mode.is_peer_in_sync() or self.newest.has_delivered,
             spread=kind is MessageType.BEAT and bool(self._select_heartbeat_paths()),
             forwards=forwards,
@@ -368,6 +370,11 @@ class Core(GatewayState):
 
     # Events ---------------------------------------------------------------------------------------------
 
+    def _advance_to(self, now: float) -> None:
+        self.now = max(self.now, now)
+        if self.now > self._next_beat and self.is_active() and self.commit_mode.is_peer_in_sync():
+            self.own_stall.check(self._next_beat)
+
     def _on_heartbeat(self, event: events.HeartbeatReceived) -> None:
         beat = event.beat
         path = self.paths.get(event.path)
@@ -378,7 +385,8 @@ class Core(GatewayState):
             self.announcements.on_link_back(path)
         if not event.stale:
             self._excuse_silence()
-        path.record_message(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
+        every = (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0
+        path.record_message(self.now, event.rtt_s, every, self.plan.timing.interval_s)
         self.questions.on_heartbeat(path.path.port)
         self.port_monitor.on_heartbeat(path.path.port, beat)
         self.arbiter.on_heartbeat(beat.kind, event.echo_at)
@@ -390,6 +398,7 @@ class Core(GatewayState):
         self.stalls.on_heartbeat(beat)
         if self.peer_lost and self.role is Role.ACTIVE:
             self.announcements.on_peer_back(beat)
+        self.own_stall.on_heartbeat(event)
         if self.peer_at is None or self.now - self.peer_at > self.plan.timing.path_down_s / 2:
             self.contact_since = self.now
         self.peer_at = self.now
@@ -436,7 +445,7 @@ class Core(GatewayState):
         timing = self.plan.timing
         if timing.is_quick and self.peer_at is not None and self.now - self.peer_at > timing.suspect_s:
             for path in self.paths.values():
-                path.excused_s += self.now - self.peer_at - timing.interval_s
+                path.is_gap_excused = True
 
     def _on_address_seen(self, event: events.AddressSeen) -> None:
         """Handle an answer for a virtual IP. While the peer's MAC is unknown, any answer counts as the peer's."""

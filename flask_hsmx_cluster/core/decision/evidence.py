@@ -57,17 +57,21 @@ class PathEvidence:
     added_at: float
     heard_at: float | None = None
     rtts: deque[float] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
+    is_gap_excused: bool = False  #: all paths have been silent since this one's last heartbeat
     excused_s: float = 0.0  #: the total time in which the peer's agent was too busy to send heartbeats
     #: Arrival times of recent heartbeats, minus ``excused_s``, each with the running count of heartbeat intervals.
     beats: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
 
-    def record_message(self, now: float, rtt_s: float | None, every: int) -> None:
+    def record_message(self, now: float, rtt_s: float | None, every: int, interval_s: float) -> None:
         """Record a message that arrived on this path.
 
         :param every: the number of heartbeat intervals between regular heartbeats on this path; 0 for other messages.
         """
         self.heard_at = now
         if every:
+            if self.is_gap_excused and self.beats:
+                self.excused_s = now - self.beats[-1][0] - every * interval_s
+            self.is_gap_excused = False
             self.beats.append((now - self.excused_s, every + (self.beats[-1][1] if self.beats else 0)))
         if rtt_s is not None:
             self.rtts.append(rtt_s)
