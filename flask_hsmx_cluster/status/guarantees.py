@@ -177,7 +177,10 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         ),
         Fault.POWER_OFF_AFTER_STALL: (
             _("Power loss within an hour after the machine stalled briefly"),
-            _("A paused virtual machine looks like a dead one, so the passive gateway waits longer."),
+            _(
+                "A paused virtual machine looks like a dead one, so the passive gateway waits longer. The time allows "
+                "for a gateway that is back just as that wait ends."
+            ),
         ),
         Fault.RETURN: (
             _("The failed gateway comes back"),
@@ -212,7 +215,8 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
             _("The active gateway's agent crashes or hangs, but the machine keeps running"),
             _(
                 "The virtual IPs still answer for up to %(time)s s, until the kernel removes them. "
-                "The passive gateway then takes over. Active-only services stop earlier, so they are down for longer.",
+                "The passive gateway then takes over, a little later if the agent is started again just then. "
+                "Active-only services stop earlier, so they are down for longer.",
                 time=served_s,
             ),
         ),

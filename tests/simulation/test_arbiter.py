@@ -262,9 +262,10 @@ def test_with_a_required_arbiter_a_restarted_agent_resumes_only_if_its_role_is_c
     assert world.both == 0
 
 
-@pytest.mark.parametrize("silent_s", [0.9, 1.3, 1.65])
+@pytest.mark.parametrize("silent_s", [1.01, 1.3, 1.65])
 @pytest.mark.parametrize("data", [False, True])
 def test_unconfirmed_restart_extends_no_lease_if_the_arbiter_is_required(silent_s: float, data: bool) -> None:
+    """The last confirmation lets the gateway renew its usual lease for another second."""
     world = form_cluster(REQUIRED, data=data)
     world.reaches["a"] = False
     world.isolate(carriers=False)

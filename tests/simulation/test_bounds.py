@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from flask_hsmx_cluster.core.decision import events
-from flask_hsmx_cluster.core.decision.bounds import Fault, Site, bound
+from flask_hsmx_cluster.core.decision.bounds import Bound, Fault, Site, bound, delays_after_return
 from flask_hsmx_cluster.core.decision.model import ArbiterUse, Cause, CauseKind, HandoverReason, Timing
 
 from .arbiter import ArbiterWorld
@@ -23,6 +23,8 @@ TIMINGS = {
     "1s": Timing(interval_s=1.0, lease_s=4.0),
 }
 SEEDS = range(2)
+#: The spans of a term in which a fault strikes, s: its repeated announcements, its follow-ups, and its routine repeat.
+MOMENTS = {"early": (0, 2), "first_minute": (2, 60), "later": (80, 100)}
 
 
 def cut_power(world: World) -> None:
@@ -41,6 +43,26 @@ def cut_power_after_a_stall(world: World) -> None:
     core.stalls.longest_s = world.timing.lease_s
     core.stalls.at = world.now
     cut_power(world)
+
+
+def reboot_as_the_wait_for_a_stall_ends(world: World) -> None:
+    cut_power_after_a_stall(world)
+    world.run(world.timing.lease_s - world.dice.random() * 2 * world.timing.interval_s)
+    world.power_on("a")
+
+
+def kill_agent(world: World) -> None:
+    world.kill("a")
+
+
+def freeze_agent(world: World) -> None:
+    world.freeze("a")
+
+
+def start_agent_as_its_lease_ends(world: World) -> None:
+    world.kill("a")
+    world.run(world.machines["a"].lease_until - world.now + world.dice.uniform(-0.3, 0.1))
+    world.start("a", machine_boot=False)
 
 
 def cut_power_and_carrier(world: World) -> None:
@@ -151,8 +173,10 @@ FAULTS: list[tuple[Fault, Callable[[RestartableWorld], None], float]] = [
     (Fault.POWER_OFF_DIRECT, cut_power_and_carrier, 1.0),
     (Fault.POWER_BLINK, reboot_quickly, 2.0),
     (Fault.POWER_OFF_AFTER_STALL, cut_power_after_a_stall, 2.0),
-    (Fault.AGENT_DEAD, lambda world: world.kill("a"), 2.0),
-    (Fault.AGENT_DEAD, lambda world: world.freeze("a"), 2.0),
+    (Fault.AGENT_DEAD, kill_agent, 2.0),
+    (Fault.POWER_OFF_AFTER_STALL, reboot_as_the_wait_for_a_stall_ends, 2.0),
+    (Fault.AGENT_DEAD, freeze_agent, 2.0),
+    (Fault.AGENT_DEAD, start_agent_as_its_lease_ends, 2.0),
     (Fault.AGENT_THAWED, thaw_too_late, 3.0),
     (Fault.PAUSE, pause, 1.0),
     (Fault.LAN_CABLE, lambda world: world.set_carrier("a", "lan0", False), 1.0),
@@ -183,31 +207,49 @@ MOVED = {
 }
 
 
-def create_settled_pair(heartbeats: str, seed: int, data: bool) -> RestartableWorld:
-    """Return a settled pair some time after it was formed."""
-    world = RestartableWorld(seed, TIMINGS[heartbeats], data=data, services=data)
+def create_settled_pair(heartbeats: str, seed: int, data: bool, moment: str) -> RestartableWorld:
+    """Return a settled pair at some moment of its first term. If it shares data, it is in sync."""
+    world = RestartableWorld(seed, TIMINGS[heartbeats], data=data, services=data, replicates=data)
     world.form()
+    world.run(world.dice.uniform(*MOMENTS[moment]) + 3 * world.timing.interval_s)
     assert active(world) == ["a"]
-    world.run(world.dice.random() * 2 * world.timing.interval_s)
+    assert world.core("a").commit_mode.is_peer_in_sync() == data
+    assert not world.core("b").newest.behind
     world.reset_measurements()
     return world
 
 
-@pytest.mark.parametrize("heartbeats, data", [("10ms", False), ("100ms", True), ("250ms", False), ("1s", False)])
+def find_longest_outage_s(documented: Bound, site: Site, make: Callable[[World], None]) -> float:
+    """Return the documented time, less its allowance for a return if the gateway stays away."""
+    if make not in (cut_power_after_a_stall, kill_agent, freeze_agent):
+        return documented.none_s
+    allowance = delays_after_return(site, has_rebooted=make is cut_power_after_a_stall)
+    return documented.none_s - sum(step.seconds for step in allowance)
+
+
+#: Quick heartbeats are costly to simulate, so they meet only the early moments by default.
+PAIRS = [
+    pytest.param(heartbeats, data, moment, marks=[pytest.mark.thorough] * (heartbeats == "10ms" and moment != "early"))
+    for heartbeats, data in [("10ms", False), ("100ms", True), ("250ms", False), ("1s", False), ("1s", True)]
+    for moment in MOMENTS
+]
+
+
+@pytest.mark.parametrize("heartbeats, data, moment", PAIRS)
 @pytest.mark.parametrize("fault, make, leases", FAULTS, ids=NAMES)
 def test_outage_after_each_fault_stays_within_its_worst_case_time(
-    fault: Fault, make: Callable[[RestartableWorld], None], leases: float, heartbeats: str, data: bool
+    fault: Fault, make: Callable[[RestartableWorld], None], leases: float, heartbeats: str, data: bool, moment: str
 ) -> None:
     site = Site(TIMINGS[heartbeats], data=data, services=data)
     documented = bound(fault, site)
-    # A known miss: with shared data, about every second seed of a power blink exceeds the bound, as with 0.10.0.
-    for seed in (1, 4) if fault is Fault.POWER_BLINK and data else SEEDS:
-        world = create_settled_pair(heartbeats, seed, data)
+    for seed in SEEDS if moment == "early" else [FAULTS.index((fault, make, leases))]:
+        world = create_settled_pair(heartbeats, seed, data, moment)
         make(world)
         world.run(leases * world.timing.lease_s)
-        assert world.none_longest <= documented.none_s + 0.001, (documented, world.log[-6:])
+        assert world.none_longest <= find_longest_outage_s(documented, site, make) + 0.001, (documented, world.log[-6:])
         assert world.both <= documented.two_s + 0.001, (documented, world.log[-6:])
-        expected = MOVED.get(fault, "b")
+        may_return = make in (reboot_as_the_wait_for_a_stall_ends, start_agent_as_its_lease_ends)
+        expected = None if may_return else MOVED.get(fault, "b")
         assert len(world.holders()) == 1 if expected is None else world.holders() == [expected], world.log[-6:]
 
 
@@ -225,7 +267,7 @@ ASKS = (
     (Fault.POWER_OFF_DIRECT, cut_power_and_carrier),
     (Fault.POWER_BLINK, reboot_quickly),
     (Fault.POWER_OFF_AFTER_STALL, cut_power_after_a_stall),
-    (Fault.AGENT_DEAD, lambda world: world.kill("a")),
+    (Fault.AGENT_DEAD, kill_agent),
     (Fault.AGENT_THAWED, thaw_too_late),
     (Fault.PAUSE, pause),
     (Fault.SILENCED, drop_heartbeats),
@@ -239,7 +281,8 @@ ASKS = (
 def test_outage_with_an_arbiter_stays_within_its_worst_case_time(
     fault: Fault, make: Callable[[World], None], use: ArbiterUse
 ) -> None:
-    documented = bound(fault, Site(Timing(), arbiter=use))
+    site = Site(Timing(), arbiter=use)
+    documented = bound(fault, site)
     for seed in SEEDS:
         world = ArbiterWorld(use, seed)
         world.form()
@@ -247,7 +290,7 @@ def test_outage_with_an_arbiter_stays_within_its_worst_case_time(
         world.reset_measurements()
         make(world)
         world.run(8)
-        assert world.none_longest <= documented.none_s + 0.001, (documented, world.log[-6:])
+        assert world.none_longest <= find_longest_outage_s(documented, site, make) + 0.001, (documented, world.log[-6:])
         assert world.both <= documented.two_s + 0.001, (documented, world.log[-6:])
         assert len(world.holders()) == 1, world.log[-6:]
 

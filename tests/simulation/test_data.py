@@ -365,15 +365,17 @@ def test_commits_do_not_wait_for_a_gateway_that_left_the_cluster(world: World) -
     assert active(world) == ["a"]
 
 
-def test_short_silence_keeps_commits_synchronous() -> None:
-    """The result depends on when the silence begins between two heartbeats, and so on the seed."""
-    world = World(seed=4, data=True)
-    world.form()
-    run_with_follower(world, 1)
-    world.machines["a"].notes.clear()
+@pytest.mark.parametrize("after_s", [0.01, 0.05, 0.09])
+def test_short_silence_keeps_commits_synchronous(world: World, after_s: float) -> None:
+    """The silence begins some time after a heartbeat, and swallows the next two. A third would make it 0.4 s."""
+    core = world.machines["a"].core
+    heard_at = core.peer_at
+    while core.peer_at == heard_at:
+        world.run(0.001)
+    world.run(after_s)
     world.cut = {f"{path}:b" for path in ("sync", "backup")}
     world.lan_up["b"] = False
-    world.run(0.25)
+    world.run(0.27 - after_s)
     world.cut = set()
     world.lan_up["b"] = True
     run_with_follower(world, 2)

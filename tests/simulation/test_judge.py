@@ -26,6 +26,7 @@ class Miss(NamedTuple):
     finding: str
     outage_s: float
     failovers: int
+    is_certain: bool = True  #: otherwise it depends on the order of two frames
 
 
 #: The cells in which the cores still miss a limit. A cell that is cured fails until its entry is deleted.
@@ -35,6 +36,8 @@ MISSES = {
         f"{state}/answers_dropped/active": Miss("offline", outage_s=40.5, failovers=0)
         for state in ("sync_cable_out", "held_by_lock", "joined_without_copy", "one_migrated", "slow_portal")
     },
+    # The gateway that is behind wins the split-brain if it hears a guest first, and gives the role back at once.
+    "sync_cable_out/dead_lan_port/passive": Miss("moved for nothing", outage_s=0.5, failovers=2, is_certain=False),
 }
 #: These cells are more of the kind of ``after_provider_outage`` and ``in_step``.
 THOROUGH = ("after_modem_restart/*/passive", "after_hung_switch/*/passive", "empty_night/*/passive")
@@ -55,7 +58,7 @@ def test_guests_are_served_whenever_either_gateway_could_serve(number: int, tmp_
 def test_pair_is_never_worse_than_one_gateway(episode: Episode, tmp_path: Path) -> None:
     result = play_episode(simulated.open_pair, episode, tmp_path)
     assert result["figures"]["sales"]
-    if miss := MISSES.get(episode.cell):
+    if (miss := MISSES.get(episode.cell)) and (miss.is_certain or list_violations(result)):
         assert [each["name"] for each in result["findings"] if not each["apart"]] == [miss.finding]
         assert result["figures"]["outage_s"] <= miss.outage_s
         assert len(result["moves"]) <= miss.failovers

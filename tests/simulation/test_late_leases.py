@@ -44,7 +44,9 @@ def test_late_lease_expiry_is_detected_at_once_with_few_probes(lease_s: int, res
     world.run(end_active_agent(world, restart_s, share) + 1)
     assert world.serving() == ["b"], world.log
     assert world.both == 0, world.log
-    assert world.none_longest <= bounds.bound(bounds.Fault.AGENT_DEAD, bounds.Site(world.timing)).none_s
+    site = bounds.Site(world.timing)
+    steps = bounds.message_transit_delay(site), bounds.probing_delay_after_lease_expiry(site)
+    assert world.none_longest <= sum(step.seconds for step in steps)
     assert max_per_second(world.machines["b"].asked) <= 22, "what the guide to the network code says"
 
 

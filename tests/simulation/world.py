@@ -6,6 +6,7 @@ disks and databases. Everything random comes from seeded generators, so that a s
 
 from __future__ import annotations
 
+import os
 import random
 from collections import deque
 from collections.abc import Callable, Set
@@ -41,6 +42,8 @@ PREFERRED_DELAY_S = 5.0
 CARRIER_TOLD_S = 0.004
 #: The number of recent effects and faults kept for a violation report.
 RECENT = 60
+#: Added to the seed of every world. No test may depend on it.
+SEED_SHIFT = int(os.environ.get("HSMX_SEED_SHIFT", "0"))
 
 
 class World:
@@ -64,7 +67,7 @@ class World:
         replicates: bool = False,
         hurries: bool = False,
     ) -> None:
-        self.dice = random.Random(seed)
+        self.dice = random.Random(seed + SEED_SHIFT)
         self.timing = timing
         self.now = 1000.0
         self.digest = blake2b(digest_size=16)

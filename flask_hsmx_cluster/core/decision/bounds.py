@@ -16,7 +16,7 @@ from enum import Enum
 from .active import HANDOVER_REPEAT_INTERVAL_S
 from .arbiter import REPLY_TIMEOUT_S
 from .evidence import OBSERVATION_S, QUIET_S, UNSEEN_PROBES_ALIVE
-from .model import NEVER, ArbiterUse, Timing, grace_s, max_kernel_expiry_delay_s
+from .model import NEVER, RESTART_HOLD_S, ArbiterUse, Timing, grace_s, max_kernel_expiry_delay_s
 from .passive import (
     MAX_DELAY_LEASES,
     MAX_LAST_PROBE_TIMEOUT_S,
@@ -35,7 +35,7 @@ class Fault(Enum):
     POWER_OFF_DIRECT = "power_off_direct"  #: a power loss that the passive gateway sees as a lost carrier
     POWER_BLINK = "power_blink"  #: the machine reboots before the peer notices its silence
     POWER_OFF_AFTER_STALL = "power_off_after_stall"  #: a power loss within an hour after a stall of the whole machine
-    AGENT_DEAD = "agent_dead"  #: the agent is killed or frozen; the kernel keeps running
+    AGENT_DEAD = "agent_dead"  #: the agent is killed or frozen, and may be started again; the kernel keeps running
     AGENT_THAWED = "agent_thawed"  #: the agent is frozen, and resumes just when its lease has expired
     PAUSE = "pause"  #: the whole machine stalls, and resumes later
     LAN_CABLE = "lan_cable"
@@ -180,6 +180,19 @@ def delay_of_heartbeat_intervals(site: Site, times: int, why: str) -> Step:
     return Step(why, f"{times} × heartbeat" if times > 1 else "heartbeat", times * site.timing.pace_s)
 
 
+def delays_after_return(site: Site, has_rebooted: bool) -> tuple[Step, ...]:
+    """Return what a takeover also takes if a new agent of the failed gateway is heard just before it.
+
+    The passive gateway then waits for two more heartbeats, and probes again. If the new agent's start-up delay ends
+    meanwhile, both choose the active gateway as at start-up.
+    """
+    timing, probes = site.timing, probe_round_delay(site)
+    hold_s = timing.boot_hold_s if has_rebooted else min(timing.boot_hold_s, RESTART_HOLD_S)
+    claim_s = 2 * timing.pace_s + min(timing.interval_s, PROBE_INTERVAL_S) + probes.seconds + site.message_s
+    listening = Step("the new agent listens", "its start-up delay, if that ends before the takeover", hold_s)
+    return (listening,) * (hold_s < claim_s) + (delay_of_heartbeat_intervals(site, 4, "peer discovery"), probes)
+
+
 # Bounds -----------------------------------------------------------------------------------------------------
 
 
@@ -192,6 +205,7 @@ def _list_outages(site: Site) -> dict[Fault, tuple[Step, ...]]:
     silence = silence_detection_delay(site)
     probes = probe_round_delay(site)
     discovery = delay_of_heartbeat_intervals(site, 4, "peer discovery")
+    rebooted, restarted = delays_after_return(site, has_rebooted=True), delays_after_return(site, has_rebooted=False)
     reported = delay_of_heartbeat_intervals(site, 2, "report and reaction")
     services = Step("starting services", "at most 1 s, or half a lease", site.services_s)
     claim = (_PROMOTION,) * site.data + (services,) * site.services
@@ -207,8 +221,7 @@ def _list_outages(site: Site) -> dict[Fault, tuple[Step, ...]]:
     return {
         Fault.POWER_OFF: (message, *early_detection_delays(site), *claim),
         Fault.POWER_OFF_DIRECT: (carrier, early_detection_delays(site)[1], *claim),
-        # The rebooted gateway listens while its peer probes and claims.
-        Fault.POWER_BLINK: (message, silence, probes, discovery, probes, *claim),
+        Fault.POWER_BLINK: (message, silence, probes, *rebooted, *claim),
         Fault.POWER_OFF_AFTER_STALL: (
             message,
             Step(
@@ -216,9 +229,10 @@ def _list_outages(site: Site) -> dict[Fault, tuple[Step, ...]]:
                 "1.25 × the observed stall, at most the lease",
                 max(timing.lease_s, silence.seconds + probes.seconds),
             ),
+            *rebooted,
             *claim,
         ),
-        Fault.AGENT_DEAD: (message, probing_delay_after_lease_expiry(site), *claim),
+        Fault.AGENT_DEAD: (message, probing_delay_after_lease_expiry(site), *restarted, *claim),
         Fault.AGENT_THAWED: (
             probing_delay_after_lease_expiry(site),
             Step(

@@ -19,9 +19,7 @@ class OwnStall:
     def __init__(self, state: GatewayState) -> None:
         self.state = state
         self.is_role_in_doubt = False
-        self.has_peer_answered = (
-            False  #: it has heard this gateway since the stall, so its message is no queued one
-        )
+        self.has_peer_answered = False  #: it has heard this gateway since the stall, so its message is no queued one
         self.resumed_at = -NEVER  #: when the last stall ended
 
     def check(self, heartbeat_due_at: float) -> None:

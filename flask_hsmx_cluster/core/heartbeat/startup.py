@@ -17,7 +17,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from ...errors import ClusterError
-from ..decision.model import MAX_TERM, Start, Term
+from ..decision.model import MAX_TERM, RESTART_HOLD_S, Start, Term
 from ..decision.terms import TERM_BLOCK
 from ..health.data_freshness import DataFreshness
 from ..i18n.sentence import Sentence
@@ -30,8 +30,6 @@ from .data_freshness import convert_wall_time_to_boot_clock, recall_position
 log = logging.getLogger(__name__)
 #: Range from which a gateway whose disk is full draws its first term.
 UNWRITTEN_TERMS = 1_000_000
-#: The start-up delay, in seconds, after a restart of only the agent; it is short, because the peer answers soon.
-RESTART_HOLD_S = 1.0
 
 
 @dataclass(frozen=True)
