@@ -33,7 +33,7 @@ def aside(delete: str, yes: bool, name: str) -> Output:
             "There is no archived data with that name.", "`flask cluster database aside` lists the archives."
         )
     if not yes:
-        warning = "It may have the only copy of an upload. " if archive.get("unfetched") else ""
+        warning = "It may have the only copy of an upload. " if "path" in archive else ""
         click.confirm(f"{warning}Delete {format_amount(archive)} permanently?", abort=True, err=True)
     deleted = lookup.delete_archive(send, node, delete)
     return Output(deleted, f"Deleted: {format_amount(deleted)}.")
