@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal, NotRequired, TypedDict
 
-from ..core.health.events import EventJson
+from ..core.health.events import EventJson, ProbedOutage
 from ..core.health.topics import Topic
 from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import ControlRequest, WebRequest
@@ -38,6 +38,7 @@ class IncidentSummary(TypedDict):
     the incident in which it began; ``during_outage`` is true there, and for each later failover in it. ``drained``
     says that the former active gateway forwarded guests' traffic throughout the failover. ``successor`` names the
     gateway that was seen to take over while only ``node``'s release of the role is recorded; otherwise it is empty.
+    ``probed`` is what a rehearsal has measured of this failover in the guest networks.
     """
 
     id: str
@@ -53,6 +54,7 @@ class IncidentSummary(TypedDict):
     during_outage: NotRequired[bool]
     drained: NotRequired[bool]
     rehearsal: bool
+    probed: NotRequired[ProbedOutage | None]
     user: str
     more: NotRequired[int]
 
@@ -141,9 +143,10 @@ class GraphPoint(TypedDict):
 
 
 class Graphs(Window):
-    """The data of the history graphs. ``series`` maps each metric's name to its points."""
+    """The data of the history graphs. ``series`` has each metric's points, and ``peaks_at`` its peak's time."""
 
     step_s: int
+    peaks_at: NotRequired[dict[str, str]]
     series: dict[str, list[GraphPoint]]
 
 

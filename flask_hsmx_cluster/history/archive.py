@@ -285,6 +285,11 @@ class Archive:
             step_s,
         )
 
+    def find_peak_times(self, since: float, until: float) -> dict[str, float]:
+        """Return when each metric last had its highest value."""
+        query = "SELECT at FROM sample WHERE at >= ? AND at < ? AND {0} IS NOT NULL ORDER BY {0} DESC, at DESC LIMIT 1"
+        return {name: at for name in METRICS for (at,) in self._fetch_rows(query.format(name), since, until)}
+
     def _fetch_samples(self, condition: str, *values: object) -> list[Sample]:
         query = f"SELECT {', '.join(Sample._fields)} FROM sample WHERE {_OF_NODE} AND {_HAS_VALID_TIME} AND {condition}"
         return list(map(Sample._make, self._fetch_rows(query, *values)))

@@ -105,7 +105,7 @@ def _print_history(span: str, history: api.History) -> None:
         echo(f"    {text.explain_gap(gap)}")
     echo(f"Incidents in the last {text.get_time_span_labels()[span].removeprefix('1 ')}: {history['total']}")
     for incident in history["incidents"]:
-        outage = f" (outage {text.format_outage(incident)})" if incident["outage"] else ""
+        outage = f" (outage {text.format_outage(incident)})" if incident["outage"] or incident.get("probed") else ""
         sign = text.describe_incident_severity(incident)[1]
         title = text.describe_incident(incident)
         echo(f"{format_time(incident['at'], 'seconds')} {sign} {incident['id']}  {title}{outage}")
@@ -131,7 +131,7 @@ def incident(link: str) -> Output:
 def _print_incident(incident: api.IncidentDetails) -> None:
     echo(f"{text.describe_incident(incident)}, {format_time(incident['at'], 'seconds')} (incident {incident['id']})")
     echo(text.describe_reason(incident))
-    if incident["outage"]:
+    if incident["outage"] or incident.get("probed"):
         echo(f"Outage: {text.format_outage(incident)}. {text.describe_outage_method(incident)}")
     for event in incident["events"]:
         _print_event(event, "clock", text.describe_severity(event["severity"])[1], indent=15)
@@ -155,7 +155,7 @@ def graphs(span: str) -> Output:
 
 def _print_graphs(graphs: api.Graphs) -> None:
     for name, (title, _hint) in text.list_metrics().items():
-        figures = text.summarize_metric(name, graphs["series"][name])
+        figures = text.summarize_metric(name, graphs["series"][name], graphs.get("peaks_at", {}).get(name))
         echo(f"{title}: {', '.join(f'{label.lower()} {value}' for label, value in figures) or 'no values'}")
 
 

@@ -119,7 +119,8 @@ def draw_graphs(reply: Graphs) -> list[Graph]:
             mean += f"M{xs[0]} {_scale_to_y(run[0]['mean'], top)}{_build_step_line_path(run, xs, 'mean', top)}"
             peaks += f"M{xs[0]} 100{_build_step_line_path(run, xs, 'max', top)}V100Z"
         scale = text.format_metric(name, top), text.format_metric(name, top / 2)
-        graphs.append(Graph(name, title, hint, mean, peaks, scale, text.summarize_metric(name, points)))
+        summary = text.summarize_metric(name, points, reply.get("peaks_at", {}).get(name))
+        graphs.append(Graph(name, title, hint, mean, peaks, scale, summary))
     return graphs
 
 

@@ -32,7 +32,7 @@ from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
 from ..errors import ClusterError, RequestRefused
-from . import api, gaps, pair_outages, timeline
+from . import api, gaps, timeline
 from .archive import MAX_ROWS, METRICS, Archive, EventHeader, to_event_json
 from .config import SPANS
 from .gaps import GatewayTimeline, NoActiveGatewayPeriod
@@ -196,8 +196,7 @@ class HistoryManager(AgentPart, Manager):
         )
 
     def _group_incidents(self, events: Sequence[EventHeader]) -> list[Incident]:
-        bodies = self.archive.bodies(event for event in events if event.kind in pair_outages.KINDS)
-        incidents = timeline.group_incidents(events, pair_outages.list_outages(events, bodies))
+        incidents = timeline.group_incidents(events, self.archive.bodies(filter(timeline.needs_body, events)))
         self._name_successors(incidents, events)
         return incidents
 
@@ -314,6 +313,7 @@ class HistoryManager(AgentPart, Manager):
             "since": iso(since),
             "until": iso(until),
             "step_s": span.step_s,
+            "peaks_at": {name: iso(at) for name, at in self.archive.find_peak_times(since, until).items()},
             "series": {
                 name: [
                     {"at": iso(since + row[0] * span.step_s), "mean": row[at], "max": row[at + 1]}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from ..core.health.alarm_kinds import LINK_KINDS, identify
-from ..core.health.events import EventJson
+from ..core.health.events import EventJson, ProbedOutage
 from ..core.health.text import describe_link
 from ..core.health.titles import EVENT_TITLES
 from ..core.health.verdict import HEADLINES
@@ -39,7 +39,17 @@ def describe_severity(severity: str) -> tuple[str, str, str]:
 
 
 def describe_incident_severity(incident: IncidentSummary) -> tuple[str, str, str]:
-    return ("hsmx-plain", "⇄", _("Failover")) if incident["failover"] else describe_severity(incident["severity"])
+    if incident["kind"] == "both_active":
+        return describe_severity("critical")
+    if not incident["failover"]:
+        return describe_severity(incident["severity"])
+    if incident.get("during_outage"):
+        return "hsmx-bad", "⇄", _("Failover in an outage")
+    return "hsmx-plain", "⇄", _("Failover")
+
+
+def _is_plain_failover(incident: IncidentSummary) -> bool:
+    return incident["failover"] and incident["kind"] != "both_active"
 
 
 def list_marker_kinds(marks: list[IncidentSummary]) -> list[tuple[str, str, str]]:
@@ -48,7 +58,7 @@ def list_marker_kinds(marks: list[IncidentSummary]) -> list[tuple[str, str, str]
 
 
 def describe_incident(incident: IncidentSummary) -> str:
-    if not incident["failover"]:
+    if not _is_plain_failover(incident):
         return describe_event(incident)
     if incident["kind"] == "passive" and not incident.get("successor"):
         move = _("%(name)s became passive", name=incident["node"])
@@ -62,7 +72,9 @@ def describe_reason(incident: IncidentSummary) -> str:
     text = incident["text"]
     if incident.get("rehearsal"):
         return _("Reason: %(why)s.", why=_("a rehearsal tested the failover"))
-    if incident["failover"] and not incident.get("successor"):  # else the reason's "it" is not the title's gateway
+    if _is_plain_failover(incident) and not incident.get(
+        "successor"
+    ):  # else the reason's "it" is not the title's gateway
         why = text.values.get("why") if isinstance(text, Sentence) else text.partition(": ")[2]
         return _("Reason: %(why)s.", why=_(why)) if why else _(text)
     return _("%(name)s: %(text)s", name=incident["node"], text=_(text))
@@ -74,7 +86,19 @@ def format_outage(incident: IncidentSummary) -> str:
         return _("about %(time)s", time=format_estimate(outage["ms"] / 1000))
     if outage and outage["until"] == "unknown":
         return _("at least %(time)s", time=format_duration(outage["ms"] / 1000))
-    return format_milliseconds(outage["ms"]) if outage and not is_simulated() else ""
+    if is_simulated():
+        return ""
+    if probed := incident.get("probed"):
+        return format_probed_outage(probed)
+    return format_milliseconds(outage["ms"]) if outage else ""
+
+
+def format_probed_outage(outage: ProbedOutage) -> str:
+    """Return a rehearsal's figure, for its sheet and its incidents."""
+    time = format_milliseconds(outage["ms"])
+    if outage["bound"] == "upper":
+        return _("Up to %(time)s", time=time)
+    return _("More than %(time)s", time=time) if outage["bound"] else time
 
 
 def describe_outage_method(incident: IncidentSummary) -> str:
@@ -86,6 +110,10 @@ def describe_outage_method(incident: IncidentSummary) -> str:
             "it could no longer tell.",
             name=measured["node"],
         )
+    if incident.get("probed") and not is_simulated():
+        return _("Measured by the rehearsal: the longest time between two answers in a guest network.")
+    if incident["kind"] == "both_active":
+        return _("In a split-brain each guest may reach either gateway, so no outage is measured.")
     if incident.get("during_outage"):
         return _("Guests were affected. Once an outage has ended, its first incident shows its length.")
     if incident.get("drained"):
@@ -203,16 +231,16 @@ def format_metric(metric: str, amount: float) -> str:
     return f"{number(amount, digits)} {'ms' if metric == 'rtt_ms' else '%'}"
 
 
-def summarize_metric(metric: str, points: list[GraphPoint]) -> list[tuple[str, str]]:
+def summarize_metric(metric: str, points: list[GraphPoint], peak_at: str | None) -> list[tuple[str, str]]:
     """Return a graph's key figures as label and value, for use as its alt text."""
     if not points:
         return []
-    peak = max(reversed(points), key=lambda point: point["max"])
-    highest = format_metric(metric, peak["max"])
+    peak = max(point["max"] for point in points)
+    highest = format_metric(metric, peak)
     return [
         (_("Latest"), format_metric(metric, points[-1]["mean"])),
         (_("Average"), format_metric(metric, sum(point["mean"] for point in points) / len(points))),
-        (_("Highest"), f"{highest} ({format_time(peak['at'])})" if peak["max"] else highest),
+        (_("Highest"), f"{highest} ({format_time(peak_at)})" if peak and peak_at else highest),
     ]
 
 

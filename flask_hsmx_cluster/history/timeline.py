@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from ..core.decision import reasons
 from ..core.health.alarm_kinds import KINDS
+from . import pair_outages
 from .api import IncidentSummary, OutageJson, RolePeriodJson
 from .archive import ArchivedEvent, EventHeader, Sample
 from .facts import get_facts
@@ -59,6 +60,11 @@ _REHEARSAL_TAIL_S = {
     "rehearsal_failed": MAX_HANDOVER_S,
     "rehearsal_passed": 0.0,
 }
+#: The events of faults that no other event may hide: those that begin such a fault, and its alarm.
+_SEPARATE_FAULTS = (
+    (("rehearsal_failed",), "alarm_rehearsal"),
+    (("peer_lost", "peer_stopped"), "alarm_peer"),
+)
 _AT = attrgetter("at")
 _ENDED_AT = attrgetter("ended_at")
 Point = tuple[float, str]
@@ -216,6 +222,8 @@ class Incident:
     :param during_rehearsal: whether a rehearsal was running during the failover. The cause may still be a real fault.
     :param outage: the outage that began in the incident, or that went on during its failover.
     :param successor: the name of the gateway that was seen to take over, if its own events are missing.
+    :param split_brain: the event that shows that both gateways were active.
+    :param measurement: the event in which a rehearsal reports what guests saw of this failover.
     """
 
     events: list[EventHeader]
@@ -223,6 +231,8 @@ class Incident:
     during_rehearsal: bool = False
     outage: Outage | None = None
     successor: str = ""
+    split_brain: EventHeader | None = None
+    measurement: EventHeader | None = None
 
     @property
     def at(self) -> float:
@@ -234,10 +244,12 @@ class Incident:
 
     @property
     def lead(self) -> EventHeader:
-        """The incident's main event: its takeover, its outage, or else the first of its most severe events.
+        """The incident's main event: its split-brain, takeover or outage, or else the first of its most severe events.
 
         Writes degrade a moment before a dead peer has its alarm. That alarm leads then, because it names the cause.
         """
+        if self.split_brain:
+            return self.split_brain
         events = self.moves or ([self.outage.start] if self.outage else self.events)
         leading = (event for event in events if event.kind in ("active", "guests_offline"))
         lead = next(leading, None) or max(events, key=_rank_severity)
@@ -246,7 +258,7 @@ class Incident:
     @property
     def summary_events(self) -> list[EventHeader]:
         """The events whose texts :meth:`summarize` needs."""
-        return [self.lead, *self.moves]
+        return [self.lead, *self.moves, *filter(None, [self.measurement])]
 
     def summarize(self, bodies: Mapping[EventHeader, ArchivedEvent]) -> IncidentSummary:
         lead = bodies.get(self.lead)
@@ -256,14 +268,15 @@ class Incident:
         if self.outage:  # the failover's own milliseconds say nothing of what guests lose then
             outage = self.outage.as_dict() if self.outage.start in self.events else None
         else:
-            outage = None if is_drained else find_outage(self.moves, bodies)
+            outage = None if is_drained or self.split_brain else find_outage(self.moves, bodies)
+        measurement = bodies.get(self.measurement) if self.measurement else None
         return {
             "id": self.events[0].link,
-            "at": iso(self.lead.at),
+            "at": iso((self.moves[0] if self.split_brain and self.moves else self.lead).at),
             "failover": bool(self.moves),
             "takeovers": sum(event.kind == "active" for event in self.moves),
             "severity": self.severity,
-            "kind": self.lead.kind,
+            "kind": "both_active" if self.split_brain else self.lead.kind,
             "node": lead["node"] if lead else "",
             "successor": self.successor,
             "text": lead["text"] if lead else "",
@@ -271,6 +284,7 @@ class Incident:
             "during_outage": self.outage is not None,
             "drained": is_drained,
             "rehearsal": self.during_rehearsal and is_requested,
+            "probed": get_facts(measurement).get("probed") if measurement else None,
             "user": next(filter(None, users), ""),
         }
 
@@ -326,8 +340,14 @@ def sort_events(headers: Iterable[EventHeader]) -> list[EventHeader]:
     return events
 
 
-def group_incidents(events: Sequence[EventHeader], outages: Sequence[Outage] = ()) -> list[Incident]:
-    """Group sorted events into incidents, oldest first."""
+def needs_body(event: EventHeader) -> bool:
+    """Return whether :func:`group_incidents` needs more of an event than its header."""
+    return event.kind in pair_outages.KINDS or (event.kind == "passive" and not is_handover(event))
+
+
+def group_incidents(events: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> list[Incident]:
+    """Group sorted events into incidents, oldest first. ``bodies`` has those for which :func:`needs_body` holds."""
+    outages = pair_outages.list_outages(events, {key: bodies[key] for key in bodies if key.kind in pair_outages.KINDS})
     grouped: list[Incident] = []
     moves = _find_failover_events(events)
     expected = _find_join_alarms(events)
@@ -351,7 +371,47 @@ def group_incidents(events: Sequence[EventHeader], outages: Sequence[Outage] = (
             grouped[-1].moves.append(event)
     _flag_rehearsal_incidents(grouped, events)
     _attach_outages(grouped, outages)
-    return sorted((part for incident in grouped for part in _separate_outage(incident)), key=_AT)
+    _attach_measurements(grouped, events)
+    incidents = [part for whole in grouped for rest in _separate_faults(whole) for part in _separate_outage(rest)]
+    split_brains = _find_split_brains(events, bodies)
+    for incident in incidents:
+        incident.split_brain = next((event for event in incident.events if event in split_brains), None)
+    return sorted(incidents, key=_AT)
+
+
+def _find_split_brains(events: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> set[EventHeader]:
+    """Return one event for each split-brain. The gateway that steps down always records it, and the other one may."""
+    step_downs = [event for event, body in bodies.items() if event.kind == "passive" and "split-brain" in body["text"]]
+    reports = (event for event in events if event.kind == "both_active")
+    alone = (event for event in reports if all(abs(event.at - other.at) > MAX_LOSS_DELAY_S for other in step_downs))
+    return {*step_downs, *alone}
+
+
+def _separate_faults(incident: Incident) -> Iterator[Incident]:
+    """Give a failed rehearsal and a lost spare an incident of their own, if this one's line would not name them."""
+    for beginnings, alarm in _SEPARATE_FAULTS:
+        kinds = (*beginnings, alarm)
+        events = [event for event in incident.events if event.kind in kinds and not _is_part_of(incident, event)]
+        if incident.lead.kind not in kinds and any(event.kind in beginnings for event in events):
+            incident.events = [event for event in incident.events if event not in events]
+            yield Incident(events, [])
+    yield incident
+
+
+def _is_part_of(incident: Incident, event: EventHeader) -> bool:
+    """Return whether an event reports the loss of the gateway that an incident's failover has replaced."""
+    delay_s = CONTEXT_MARGIN_S if event.kind == "peer_stopped" else MAX_LOSS_DELAY_S
+    is_near = any(-MAX_LOSS_DELAY_S <= event.at - move.at <= delay_s for move in incident.moves)
+    return is_near and "rehearsal" not in event.kind
+
+
+def _attach_measurements(grouped: Sequence[Incident], events: Sequence[EventHeader]) -> None:
+    """Give each measurement to the rehearsal's last failover before it."""
+    failovers = [incident for incident in grouped if incident.during_rehearsal]
+    for event in (event for event in events if event.kind == "rehearsal_measured"):
+        index = bisect_right(failovers, event.at, key=lambda incident: incident.moves[0].at)
+        if index and event.at - failovers[index - 1].moves[0].at < MAX_INCIDENT_GAP_S:
+            failovers[index - 1].measurement = failovers[index - 1].measurement or event
 
 
 def _follows_outage(incident: Incident, event: EventHeader, outages: Sequence[Outage]) -> bool:
@@ -482,8 +542,16 @@ def choose_incidents_for_timeline(incidents: Sequence[Incident], span_s: float) 
     return [chosen[at] for at in sorted(chosen)]
 
 
-def _rank_incident(incident: Incident) -> tuple[bool, int, bool, float]:
-    return bool(incident.moves), _SEVERITY_RANKS.get(incident.severity, 0), not incident.during_rehearsal, incident.at
+def _rank_incident(incident: Incident) -> tuple[float, ...]:
+    """What has harmed guests outranks a failover that nobody noticed."""
+    has_outage = incident.outage is not None and incident.outage.start in incident.events
+    return (
+        has_outage or incident.split_brain is not None,
+        bool(incident.moves),
+        _SEVERITY_RANKS.get(incident.severity, 0),
+        not incident.during_rehearsal,
+        incident.at,
+    )
 
 
 def find_events_around_incident(incident: Incident, events: Sequence[EventHeader]) -> list[EventHeader]:

@@ -15,7 +15,7 @@ from ..core.rpc.request import ControlRequest
 from ..core.rpc.schema import Description
 from ..core.values import matches, max_length, named, one_of
 from ..errors import FindingJson
-from .sheet import SHEET_ID, Failover, Outage, ServiceResult, Sheet, SheetHead
+from .sheet import SHEET_ID, Failover, Outage, ServiceResult, Sheet, SheetHead, find_longest_outage
 from .window import DAYS, MAX_ZONE, TIME_OF_DAY, Window
 
 
@@ -27,12 +27,15 @@ class RehearsalSummary(SheetHead):
 @named("Sheet")
 @dataclass(frozen=True)
 class RehearsalResult(RehearsalSummary):
+    """A whole sheet. ``longest_outage`` leaves out the addresses on the ``uplinks``, which no guest asks for."""
+
     moves: tuple[Failover, ...] = ()
     services: tuple[ServiceResult, ...] = ()
+    uplinks: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, sheet: Sheet) -> RehearsalResult:
-        return cls(**vars(sheet), longest_outage=sheet.longest_outage())
+    def of(cls, sheet: Sheet, uplinks: tuple[str, ...]) -> RehearsalResult:
+        return cls(**vars(sheet), longest_outage=find_longest_outage(sheet.moves, uplinks), uplinks=uplinks)
 
 
 @named("Window")

@@ -146,7 +146,10 @@ def _print_rehearsal_result(sheet: api.RehearsalResult) -> None:
     echo(f"  Who: {text.describe_initiator(sheet)}")
     lines = text.list_results(sheet)
     lines += [
-        (f"To {failover.to}, {outage.address} on {outage.port}", text.describe_outage(outage))
+        (
+            f"To {failover.to}, {outage.address} on {'uplink ' * (outage.port in sheet.uplinks)}{outage.port}",
+            text.describe_outage(outage),
+        )
         for failover in sheet.moves
         for outage in failover.outages
     ]

@@ -28,7 +28,7 @@ from . import api, checks, peer_api
 from .local_gateway import LocalGateway, describe_agent_restart
 from .logbook import MAX_SHEETS, Logbook, LogbookContent
 from .run import Run
-from .sheet import MAX_TEXT, Sheet, SheetHead
+from .sheet import MAX_TEXT, Failover, Sheet, SheetHead, find_longest_outage
 from .window import LAST_CHANCE, LENGTH, Window
 
 JOB = "rehearsal"
@@ -86,13 +86,14 @@ class RehearsalManager(AgentPart, Manager):
             self._wake(JOB)  # send the logbook to a peer that has just joined
         running = book.running()
         failed = book.find_unresolved_failure()
+        uplinks = self._list_uplinks()
         return api.RehearsalOverview(
             obstacles=[finding.as_dict() for finding in self._find_obstacles(status)],
             plan=self._make_plan(status),
             running=running.id if running else None,
             alarm=failed.id if failed else None,
             window=self._describe_weekly_window(book),
-            sheets=[_summarise(sheet) for sheet in book.sheets],
+            sheets=[_summarise(sheet, uplinks) for sheet in book.sheets],
         )
 
     @handles(api.GetRehearsalResult)
@@ -103,12 +104,12 @@ class RehearsalManager(AgentPart, Manager):
                 Sentence("There is no such rehearsal."),
                 Sentence("The gateways keep the last %(count)s sheets.", count=MAX_SHEETS),
             )
-        return api.RehearsalResult.of(sheet)
+        return api.RehearsalResult.of(sheet, self._list_uplinks())
 
     @handles(api.BeginRehearsal)
     def begin_rehearsal(self, request: api.BeginRehearsal) -> api.RehearsalResult:
         if self._cluster.role() == "active":
-            return api.RehearsalResult.of(self._begin_local_rehearsal(request.fail_back))
+            return api.RehearsalResult.of(self._begin_local_rehearsal(request.fail_back), self._list_uplinks())
         self._require_no_obstacle()
         sheet = self._rpc.send(peer_api.PeerBeginRehearsal(fail_back=request.fail_back))
         return self.get_rehearsal_result(api.GetRehearsalResult(id=sheet["id"]))
@@ -248,7 +249,7 @@ class RehearsalManager(AgentPart, Manager):
             if opening and plan.preferred:
                 fail_back = None  # an unattended rehearsal uses the default, which respects the preferred gateway
             sheet = self._create_initial_result(plan.fail_back if fail_back is None else fail_back, bool(opening))
-            run = Run(sheet, self._local, self._rpc, self._comparer, self._publish)
+            run = Run(sheet, self._local, self._rpc, self._comparer, self._publish, self._record_failover)
             self._run = run
             try:
                 self._logbook.add(
@@ -311,14 +312,22 @@ class RehearsalManager(AgentPart, Manager):
         self._wake(JOB)  # The periodic job sends the result to the peer, so the rehearsal need not wait.
         return sheet
 
+    def _list_uplinks(self) -> tuple[str, ...]:
+        """Return the ports that lead to the internet. If there are no others, guests use them too."""
+        path = self._heartbeat.snapshot()["guest_path"]
+        return tuple(path["uplinks"]) if path and path["ports"] else ()
+
+    def _record_failover(self, move: Failover) -> None:
+        if longest := find_longest_outage([move], self._list_uplinks()):
+            text = Sentence("The rehearsal has measured the failover to %(name)s.", name=move.to)
+            self._store.record("rehearsal_measured", "info", text, facts={"probed": longest.as_probed()})
+
     def _record_result(self, sheet: Sheet) -> None:
-        longest = sheet.longest_outage()
-        evidence = [Sentence("Longest outage: %(ms)s ms", ms=f"{longest.ms:.0f}")] if longest else []
         if sheet.result == "failed":
-            self._store.record("rehearsal_failed", "warning", _describe_failure(sheet), evidence)
+            self._store.record("rehearsal_failed", "warning", _describe_failure(sheet))
         elif sheet.result == "passed":
             self._store.record(
-                "rehearsal_passed", "info", Sentence("Rehearsal %(number)s passed.", number=sheet.number), evidence
+                "rehearsal_passed", "info", Sentence("Rehearsal %(number)s passed.", number=sheet.number)
             )
         self._logbook.add(
             LogbookContent(self._cluster_id(), sheets=(self._increment_revision(replace(sheet, ended_at=wall_time())),))
@@ -446,9 +455,9 @@ class RehearsalManager(AgentPart, Manager):
         self._last_contact_at = boot_time_s()
 
 
-def _summarise(sheet: Sheet) -> api.RehearsalSummary:
+def _summarise(sheet: Sheet, uplinks: tuple[str, ...]) -> api.RehearsalSummary:
     head = {field.name: getattr(sheet, field.name) for field in fields(SheetHead)}
-    return api.RehearsalSummary(**head, longest_outage=sheet.longest_outage())
+    return api.RehearsalSummary(**head, longest_outage=find_longest_outage(sheet.moves, uplinks))
 
 
 def _get_result_revisions_by_id(book: LogbookContent) -> dict[str, int]:

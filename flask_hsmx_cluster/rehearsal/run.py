@@ -59,6 +59,7 @@ class Run:
 
     :param comparer: compares both gateways' databases. It is None if this gateway never shares a database.
     :param publish: a function that stores the rehearsal's progress on both gateways.
+    :param record_failover: a function that puts a measured failover into the history.
     """
 
     def __init__(
@@ -68,12 +69,14 @@ class Run:
         peer: Gateway,
         comparer: ComparisonManager | None,
         publish: Callable[[Sheet], Sheet],
+        record_failover: Callable[[Failover], None],
     ) -> None:
         self.sheet = sheet
         self._local = local
         self._peer = peer
         self._comparer = comparer
         self._publish = publish
+        self._record_failover = record_failover
         self.stopped = threading.Event()
         self._interrupt = self.stopped
         self._offset = ClockOffsetBounds()
@@ -199,6 +202,7 @@ class Run:
             compute_outage(early, late, ahead_s, self._offset.error) for early, late in zip(before, after, strict=False)
         )
         self._publish_progress(replace(self.sheet, moves=(*self.sheet.moves[:-1], replace(move, outages=outages))))
+        self._record_failover(self.sheet.moves[-1])
         self._require_active(new_active, to)
         if silent := next((outage for outage in outages if not outage.ended), None):
             raise RequestRefused(

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from datetime import datetime
+from operator import attrgetter
 from typing import Annotated, Literal, get_args
 
+from ..core.health.events import ProbedOutage
 from ..core.values import Constraint, Count, Text, between, matches, max_length, named
 
 #: These constants limit the size of one rehearsal result.
@@ -52,6 +55,12 @@ class Outage:
     ms: Milliseconds | None = None
     resolution_ms: Milliseconds | None = None
     ended: bool = True
+
+    def as_probed(self) -> ProbedOutage:
+        """Return the figure of a measured outage. ARP and neighbour discovery ask too seldom for an exact one."""
+        if not self.ended:
+            return {"ms": self.ms or 0.0, "bound": "lower"}
+        return {"ms": self.ms or 0.0, "bound": None if self.method == "ping" else "upper"}
 
 
 @dataclass(frozen=True)
@@ -133,11 +142,8 @@ class Sheet(SheetHead):
     moves: Annotated[tuple[Failover, ...], max_length(2)] = ()
     services: Annotated[tuple[ServiceResult, ...], max_length(MAX_SERVICES)] = ()
 
-    def longest_outage(self) -> Outage | None:
-        """Return the longest measured outage. An imprecise ARP measurement counts only with its lower bound."""
-        measured = (outage for move in self.moves for outage in move.outages if outage.ms is not None)
-        return max(
-            measured,
-            key=lambda outage: (outage.ms or 0) - (outage.resolution_ms or 0 if outage.method == "neighbour" else 0),
-            default=None,
-        )
+
+def find_longest_outage(moves: Iterable[Failover], uplinks: Collection[str]) -> Outage | None:
+    """Return the longest measured outage outside the uplinks, whose addresses no guest asks for."""
+    outages = (outage for move in moves for outage in move.outages if outage.port not in uplinks)
+    return max((outage for outage in outages if outage.ms is not None), key=attrgetter("ms"), default=None)

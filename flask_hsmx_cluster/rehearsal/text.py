@@ -10,6 +10,7 @@ from ..core.i18n.formats import format_milliseconds
 from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import format_time, local_time, ngettext, number
 from ..core.i18n.translate import gettext as _
+from ..history.text import format_probed_outage
 from .api import Plan, RehearsalResult, RehearsalSummary, WeeklyWindowStatus
 from .sheet import STEPS, Outage, ServiceResult
 from .window import DAYS
@@ -65,10 +66,7 @@ def describe_outage(outage: Outage) -> Line:
         method = _("By ping, resolution %(time)s", time=resolution)
     else:
         method = _("By ARP or neighbour discovery, resolution %(time)s", time=resolution)
-    if not outage.ended:
-        return Line("bad", _("More than %(time)s", time=format_milliseconds(outage.ms)), method)
-    time = format_milliseconds(outage.ms)
-    return Line("info", time if outage.method == "ping" else _("Up to %(time)s", time=time), method)
+    return Line("info" if outage.ended else "bad", format_probed_outage(outage.as_probed()), method)
 
 
 def _describe_missing_result(sheet: RehearsalSummary, text: str) -> Line:

@@ -5,6 +5,7 @@ from ..core.i18n.sentence import Sentence
 
 EVENT_TITLES.update(
     rehearsal_begun=Sentence("Rehearsal started"),
+    rehearsal_measured=Sentence("Failover measured"),
     rehearsal_passed=Sentence("Rehearsal passed"),
     rehearsal_failed=Sentence("Rehearsal failed"),
     rehearsal_stopped=Sentence("Rehearsal stopped"),

@@ -221,6 +221,7 @@ class GuestMonitor:
                 ),
                 remedy,
                 subject=name,
+                recheck_s=check.every_s + check.limit_s + MAX_LAG_S,
             )
         for row in (row for row in self._get_results() if row["standby"]["state"] == "bad"):
             name = row["name"]

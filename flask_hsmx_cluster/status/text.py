@@ -83,7 +83,7 @@ def describe_last_served(status: Status) -> tuple[str, float | None]:
     path = get_guest_path(status)
     if "last_served_s" not in path:
         return "", None
-    if path.get("served_just_now"):
+    if path.get("served_just_now") and get_verdict(status)["state"] != "offline":
         return _("A guest was last served just now."), None
     if not path["last_served_s"]:
         return _("No guest traffic has been seen yet, so this rests on cables and tests."), None

@@ -109,6 +109,9 @@ def rehearse(page: Any, address: str) -> None:
     page.wait_for_selector("#hsmx-sheet:not([data-running])")
     page.wait_for_selector("h1:has-text('passed')")
     inspect(page, "7-rehearsal")
+    page.emulate_media(media="print")
+    assert not re.findall("Log out|Vouchers", page.inner_text("body")), "a printed sheet has no menu"
+    page.emulate_media(media="screen")
 
 
 def change_virtual_ip(page: Any, address: str) -> None:

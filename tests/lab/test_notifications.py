@@ -1,14 +1,24 @@
-"""A fail-over on a running pair reaches a monitor in the guests' network: once, signed, and from the survivor."""
+"""The notifications of a running pair reach servers in the guests' network."""
 
 from __future__ import annotations
 
 import contextlib
+import email
+import email.policy
+import socket
+import socketserver
 from collections import Counter
+from collections.abc import Iterator
+
+import pytest
 
 from flask_hsmx_cluster.core.settings.notify import Target
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
+from sample_app.machines import APP, Machines
 from tests.support.waiting import wait_until
+from tests.unit.notify.servers import FakeMailServer, run_server
 
+from .pages import Visitor
 from .stand_ins import KEY, Monitor
 
 
@@ -26,10 +36,7 @@ def test_failover_sends_exactly_one_notification_to_the_monitoring_server() -> N
         stack.enter_context(monitor.listening(lab.client, 8080))
         active = lab.a
         survivor = lab.b
-        current = active.call("settings")
-        target = Target("noc", "webhook", "http://10.0.0.50:8080/alarms", password=KEY)
-        wanted = {**current["settings"], "notify": [target.as_dict()]}
-        active.call("propose", settings=wanted, base_revision=current["revision"])
+        set_target(active, Target("noc", "webhook", "http://10.0.0.50:8080/alarms", password=KEY))
         assert active.cli("notify", "test", "noc")["answer"] == "10.0.0.50 answered 204 No Content"
         wait_until(lambda: told_by(survivor) == "forwarded to the active gateway", lambda: told_by(survivor))
         lab.faults.power_off(active)
@@ -45,3 +52,55 @@ def test_failover_sends_exactly_one_notification_to_the_monitoring_server() -> N
     )
     assert happened["event", "active", survivor.node_name] == 1 == happened["raised", "peer", survivor.node_name]
     assert set(happened.values()) == {1} and all(monitor.signed), happened
+
+
+@pytest.fixture(scope="module")
+def firmwares() -> Iterator[Lab]:
+    """Gateways with the sample firmware, which has a login."""
+    with Lab(sync="switch", backup="switch", app=APP) as lab, contextlib.closing(Machines(lab)) as machines:
+        machines.start()
+        form(lab)
+        yield lab
+
+
+def set_target(gateway: Gateway, target: Target) -> None:
+    current = gateway.call("settings")
+    wanted = {**current["settings"], "notify": [target.as_dict()]}
+    gateway.call("propose", settings=wanted, base_revision=current["revision"])
+
+
+@pytest.mark.thorough
+def test_the_page_reports_a_test_whose_target_hangs(firmwares: Lab) -> None:
+    active = wait_for_roles(firmwares)
+    with firmwares.client.socket(socket.AF_INET, socket.SOCK_STREAM) as mute:
+        mute.bind(("10.0.0.50", 8080))
+        mute.listen()  # the kernel accepts the connection, and nobody answers
+        set_target(active, Target("noc", "webhook", "http://10.0.0.50:8080/alarms"))
+        page = Visitor(firmwares.client, firmwares.virtual_ip).open("/network/cluster/notifications").press("Test noc")
+    assert page.status == 200
+    assert f"Test from {active.node_name} to noc: not delivered." in page.text
+    assert active.role() == "active"
+
+
+@pytest.mark.thorough
+def test_the_newest_subject_has_the_verdict_by_which_the_person_on_duty_goes(firmwares: Lab) -> None:
+    lab = firmwares
+    box = FakeMailServer(starttls=False)
+
+    def list_subjects() -> list[str]:
+        return [email.message_from_bytes(mail, policy=email.policy.default)["Subject"] for mail in box.mails]
+
+    def wait_for_verdict(verdict: str) -> None:
+        wait_until(lambda: f"({verdict})" in "".join(list_subjects()[-1:]), lambda: str(list_subjects()), 180)
+
+    with lab.client.entered():
+        server = socketserver.TCPServer(("10.0.0.50", 2525), box.handler())
+    with run_server(server):
+        active = wait_for_roles(lab)
+        addresses = {"sender": "gateway@example.com", "recipients": ("night@example.com",)}
+        set_target(active, Target("night", "mail", "10.0.0.50:2525", security="none", **addresses))
+        spare = lab.other(active)
+        lab.faults.pull(spare, "lan")
+        wait_for_verdict("Guests are online, but without a spare gateway")
+        lab.faults.plug(spare, "lan")
+        wait_for_verdict("Guests are online and protected")

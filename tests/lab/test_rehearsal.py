@@ -84,6 +84,11 @@ def test_a_rehearsal_measures_both_failovers_and_compares_the_data(lab: Lab) -> 
         ]
     assert sheet["data"]["equal"]
     assert sheet["data"]["rows"] > 0
+    conductor = ready(lab)
+    conductor.call("incident")  # it fetches the other gateway's events
+    probed = [incident["probed"] for incident in conductor.call("history")["incidents"] if incident["probed"]]
+    assert len(probed) >= 2
+    assert max(outage["ms"] for outage in probed[:2]) == sheet["longest_outage"]["ms"]
     wait_until(lambda: lab.b.call("rehearsal_sheet") == lab.a.call("rehearsal_sheet"))
 
 

@@ -9,9 +9,13 @@ import pytest
 from flask_hsmx_cluster.core.health.alarms import add_peer_alarms
 from flask_hsmx_cluster.core.i18n.formats import format_milliseconds
 from flask_hsmx_cluster.core.node.control_server import ControlServer
+from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.rehearsal import cli, text
+from flask_hsmx_cluster.rehearsal.api import RehearsalResult
+from flask_hsmx_cluster.rehearsal.sheet import Failover, Outage
 
 from ..unit.conftest import world  # noqa: F401
+from ..unit.rehearsal import examples
 from ..unit.rehearsal.conftest import stage  # noqa: F401
 from .conftest import PREFIX
 
@@ -169,3 +173,14 @@ def test_a_failed_rehearsal_is_one_alarm_on_each_gateway(pair, client, app_of):
     pair.finish()
     own, theirs = (app_of(name).test_client().get(f"{PREFIX}/api/status").json["alarms"] for name in "AB")
     assert [alarm["key"] for alarm in add_peer_alarms(own, theirs, "B") if "rehearsal" in alarm["key"]] == ["rehearsal"]
+
+
+def test_the_sheet_lists_the_uplinks_addresses_apart_from_what_guests_saw(paired, make_app):
+    outages = (Outage("10.0.0.100", "lan0", "ping", 17, 4), Outage("192.0.2.9", "wan0", "neighbour", 436, 100))
+    result = RehearsalResult.of(examples.sheet(moves=(Failover("gateway-b", 9, outages),)), uplinks=("wan0",))
+    paired.dictate(rehearsal_sheet=write(result))
+    page = visible_text(make_app().test_client().get(f"{PAGE}/sheets/{result.id}"))
+    guests, uplink = page.split("Addresses on the uplink")
+    assert "Longest outage 17 ms" in guests
+    assert "436" not in guests
+    assert "Up to 436 ms" in uplink

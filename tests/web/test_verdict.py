@@ -19,7 +19,12 @@ from flask_hsmx_cluster.status.metrics import render_metrics
 from flask_hsmx_cluster.status.nagios import Level, evaluate_status
 from flask_hsmx_cluster.status.next_step import next_step
 from flask_hsmx_cluster.status.terminal import print_status
-from flask_hsmx_cluster.status.text import choose_status_indicator_colour, describe_next_step, describe_readiness
+from flask_hsmx_cluster.status.text import (
+    choose_status_indicator_colour,
+    describe_last_served,
+    describe_next_step,
+    describe_readiness,
+)
 from flask_hsmx_cluster.testing import Gateway, SimulatedPair
 
 from .conftest import PREFIX
@@ -410,3 +415,11 @@ def test_a_gateway_that_has_booted_alone_asks_for_the_other_one(formed_pair: Sim
     status["peer"]["role"] = "unknown"
     assert judge(status)["cause"].startswith("Nobody can log in or buy yet")
     assert describe_next_step(next_step(status), status) == f"Bring {status['peer']['name']} back"
+
+
+def test_an_outage_is_not_shown_above_a_guest_who_was_served_just_now(formed_pair: SimulatedPair) -> None:
+    status = formed_pair.a.status()
+    status["guest_path"] |= {"last_served_s": {"lan0": 8.0}, "served_just_now": True}
+    assert describe_last_served(status)[0] == "A guest was last served just now."
+    status["verdict"]["state"] = "offline"
+    assert describe_last_served(status)[0] == "A guest was last served 8 s ago."

@@ -25,6 +25,7 @@ class Alarm(NamedTuple):
 
     :param kind: the name of an :class:`.AlarmKind`. The prefix ``peer_`` says that it is about the other gateway.
     :param subject: what it is about, such as a port, if the kind's name has a ``*``.
+    :param recheck_s: the condition rests on a probe, which may notice a repair this many seconds late.
     """
 
     kind: str
@@ -32,6 +33,7 @@ class Alarm(NamedTuple):
     text: str
     remedy: str = ""
     subject: str = ""
+    recheck_s: float = 0.0
 
     @property
     def key(self) -> str:

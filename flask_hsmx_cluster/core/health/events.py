@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, NotRequired, TypedDict
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ..values import between, max_length, named, one_of
 
@@ -12,6 +12,13 @@ MAX_TIME = 32_503_680_000
 _Time = Annotated[float, between(-MAX_TIME, MAX_TIME)]
 
 
+class ProbedOutage(TypedDict):
+    """The longest time between two answers to a rehearsal's probes. ``ms`` may only be a bound of it."""
+
+    ms: Annotated[float, between(0, 1e9)]
+    bound: Literal["upper", "lower"] | None
+
+
 class EventFacts(TypedDict, total=False):
     """What an event says, for programs.
 
@@ -19,6 +26,7 @@ class EventFacts(TypedDict, total=False):
     active. ``drained`` says whether that gateway went on forwarding. ``began_at`` and ``ended_at`` are the limits of an
     outage, in seconds since the epoch. It is ``suspected`` if no verdict has named its cause. A ``routine`` event is
     not notified, because an alarm follows if the trouble lasts. ``upgrade`` marks the takeover of an upgrade.
+    ``probed`` is what a rehearsal has measured of a failover.
     """
 
     reason: Annotated[str, max_length(32)]
@@ -29,6 +37,7 @@ class EventFacts(TypedDict, total=False):
     suspected: bool
     routine: bool
     upgrade: bool
+    probed: ProbedOutage
 
 
 @named("Event")

@@ -13,7 +13,6 @@ MEASURING = (
     "%(peer)s did not answer for",
     "%(peer)s's machine stalled for",
     "%(questions)s probes of the virtual IP unanswered in the last",
-    "Longest outage:",
     "Rows: %(rows)s, tables: %(tables)s, duration:",
     "The system clock was changed by",
     "The virtual IPs were announced",

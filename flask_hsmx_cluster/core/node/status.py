@@ -18,6 +18,7 @@ from ...version import PROTOCOL, __version__
 from ..health.alarm_journal import AlarmJournal
 from ..health.alarm_kinds import PEER_PREFIX
 from ..health.alarms import OUTLIVE_DELAY_S, WEB_APP, Alarm, AlarmRegistry, RootCauseFilter, add_peer_alarms
+from ..health.outdated_probes import OutdatedProbeFilter
 from ..health.proofs import Readiness
 from ..health.snapshot import Snapshot, Summary
 from ..health.status import (
@@ -78,6 +79,7 @@ class StatusReporter(AgentPart, Manager):
         self._providers: dict[Section[Any], BoundMethod] = {}
         self._journal = journal
         self.registry = AlarmRegistry(journal)
+        self._probe_filter = OutdatedProbeFilter(self.registry, lambda: self._heartbeat.snapshot())
         self._collecting = threading.Lock()
         self._conditions: dict[Manager, list[Alarm]] = {}
         self._log_filter = RootCauseFilter()
@@ -248,7 +250,8 @@ class StatusReporter(AgentPart, Manager):
             try:
                 managers = sort_for_listing(self._managers)
                 alarms = [alarm for each in managers for alarm in self._ask(each) if not self._must_wait(alarm)]
-                self.registry.update(alarms, boot_time_s())
+                now = boot_time_s()
+                self.registry.update(self._probe_filter.select(alarms, now), now)
             finally:
                 self._collecting.release()
         return self.registry.as_dicts(boot_time_s())

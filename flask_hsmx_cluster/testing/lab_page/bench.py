@@ -315,7 +315,9 @@ class Bench:
             status = self._fetch_status(name)
             self._status[name] = status
             if status and status["node"]["role"] == "active" and status["virtual_ips"]:
-                self._virtual_ip = status["virtual_ips"][0]["address"].partition("/")[0]
+                addresses = [vip["address"].partition("/")[0] for vip in status["virtual_ips"]]
+                # The client pings the rig's address. The first one may be the uplink's.
+                self._virtual_ip = self.rig.virtual_ip if self.rig.virtual_ip in addresses else addresses[0]
             if before and status and before["node"]["role"] != status["node"]["role"]:
                 why = self._quote(status["node"]["why"])
                 self._add_log_entry(f"{_title(name)} is now {status['node']['role']}" + (f": {why}" if why else ""))

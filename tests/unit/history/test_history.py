@@ -194,6 +194,15 @@ def test_graphs_have_mean_and_maximum_of_both_gateways(pair: Pair) -> None:
     assert series["lag_bytes"][0]["mean"] == 512, "only the gateway that is dead now had measured it"
 
 
+def test_a_graph_names_the_time_of_its_peak(pair: Pair) -> None:
+    at = pair.now
+    pair.rtt_ms = 9.0
+    pair.run(1)
+    pair.rtt_ms = 0.4
+    pair.run(1)
+    assert pair.ask("B", "graphs")["peaks_at"]["rtt_ms"] == timeline.iso(at) != timeline.iso(NOON)
+
+
 @pytest.mark.parametrize("jump_s", [-86400 * 400, -100, 86400 * 400])
 def test_a_clock_jump_deletes_no_history(pair: Pair, jump_s: float) -> None:
     pair.ahead_s["A"] = jump_s

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.history import pair_outages, timeline
+from flask_hsmx_cluster.history import text, timeline
 from flask_hsmx_cluster.history.archive import EventHeader
 
 REQUESTED = "an operator requested a failover"
@@ -24,7 +24,12 @@ def make_takeover_events(at: float, taker: str, why: str, ms: int) -> list[Event
 
 
 def summarize_incidents(*events: Event) -> list[dict]:
-    bodies = {
+    bodies = make_bodies(events)
+    return [incident.summarize(bodies) for incident in timeline.group_incidents(timeline.sort_events(bodies), bodies)]
+
+
+def make_bodies(events: tuple[Event, ...]) -> dict[EventHeader, dict]:
+    return {
         EventHeader(at, node, number, kind, severity): {
             "at": timeline.iso(at),
             "kind": kind,
@@ -34,9 +39,6 @@ def summarize_incidents(*events: Event) -> list[dict]:
         | ({"text": content} if isinstance(content, str) else {"text": "5 ms, 5 s", "facts": content})
         for number, (at, node, kind, severity, content) in enumerate([(-1000.0, "A", "active", "info", ""), *events])
     }
-    headers = timeline.sort_events(bodies)
-    outages = pair_outages.list_outages(headers, {key: bodies[key] for key in bodies if key.kind in pair_outages.KINDS})
-    return [incident.summarize(bodies) for incident in timeline.group_incidents(headers, outages)]
 
 
 def test_each_failover_has_its_own_cause_and_outage() -> None:
@@ -264,3 +266,48 @@ def test_a_drained_failover_is_no_outage(forwarded: bool, in_time: bool) -> None
 def test_degraded_writes_are_titled_by_their_cause(kind: str, at: float, title: str) -> None:
     (incident,) = summarize_incidents((0, "A", "degraded", "critical", ""), (at, "A", kind, "critical", ""))
     assert incident["kind"] == title
+
+
+TAKEOVER = [*make_takeover_events(0, "B", "A stopped answering", 160), (0.5, "B", "peer_lost", "warning", "")]
+STEP_DOWN = "Became passive: both gateways were active (split-brain), and B had priority"
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        [(40, "B", "both_active", "critical", ""), (40.1, "A", "passive", "warning", STEP_DOWN)],
+        [(40, "A", "passive", "warning", STEP_DOWN)],
+    ],
+    ids=["both notice it", "the loser notices it first"],
+)
+def test_a_split_brain_is_not_listed_as_a_plain_takeover(end: list[Event]) -> None:
+    [incident] = summarize_incidents(*TAKEOVER, *end)
+    assert text.describe_incident(incident) == "Both gateways were active (split-brain)"
+    assert (text.describe_incident_severity(incident)[1], incident["outage"]) == ("✕", None)
+
+
+def test_a_split_brain_with_an_outage_is_listed_once_and_in_order() -> None:
+    incidents = summarize_incidents(
+        *TAKEOVER,
+        (1, "A", "guests_offline", "critical", {"began_at": 0}),
+        (5, "A", "peer_lost", "warning", ""),
+        (5.1, "A", "alarm_peer", "critical", ""),
+        (40, "B", "both_active", "critical", ""),
+        (40.1, "A", "passive", "warning", STEP_DOWN),
+    )
+    assert [entry["kind"] for entry in incidents] == ["both_active", "guests_offline"]
+    assert incidents[0]["at"] < incidents[1]["at"]
+
+
+@pytest.mark.parametrize("at", [-90, -20, 60])
+@pytest.mark.parametrize("kinds", [("peer_lost", "alarm_peer"), ("rehearsal_failed",)])
+def test_a_takeover_hides_no_dead_spare_and_no_failed_rehearsal(at: float, kinds: tuple[str, ...]) -> None:
+    fault = [(at, "B" if at > 0 else "A", kind, "critical" if "alarm" in kind else "warning", "") for kind in kinds]
+    assert {entry["kind"] for entry in summarize_incidents(*TAKEOVER, *fault)} == {"active", kinds[-1]}
+
+
+def test_on_the_strip_an_outage_outranks_a_failover() -> None:
+    bodies = make_bodies((*TAKEOVER, (1, "B", "alarm_peer", "critical", ""), *make_outage_events("B", 180, 210)))
+    incidents = timeline.group_incidents(timeline.sort_events(bodies), bodies)
+    [(mark, more)] = timeline.choose_incidents_for_timeline(incidents, span_s=3600)
+    assert (mark.lead.kind, more) == ("guests_offline", 1)

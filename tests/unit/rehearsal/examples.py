@@ -43,4 +43,4 @@ def sheet(number: int = 1, **changes: Any) -> Sheet:
 
 def describe(result: Sheet) -> Json:
     """Return a sheet as the agent answers it."""
-    return write(RehearsalResult.of(result))
+    return write(RehearsalResult.of(result, ()))

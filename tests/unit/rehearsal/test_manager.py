@@ -33,7 +33,7 @@ def test_a_rehearsal_fails_over_and_back_and_both_gateways_store_the_result(stag
     assert sheet["longest_outage"]["address"] == "10.0.0.100"
     assert world.restart("A").service.rehearsal_sheet() == world.restart("B").service.rehearsal_sheet() == sheet
     events = [(event["kind"], event["user"]) for event in world.a.store.events() if "rehearsal" in event["kind"]]
-    assert events == [("rehearsal_passed", "anna"), ("rehearsal_begun", "anna")]
+    assert events == [(f"rehearsal_{kind}", "anna") for kind in ("passed", "measured", "measured", "begun")]
 
 
 def test_other_gateway_stays_active_after_a_rehearsal_without_failback(stage):

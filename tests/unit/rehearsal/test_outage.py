@@ -5,9 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.rehearsal.outage import MAX_SPANS, ClockOffsetBounds, ProbeRecord, ProbeRecorder, compute_outage
-from flask_hsmx_cluster.rehearsal.sheet import Failover, Outage
-
-from .examples import sheet
+from flask_hsmx_cluster.rehearsal.sheet import Failover, Outage, find_longest_outage
 
 
 def simulate_probes(answered, clock_s=0.0, method="ping", every_ms=2, until_ms=3000, stalled=()):
@@ -67,11 +65,14 @@ def test_outage_measurement_is_less_precise_if_either_gateway_probes_with_arp():
     assert outage.resolution_ms >= 100
 
 
-def test_imprecisely_measured_outage_is_ranked_by_its_lower_bound():
-    pinged = Outage("10.0.0.100", "lan0", "ping", 18, 4)
-    for ms, longest in ((90, 18), (900, 900)):
-        move = Failover("b", 9, (pinged, Outage("192.0.2.9", "wan0", "neighbour", ms, 100)))
-        assert sheet(moves=(move,)).longest_outage().ms == longest
+def test_the_longest_outage_is_the_largest_figure_of_the_guest_networks():
+    outages = (
+        Outage("10.0.0.100", "lan0", "ping", 176, 4),
+        Outage("10.1.0.100", "lan1", "neighbour", 207, 100),
+        Outage("192.0.2.9", "wan0", "neighbour", 436, 100),
+    )
+    longest = find_longest_outage([Failover("b", 9, outages)], uplinks=["wan0"])
+    assert longest.as_probed() == {"ms": 207, "bound": "upper"}
 
 
 def test_a_probe_record_has_a_size_limit_and_keeps_its_longest_gap():
