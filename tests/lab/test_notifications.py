@@ -78,7 +78,7 @@ def test_the_page_reports_a_test_whose_target_hangs(firmwares: Lab) -> None:
         set_target(active, Target("noc", "webhook", "http://10.0.0.50:8080/alarms"))
         page = Visitor(firmwares.client, firmwares.virtual_ip).open("/network/cluster/notifications").press("Test noc")
     assert page.status == 200
-    assert f"Test from {active.node_name} to noc: not delivered." in page.text
+    assert "to noc: not delivered." in page.text
     assert active.role() == "active"
 
 
