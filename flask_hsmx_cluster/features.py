@@ -27,6 +27,7 @@ FEATURES = (
     "services",
     "files",
     "archives",
+    "sharing",
     "firewall",
     "interfaces",
     "network",

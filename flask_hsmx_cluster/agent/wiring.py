@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from .. import features
 from ..core.agent_config import AgentConfig
 from ..core.node.agent import Agent
 from ..core.store.store import NodeStore
+from ..files.config import Files, read_files_config
 from ..renewal.store import RenewalStore
+from ..sharing.ledger import Ledger
+from ..startup.config import read_saved_config
 from ..upgrade.manager import UpgradeHandlers
 
 
@@ -15,6 +20,13 @@ def register_features(agent: Agent) -> None:
     for feature in features.load("agent"):
         feature.register(agent)
     agent.add(UpgradeHandlers(agent))
+    agent.get(Ledger).read_former_files = lambda: _read_former_files(agent.config)
+
+
+def _read_former_files(config: AgentConfig) -> Files:
+    """Return the directories that the last agent declared. This one replaces that configuration once it is up."""
+    former = read_saved_config(Path(config.state_dir))
+    return read_files_config(former.agent.files if former else config.files)
 
 
 def open_store(config: AgentConfig) -> NodeStore:

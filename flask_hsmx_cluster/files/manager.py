@@ -22,6 +22,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s, wait_until
 from ..core.node.manager import WorkerManager
 from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import NOT_UNDERSTOOD
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles, make_method_tag_decorator
 from ..core.settings.model import Settings
@@ -73,7 +74,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
     def __init__(self, core: AgentCore, worker: FilesProcess, may_follow: Callable[[], bool] = lambda: True) -> None:
         AgentPart.__init__(self, core)
         WorkerManager.__init__(self, worker, self._start_event_reader)
-        self._files = Files.from_json(core.config.files)
+        self._declared = self._files = self._wanted = Files.from_json(core.config.files)
         self._state = state = SyncState(names=tuple(tree.name for tree in self._files.trees))
         state.reset_evidence()
         self._client = WorkerClient(core, worker, state)
@@ -93,11 +94,18 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             FULL_PASS_JOB: (float(self._files.every_s), self.comparer.run_full_sync),
         }
 
+    def restrict(self, files: Files) -> None:
+        """Replicate only this much of the declared directories from now on."""
+        if files != self._wanted:
+            self._wanted = files
+            self._wake(SET_UP_JOB)
+
     # -- the worker -------------------------------------------------------------------------------------------
 
     def set_up(self) -> str:
         """Start and configure the worker, and exchange keys with the other gateway."""
         with self._lock_worker_for_setup():
+            self._adopt_restriction()
             state_dir = self._config.state_dir
             if self._cluster.peer() is None:
                 if has_file_sync_keys(state_dir):
@@ -112,6 +120,8 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
                 self.offers.forget_peer()
                 self._uploads.forget_peer()
                 return "there is no other gateway"
+            if not self._files.trees:
+                return "every directory stays local for now"
             self._ensure_running()
             was_active = self.offers.is_term_open
             role = self._cluster.role()
@@ -133,6 +143,21 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             self.offers.record_digests(role == "active", is_alone)
             self._keys.refresh()
             return f"{role}, over {self._client.choose_transport()}"
+
+    def _adopt_restriction(self) -> None:
+        """A new worker forgets all that the last one knew of the former directories."""
+        if (files := self._wanted) != self._files:
+            if self._worker.alive():
+                self._worker.stop()
+            self._files = self._client.files = self._alarms.files = files
+            self._state.names = tuple(tree.name for tree in files.trees)
+            self._state.report = WorkerReport()
+            self.comparer.reset()
+
+    def _require_directories(self) -> None:
+        """Answer the peer as a gateway that declares none would."""
+        if not self._files.trees:
+            raise RequestRefused(NOT_UNDERSTOOD)
 
     def _configure_worker_for_role(self, role: str) -> bool:
         """Configure the worker if necessary; return whether the role or the peer has changed."""
@@ -210,7 +235,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
         return any(self._state.is_under_way(name, since, boot_time_s()) for name in self._state.names)
 
     def on_role_change(self) -> None:
-        if self._heartbeat.read_standing().is_active:
+        if self._files.trees and self._heartbeat.read_standing().is_active:
             # Stop pulling at once, because the set-up job may run late. A pull that went on until then would undo the
             # first files that this gateway writes as the active one.
             self.offers.open_term()
@@ -227,10 +252,12 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
 
     @handles(ExchangeCredentials)
     def exchange_credentials(self, request: ExchangeCredentials) -> CredentialsReply:
+        self._require_directories()
         return self._keys.answer(request)
 
     @handles(ExchangeDigests)
     def exchange_digests(self, request: ExchangeDigests) -> DigestsReply:
+        self._require_directories()
         return self.comparer.answer(request)
 
     @handles(PullChanges)
@@ -287,7 +314,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
             yield from self._alarms.build(self._problem, self._client.choose_transport(), self.proofs())
 
     def declarations(self) -> list[str]:
-        return [Sentence("Directory %(name)s", name=tree.name) for tree in self._files.trees]
+        return [Sentence("Directory %(name)s", name=tree.name) for tree in self._declared.trees]
 
     @provides(api.STATUS)
     def status(self) -> api.FilesStatus:

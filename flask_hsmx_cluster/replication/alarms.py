@@ -125,7 +125,7 @@ class ReplicationAlarms(AgentPart):
         # The passive gateway's checks begin the copy of a newly shared table.
         is_settling = boot_time_s() - self._peer_scope_changed_at < SCOPE_SETTLING_S
         self._is_check_due = is_settling and self._cluster.role() == "passive"
-        digests = self._scope.current.digests()
+        digests = self._scope.digests()
         mismatch = next(preflight.check_same_tables_are_shared(own, digests, peer, info["scope"]), None)
         self._scope_alarm = (
             None

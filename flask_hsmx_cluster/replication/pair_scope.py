@@ -28,17 +28,29 @@ class PairScope:
         self.declared = declared
         #: Schema and name of the tables that count as local until the app has loaded; see :mod:`.local_tables`.
         self.assumed_local: frozenset[tuple[str, str]] = frozenset()
-        self._own = declared.with_formerly_shared_tables(())
+        #: Entries that take the place of the host's, because data stays local for now or an operator has decided.
+        self.exceptions: tuple[TableScope, ...] = ()
+        #: Brings the exceptions up to date. It raises :class:`ClusterError` if the database does not answer.
+        self.prepare: Callable[[], None] = lambda: None
+        self.own = declared.with_formerly_shared_tables(())
         self._read_shared = read_shared
         self._kept: frozenset[str] = frozenset()
         self._peer_id: str | None = None
 
     @property
     def current(self) -> Scope:
-        if not (assumed := self.assumed_local):
-            return self._own
-        others = (table for table in self._own.tables if (table.schema, table.table) not in assumed)
-        return replace(self._own, tables=(*others, *(TableScope(*name, "local") for name in sorted(assumed))))
+        return self._with_entries(self.exceptions)
+
+    def digests(self) -> dict[str, str]:
+        """Return the digests that the gateways compare. They leave the exceptions out, which change on both at once."""
+        return self._with_entries(()).digests()
+
+    def _with_entries(self, entries: Iterable[TableScope]) -> Scope:
+        assumed = (TableScope(*name, "local") for name in sorted(self.assumed_local))
+        if not (replacing := {table.name: table for table in (*entries, *assumed)}):
+            return self.own
+        others = (table for table in self.own.tables if table.name not in replacing)
+        return replace(self.own, tables=(*others, *replacing.values()))
 
     @property
     def depends_on_peer(self) -> bool:
@@ -56,7 +68,7 @@ class PairScope:
             return
         existed = self._peer_id is None and peer_id
         self._kept = frozenset(self._read_shared(peer_id) if existed else ())
-        self._own = self.declared.with_formerly_shared_tables(self._kept)
+        self.own = self.declared.with_formerly_shared_tables(self._kept)
         self._peer_id = peer_id
 
     def alarms(self) -> Iterator[Alarm]:

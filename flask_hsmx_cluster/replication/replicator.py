@@ -16,6 +16,7 @@ from .handlers.monitor import Monitor
 from .handlers.positions import Positions
 from .handlers.role import DatabaseRole
 from .handlers.upkeep import Upkeep
+from .inventory import TableInventory
 from .migration.migrator import Migrator
 from .postgres.connections import FAST_KEEPALIVES
 from .postgres.names import FOLLOWING, REVERSAL
@@ -70,6 +71,7 @@ class Replicator:
             self.installer,
             self.monitor,
             migrator,
+            TableInventory(databases),
             QuarantineView(databases.connection, lambda: databases.setup),
             ReapplyRunner(
                 databases.open, lambda: databases.setup, lambda: databases.open_peer("hsmx_cluster quarantine")

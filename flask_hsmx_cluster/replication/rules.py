@@ -141,6 +141,9 @@ RULES = rules_where("wan")
 NOT_DECLARED = Sentence("not declared: shared")
 #: The reason shown for a table that a rule makes local, in a pair that shared it before.
 KEPT = Sentence("not declared: this pair has shared it so far")
+#: The reasons shown for a table that is shared otherwise than the firmware says.
+STILL_LOCAL = Sentence("declared as shared, but what was local stays so until that is safe or decided")
+ANSWERED = Sentence("not declared: an operator has decided")
 #: The reasons why the database keeps a relation local, whatever is declared.
 VIEW = Sentence("a view: each gateway computes its own")
 UNPUBLISHABLE = Sentence("unlogged or foreign: PostgreSQL cannot replicate it")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+
 from flask import Blueprint, Response, jsonify
 
 from ..core.health.status import Status
@@ -14,6 +16,14 @@ from ..core.web.status_parts import add_status_context, register_polled_status_t
 from . import text
 from .api import STATUS
 from .scope.host_app import host_database
+
+_COVERAGE_CONTEXTS: list[Callable[[], Mapping[str, object]]] = []
+
+
+def add_coverage_context(function: Callable[[], Mapping[str, object]]) -> None:
+    """Register a function that adds variables to the page *What is shared*."""
+    if function not in _COVERAGE_CONTEXTS:
+        _COVERAGE_CONTEXTS.append(function)
 
 
 def register(blueprint: Blueprint) -> None:
@@ -41,7 +51,8 @@ def has_database(status: Status | None) -> bool:
 @requires_permission("view")
 def coverage() -> PageResponse:
     """Show what is shared of every table and field, and why."""
-    return page("coverage", coverage=host_database().coverage())
+    added = {name: value for function in _COVERAGE_CONTEXTS for name, value in function().items()}
+    return page("coverage", coverage=host_database().coverage(), **added)
 
 
 @requires_permission("view")

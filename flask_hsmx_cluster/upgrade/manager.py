@@ -9,9 +9,9 @@ from ..core.node.part import AgentPart
 from ..core.rpc.dispatch import handles
 from ..core.values import write
 from ..errors import ClusterError
-from ..replication.migration.newly_shared import NewlySharedTables
 from ..replication.migration.worker_api import FindMisfits, ReadRevision
 from ..replication.process import ReplicatorProcess
+from ..sharing.manager import SharingManager
 from ..version import __version__
 from . import api
 from .release import Release
@@ -23,7 +23,7 @@ class UpgradeHandlers(AgentPart):
     def __init__(self, agent: Agent) -> None:
         super().__init__(agent)
         self._worker = agent.find(ReplicatorProcess)
-        self._newly_shared = agent.find(NewlySharedTables)
+        self._sharing = agent.get(SharingManager)
 
     @handles(api.GetRunning)
     def get_running(self, request: api.GetRunning) -> api.Running:
@@ -49,5 +49,5 @@ class UpgradeHandlers(AgentPart):
     @handles(api.AnnounceUpgrade)
     def expect_failover(self, request: api.AnnounceUpgrade) -> None:
         self._store.attribution.expect_upgrade()
-        if request.leads and self._newly_shared:
-            self._newly_shared.waive()
+        if request.leads:
+            self._sharing.lead()

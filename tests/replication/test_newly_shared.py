@@ -6,11 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
-from flask_hsmx_cluster.core.rpc.request import PeerRequest
-from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.notify.manager import collect_events
-from flask_hsmx_cluster.replication.migration.newly_shared import NewlySharedTables
 from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE
@@ -38,21 +34,6 @@ def add_plates(gateways: MigratingPair, *releases: Scope) -> None:
         for gateway in (gateways.b, gateways.a):
             gateway.install(scope)
         assert gateways.settle() == ""
-
-
-def find_refusal(gateways: MigratingPair, passive_firmware: str = "hotel-1.10", leads: bool = False) -> str:
-    """Return why the active gateway, which has hotel-1.9, refuses an operator's failover."""
-    tables = NewlySharedTables(Mock(), gateways.passive)
-    if leads:
-        tables.waive()
-    passive = Dispatcher(PeerRequest, tables)
-    core = Mock(cluster=gateways.active, rpc=Mock(send=passive.dispatch), config=Mock(firmware_version="hotel-1.9"))
-    core.store.peer().firmware = passive_firmware
-    try:
-        NewlySharedTables(core, gateways.active).check_requested_failover()
-    except RequestRefused as error:
-        return error.message
-    return ""
 
 
 def read_archived_plates(gateway: Gateway) -> set[tuple[str, str]]:
@@ -83,7 +64,7 @@ def test_newly_shared_table_is_copied_from_the_active_gateway_and_the_spares_row
         assert gateways.settle() == ""
     assert b.sql("TABLE plate ORDER BY 1") == [("B-1", "Ada.."), ("B-2", "Grace")]
     assert read_archived_plates(b) >= {("B-1", "spare"), ("B-3", "spare")}
-    assert (find_refusal(gateways), read_quarantine(b)) == ("", [])
+    assert read_quarantine(b) == []
     gateways.fail_over()
 
 
@@ -171,46 +152,6 @@ def test_table_that_one_gateway_kept_local_between_two_checks_is_copied_anew(for
     assert ("B-1", "Ada") in {*gateways.b.sql("TABLE plate"), *read_archived_plates(gateways.b)}
 
 
-def test_failover_is_refused_only_while_the_spare_lacks_rows_of_a_newly_shared_table(form: Form) -> None:
-    gateways = form_with_plates(form, LOCAL)
-    a, b = gateways.a, gateways.b
-    a.sql("INSERT INTO plate VALUES ('B-1', 'Ada')")
-    b.install(SHARED)
-    assert "b newly shares these tables, but lacks their rows: plate." in find_refusal(gateways)
-    assert find_refusal(gateways, passive_firmware="hotel-1.8") == "", "a rollback"
-    assert find_refusal(gateways, leads=True) == "", "the operator has said where the rows are"
-    assert "plate" in find_refusal(gateways, passive_firmware="hotel-1.9-0f3a"), "a suffix has no order"
-    b.install(LOCAL)
-    assert find_refusal(gateways) == "", "the release is given up"
-    b.install(SHARED)
-    a.sql("DELETE FROM plate")
-    assert find_refusal(gateways) == "", "there is nothing to lose"
-
-
-def test_failover_is_allowed_if_the_spare_has_the_same_rows_or_more(form: Form) -> None:
-    gateways = form_with_plates(form, LOCAL)
-    a, b = gateways.a, gateways.b
-    a.sql("INSERT INTO plate VALUES ('B-1', 'Ada')")
-    b.sql("INSERT INTO plate VALUES ('B-1', 'Ada'), ('B-2', 'Grace')")
-    b.install(SHARED)
-    assert find_refusal(gateways) == ""
-    a.sql("INSERT INTO plate VALUES ('B-2', 'Grace')")
-    assert find_refusal(gateways) == ""
-    a.sql("UPDATE plate SET owner = 'Edsger' WHERE name = 'B-2'")
-    assert "`flask cluster agent restart`" in find_refusal(gateways), "as many rows, but others"
-
-
-@thorough
-def test_table_that_the_active_gateway_does_not_know_counts_only_if_it_has_more_rows(form: Form) -> None:
-    gateways = form_with_plates(form)
-    for gateway in (gateways.a, gateways.b):
-        gateway.sql("INSERT INTO plate VALUES ('default', now())")
-    gateways.b.install(SHARED)
-    assert find_refusal(gateways) == ""
-    gateways.a.sql("INSERT INTO plate VALUES ('B-1', 'Ada')")
-    assert "plate" in find_refusal(gateways)
-
-
 @thorough
 def test_release_that_makes_a_table_local_can_fail_over_and_back(form: Form) -> None:
     gateways = form_with_plates(form, SHARED)
@@ -219,5 +160,5 @@ def test_release_that_makes_a_table_local_can_fail_over_and_back(form: Form) -> 
     assert gateways.caught_up()
     gateways.b.install(LOCAL)
     for _ in range(3):
-        assert (gateways.settle(), find_refusal(gateways)) == ("", "")
+        assert gateways.settle() == ""
         gateways.fail_over()

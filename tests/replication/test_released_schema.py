@@ -107,8 +107,9 @@ def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair
         if lists_newly_shared := version not in list(read_releases())[:8]:
             connection.execute(NEWLY_SHARED)
         gateway = GatewayDatabase(pair.a, *NODE_IDS, SCOPE, tables="")
-        listed = connection.execute("SELECT relation::text FROM hsmx_cluster.newly_shared").fetchall()
-        assert listed == ([("voucher",)] if lists_newly_shared else [])
+        if lists_newly_shared:
+            listed = connection.execute("SELECT relation::text FROM hsmx_cluster.newly_shared").fetchall()
+            assert listed == [("voucher",)]
         assert schema.read_node_id(connection) == NODE_IDS[0]
         assert connection.execute(OLD_FUNCTIONS).fetchall() == []
         (row,) = stream_rows(connection, Filter(state="", after=0, limit=10), max_length=1000)

@@ -349,3 +349,26 @@ def make_cluster_settings(paired: bool = True) -> Json:
             "references": ["10.0.0.254"],
         },
     }
+
+
+def _make_difference(name: str, kind: str, columns: list[str], counts: tuple[int, int]) -> Json:
+    by_gateway = dict(zip(("gateway-a", "gateway-b"), counts, strict=True))
+    is_declared = {"is_declared_by_both": True, "is_declared_by_active": True}
+    return {"name": name, "kind": kind, "columns": columns, "counts": by_gateway, **is_declared}
+
+
+#: Open questions of both kinds about what is shared.
+QUESTIONS: Json = {
+    "kept_local": [
+        _make_difference("photos", "directory", [], (5, 1)),
+        _make_difference("public.login", "table", [], (1000, 1_000_000)),
+        _make_difference("public.room", "table", ["note"], (3, 1)),
+    ],
+    "undecided": [
+        {"name": "pg_catalog.pg_largeobject", "can_be_shared": False},
+        {"name": "public.license_plate", "can_be_shared": True},
+        {"name": "public.job", "can_be_shared": False},
+    ],
+    "answers": {},
+    "refusal": "",
+}

@@ -80,6 +80,9 @@ class Manager:
     def check_requested_failover(self) -> None:
         """Raise :class:`.RequestRefused` to forbid an operator's failover or maintenance, unless it is forced."""
 
+    def check_failover_command(self) -> None:
+        """Raise :class:`.RequestRefused` to forbid an operator's failover, but not maintenance, unless it is forced."""
+
     def await_delivery(self) -> bool:
         """Wait briefly for this gateway's latest changes to reach the peer. Return True if they have arrived."""
         return True

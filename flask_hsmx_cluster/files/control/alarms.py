@@ -26,7 +26,7 @@ LONG_PASS_S = 5.0
 class FileAlarms(AgentPart):
     def __init__(self, core: AgentCore, files: Files, state: SyncState) -> None:
         super().__init__(core)
-        self._files = files
+        self.files = files
         self._state = state
         self._state_files = StateFiles(core.config.state_dir)
 
@@ -36,7 +36,7 @@ class FileAlarms(AgentPart):
             yield Alarm(
                 "files", "warning", Sentence("Files are not replicated: %(why)s", why=problem.message), problem.remedy
             )
-        if transport == "ssh" and (obstacle := find_ssh_login_problem(self._config.state_dir, host_key(self._files))):
+        if transport == "ssh" and (obstacle := find_ssh_login_problem(self._config.state_dir, host_key(self.files))):
             yield Alarm(
                 "files_login",
                 "warning",
@@ -44,7 +44,7 @@ class FileAlarms(AgentPart):
                 LOGIN_REMEDY,
             )
         by_key = {proof.key: proof for proof in proofs}
-        for tree in self._files.trees:
+        for tree in self.files.trees:
             alarms = list(build_tree_alarms(tree, self._cluster.role(), self._state))
             yield from alarms
             yield from build_archive_alarm(tree.name, self._state, self._state_files.find_unfetched_archive(tree.name))

@@ -175,7 +175,7 @@ class Comparer(AgentPart):
         is unknown. Also return None while this gateway has newer data but still differs in directories that it has not
         changed: a power cut may have emptied files there, so it must copy them before it becomes active.
         """
-        if not has_newer_rows and not self._offers.list_changed(self._state.report.digests):
+        if not self._state.names or not (has_newer_rows or self._offers.list_changed(self._state.report.digests)):
             return False
         try:
             own = self._client.fetch_report().digests

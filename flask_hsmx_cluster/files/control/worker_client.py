@@ -9,7 +9,7 @@ from ...core.node.peer import list_peer_routes
 from ...core.rpc.http_client import PeerRoute
 from ...core.settings.model import DIRECT_LINKS
 from ...core.values import read
-from ..config import Transport, choose_transport
+from ..config import Files, Transport, choose_transport
 from ..peer_api import (
     Credentials,
 )
@@ -34,6 +34,7 @@ class WorkerClient(AgentPart):
         super().__init__(core)
         self.worker = worker
         self._state = state
+        self.files = Files.from_json(core.config.files)  #: what the worker is to replicate
         self.configuration: Configure | None = None  #: the last configuration that the worker has accepted
         self._configured_at = float("-inf")
         #: The worker's digests are ignored until it has checked the directories after this time on the boot clock.
@@ -44,7 +45,7 @@ class WorkerClient(AgentPart):
         routes = self._list_peer_routes()
         credentials = peer or Credentials(key="", host_key="", secret="")
         return Configure(
-            files=self._config.files,
+            files=self.files.to_json(),
             state_dir=self._config.state_dir,
             role=role,
             way=self.choose_transport(),

@@ -74,7 +74,7 @@ class PeerExchange(AgentPart):
         self._supervisor.update_scope()
         return {
             **server,
-            "scope": self._pair_scope.current.digests(),
+            "scope": self._pair_scope.digests(),
             "alarms": self._alarms.list_alarms_for_peer(self._monitor.problem),
         }
 

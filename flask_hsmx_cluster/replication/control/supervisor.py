@@ -220,6 +220,7 @@ class ReplicatorSupervisor(WorkerManager[ReplicatorProcess], AgentPart):
             revision_state = self._store.revision_state()
             peer = revision_state.applied.settings.peer_of(self._cluster.node_id) if revision_state else None
             self._pair_scope.update(peer.node_id if peer else "")
+        self._pair_scope.prepare()
 
     def renew_secrets(self) -> None:
         """Give the database a new certificate and password before it joins a cluster.

@@ -187,7 +187,6 @@ def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bo
             slots.advance_slots(connection, scope, peer_id, upto=own_lsn)
         if subscriptions.read_subscription_states(connection):
             synced_tables.forget_unsynced_tables(connection)
-        synced_tables.forget_newly_shared_tables(connection)
         subscriptions.drop_local_subscriptions(connection)
         return True
 

@@ -7,7 +7,6 @@ from ...core.node.readiness import ReadinessManager
 from ..manager import ReplicationManager
 from ..process import ReplicatorProcess
 from .manager import MigrationManager
-from .newly_shared import NewlySharedTables
 from .preflight import MigrationPreflight
 from .readiness import TableReadiness
 
@@ -17,4 +16,3 @@ def register(agent: Agent) -> None:
         migrations = agent.add(MigrationManager(agent, worker))
         agent.add(TableReadiness(agent, agent.get(ReplicationManager), migrations, worker))
         agent.add(MigrationPreflight(agent, agent.get(ReadinessManager), worker))
-        agent.add(NewlySharedTables(agent, worker))

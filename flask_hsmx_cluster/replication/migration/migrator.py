@@ -42,9 +42,8 @@ from ..storage.quarantine_store import Slot, Source
 from ..streams import subscriptions, synced_tables
 from ..streams.slots import drop_all_slots, is_slot_lost
 from ..worker_api import ConfirmWrites, WriteConfirmation
-from . import set_aside, table_rows, worker_api
+from . import set_aside, worker_api
 from .api import Outcome
-from .peer_api import NewlyShared
 from .views import VIEWS_SESSION, ViewRefresher
 
 log = logging.getLogger(__name__)
@@ -360,22 +359,6 @@ class Migrator:
         if not self.running:
             _raise_first_finding(self._find_failover_obstacles())
             self.views.require_filled(self._databases.connection())
-
-    @handles(worker_api.ListNewlyShared)
-    def list_newly_shared(self) -> NewlyShared:
-        if self.running:  # a migration ends with a failover of its own
-            return {"tables": []}
-        own = self._databases.connection()
-        return {"tables": list(table_rows.summarise(own, synced_tables.list_newly_shared_tables(own)).values())}
-
-    @handles(worker_api.SelectUnsent)
-    def select_unsent(self, request: worker_api.SelectUnsent) -> worker_api.TableNames:
-        scope = self._databases.setup.scope
-        shared = set(scope.shared_table_names())
-        theirs = {(each["schema"], each["table"]): each for each in request.tables}
-        ours = table_rows.summarise(self._databases.connection(), [name for name in theirs if name not in shared])
-        unsent = (name for name in ours if table_rows.outweighs(ours[name], theirs[name], bool(scope.find(*name))))
-        return {"tables": [".".join(name) for name in unsent]}
 
     @handles(worker_api.FindMisfits)
     def find_misfits(self, request: worker_api.FindMisfits) -> worker_api.Misfits:

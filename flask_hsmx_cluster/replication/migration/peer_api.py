@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, NotRequired, TypedDict
+from typing import Final, TypedDict
 
 from ...core.rpc.request import PeerRequest
-from ...core.values import Count, max_length, printable
-from ..scope.scope import MAX_TABLES
 
 TIMEOUT_S: Final = 4.0
 
@@ -27,21 +25,6 @@ class PeerResumeWrites(PeerRequest[None], name="migration_resume", timeout_s=TIM
 
 class PeerRequireMigratedRows(PeerRequest[None], name="migration_obstacles", timeout_s=TIMEOUT_S):
     """Before a planned failover, ask the passive gateway to check that it has all migrated rows."""
-
-
-class TableRows(TypedDict):
-    schema: Annotated[str, printable(63)]
-    table: Annotated[str, printable(63)]
-    rows: Count
-    digest: NotRequired[Annotated[str, printable(40)]]  #: of the rows of a small table
-
-
-class NewlyShared(TypedDict):
-    tables: Annotated[list[TableRows], max_length(MAX_TABLES)]
-
-
-class PeerListNewlyShared(PeerRequest[NewlyShared], name="data_newly_shared", timeout_s=TIMEOUT_S, direct=True):
-    """Ask the passive gateway which tables it has begun to share, and has not copied yet."""
 
 
 class ColumnNames(TypedDict):

@@ -8,7 +8,6 @@ from ...core.rpc.request import Arguments, WorkerRequest
 from ..peer_api import PeerForkPoint
 from ..storage.migration_config import Mode
 from .api import Model, Outcome
-from .peer_api import NewlyShared, TableRows
 
 #: The timeout of one migration step, in seconds. A step may have to quarantine rows or publish every table.
 STEP_TIMEOUT_S: Final = 60.0
@@ -109,20 +108,6 @@ class ShareNewTables(WorkerRequest[None], name="migration_share_new_tables", tim
 
 class RequireMigratedRows(WorkerRequest[None], name="migration_obstacles"):
     """Fail if this passive gateway lacks rows that a manually run migration wrote on the active gateway."""
-
-
-class ListNewlyShared(WorkerRequest[NewlyShared], name="newly_shared", timeout_s=4.0):
-    """On the passive gateway: list the tables that it has begun to share, and has not copied yet."""
-
-
-class TableNames(TypedDict):
-    tables: list[str]
-
-
-class SelectUnsent(WorkerRequest[TableNames], name="unsent_tables"):
-    """On the active gateway: select those of the peer's newly shared tables whose rows it keeps to itself."""
-
-    tables: list[TableRows]
 
 
 class Misfits(TypedDict):

@@ -271,6 +271,8 @@ def check_for_undeclared_data(connection: Connection, declared: Scope) -> Iterat
         known = {
             (table.schema, table.table) for table in restrict_scope_to_existing_tables(connection, declared).tables
         }
+        # An operator may have shared a table that the firmware does not declare.
+        known |= {(table.schema, table.table) for table in read_published_tables(connection, PUBLICATIONS)}
         unknown = [
             shorten_to_single_line(f"{schema}.{name}")
             for schema, name in connection.execute(HOST_TABLES.encode())

@@ -14,6 +14,7 @@ from ...core.cli.app_use import needs_app, waits_for_app
 from ...core.cli.base import Function, HelpSection, Output, command, echo, send, subcommand, wants_json
 from ...core.cli.options import make_int_range
 from ...core.i18n.translate import format_time
+from ...core.linux.clock import boot_time_s
 from ...core.node.api import GetStatus
 from ...core.values import Json
 from ...errors import ClusterError, DataConflict, RequestRefused
@@ -28,6 +29,8 @@ from .export import generate_export_lines
 
 #: Polling interval for a comparison or a bulk job, in seconds.
 POLL_INTERVAL_S = 0.5
+#: How long a repair waits for the copy of newly shared data, in seconds.
+COPY_TIMEOUT_S = 600.0
 _CHANGE_ID = make_int_range(api.GetChange, "row_id")
 gateway_option = click.option(
     "--on", "name", default="", metavar="GATEWAY", help="Gateway that holds the data. Default: this gateway."
@@ -49,7 +52,11 @@ def verify(repair: bool) -> Output:
     """Compare the data of both gateways.
 
     Writes are not blocked. Exits with 1 unless every shared row was seen to be equal.
+
+    If a firmware shares data that was local, --repair also says that the active gateway's counts, unless the role has
+    moved since.
     """
+    refusal = _answer_before_repair() if repair else ""
     comparison = send(api.StartRepair() if repair else api.StartComparison())
     while comparison["under_way"]:
         if comparison["progress"] and not wants_json():
@@ -63,8 +70,23 @@ def verify(repair: bool) -> Output:
             comparison.get("remedy") or "Check that PostgreSQL is running on both gateways.",
         )
     repaired = comparison.get("repaired")
+    if refusal:
+        echo(refusal, err=True)
     reply = {**result, "repaired": repaired} if repair else result
-    return Output(reply, lambda _reply: _print_comparison(result, repaired), failed=not result["equal"])
+    return Output(
+        reply, lambda _reply: _print_comparison(result, repaired), failed=bool(refusal) or not result["equal"]
+    )
+
+
+def _answer_before_repair() -> str:
+    """Answer the open questions about newly shared data, and wait for its copy. Return why a question stays open."""
+    deadline = boot_time_s() + COPY_TIMEOUT_S
+    try:
+        while (obstacles := send(api.AnswerBeforeRepair()))["is_copying"] and boot_time_s() < deadline:
+            time.sleep(POLL_INTERVAL_S)
+    except RequestRefused:  # the agent has version 0.11
+        return ""
+    return obstacles["refusal"]
 
 
 def _print_comparison(result: ComparisonResult, repaired: RepairSummary | None) -> None:

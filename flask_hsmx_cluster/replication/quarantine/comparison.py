@@ -83,7 +83,7 @@ class ComparisonManager(AgentPart, Manager):
         now = boot_time_s()
         following = self._cluster.role() == "passive" and report.get("follows") and not report["following"]["under_way"]
         if (peer_scope := self._replication.get_peer_scope()) is not None:
-            self._differences.observe_scopes(self._replication.pair_scope.current.digests(), peer_scope, now)
+            self._differences.observe_scopes(self._replication.pair_scope.digests(), peer_scope, now)
         if self._differences.is_due(bool(following), now) and not report["verify"]["under_way"]:
             self._differences.record_comparison_start(now)
             self._start("scheduled")

@@ -19,7 +19,7 @@ from sqlalchemy import Column, MetaData, Table
 from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError
 from ..api import Coverage, FieldCoverage, TableCoverage
-from ..rules import KEPT, NOT_DECLARED
+from ..rules import ANSWERED, KEPT, NOT_DECLARED, STILL_LOCAL
 from .declare import DeclaredScope, column_uses_sequence, format_column_type, get_name
 from .patterns import expand
 from .scope import Scope, TableScope
@@ -63,7 +63,8 @@ def _merge_declared_and_running_scope(declared: Scope, running: Scope) -> dict[s
     """Return the declared tables as the running agent shares them, plus those that it has found by pattern."""
     kept = declared.with_formerly_shared_tables({table.name for table in running.shared()})
     matched = expand(declared.patterns, ((table.schema, table.table) for table in running.tables))
-    return {table.name: table for table in (*matched, *kept.tables)}
+    exceptions = (table for table in running.tables if table.why in (STILL_LOCAL, ANSWERED))
+    return {table.name: table for table in (*matched, *kept.tables, *exceptions)}
 
 
 def _build_table_coverage(table_scope: TableScope, model: Table | None) -> TableCoverage:
@@ -90,6 +91,8 @@ def _get_column_sharing_mode(table_scope: TableScope, column: Column[Any]) -> tu
     if column.computed is not None:
         return "computed", Sentence("computed by each gateway")
     if table_scope.columns and column.name not in table_scope.columns:
+        if table_scope.why == STILL_LOCAL:
+            return "local", Sentence("each gateway has its own value")
         return "local", Sentence("declared local: each gateway has its own value")
     if (other := table_scope.swapped(column.name)) != column.name:
         return "mirrored", Sentence("stored as %(other)s on the other gateway", other=other)

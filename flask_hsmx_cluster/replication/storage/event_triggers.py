@@ -40,8 +40,6 @@ CREATE TABLE IF NOT EXISTS hsmx_cluster.local_column (relation oid NOT NULL, nam
 CREATE TABLE IF NOT EXISTS hsmx_cluster.identified (relation oid PRIMARY KEY);
 -- Tables that may have rows which were written here and are in no stream. They are archived before a new copy.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.unreplicated (relation regclass PRIMARY KEY);
--- Tables that this gateway has begun to share, until it has copied them or has served its own rows.
-CREATE TABLE IF NOT EXISTS hsmx_cluster.newly_shared (relation regclass PRIMARY KEY);
 
 CREATE OR REPLACE FUNCTION hsmx_cluster.mentions(source text, wanted text, after text DEFAULT '(^|\W)') RETURNS boolean
 IMMUTABLE RETURN strpos(lower(source COLLATE "C"), replace(lower(wanted COLLATE "C"), '"', '""')) > 0

@@ -7,7 +7,8 @@ the *bulk* tables, which may lag. They are built from the *scope*, the host app'
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 from psycopg import sql
 
@@ -29,6 +30,11 @@ from .synced_tables import record_change_of_scope
 log = logging.getLogger(__name__)
 _ALL = "insert, update, delete, truncate"
 _WITHOUT_TRUNCATE = "insert, update, delete"
+_PARTS = b"""
+SELECT prrelid, ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = prrelid AND attnum > 0 AND NOT attisdropped
+                      AND attgenerated = '' AND (prattrs IS NULL OR attnum = ANY(prattrs::int2[]))),
+    pg_get_expr(prqual, prrelid)
+FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = ANY(%s)"""
 
 
 def publish(connection: Connection, scope: Scope) -> None:
@@ -50,7 +56,7 @@ def publish(connection: Connection, scope: Scope) -> None:
         record_change_of_scope(connection, scope)
         # Drop and create in one transaction: a row written while a publication is missing would block the slot for
         # good.
-        with local_data.record_local_parts(connection):
+        with local_data.record_local_parts(connection), _compare_widened_tables(connection):
             unpublish(connection)
             _create_publication(connection, PUBLICATION, [*map(_published_tables_sql, whole), *ours], _ALL)
             _create_publication(connection, PUBLICATION_ROWS, [*map(_published_tables_sql, some)], _WITHOUT_TRUNCATE)
@@ -59,6 +65,16 @@ def publish(connection: Connection, scope: Scope) -> None:
         event_triggers.record_local_columns(connection, scope)
         grant_read_to_owners(connection)
     _drop_slots_of_altered_publications(connection)
+
+
+@contextmanager
+def _compare_widened_tables(connection: Connection) -> Iterator[None]:
+    """Have the tables compared of which the block publishes more columns or rows. No stream has their former values."""
+    before = {oid: (set(columns), rows) for oid, columns, rows in connection.execute(_PARTS, (list(PUBLICATIONS),))}
+    yield
+    for oid, columns, rows in connection.execute(_PARTS, (list(PUBLICATIONS),)).fetchall():
+        if oid in before and (not before[oid][0].issuperset(columns) or before[oid][1] not in (None, rows)):
+            connection.execute("INSERT INTO hsmx_cluster.redefined VALUES (%s::oid)", (oid,))
 
 
 def _drop_slots_of_altered_publications(connection: Connection) -> None:

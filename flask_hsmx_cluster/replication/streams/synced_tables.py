@@ -5,9 +5,6 @@ A migration may drop a table and create another of the same name, which only the
 
 The table ``unreplicated`` lists those that were local or partly unlogged for a while. An entry starts nothing. It stays
 until a resync is about to replace that table's rows, and has them archived first.
-
-The table ``newly_shared`` lists those that this gateway has begun to share, and has neither copied nor served since. A
-failover on request would put its rows in the place of the hotel's.
 """
 
 from __future__ import annotations
@@ -36,7 +33,6 @@ _RECORD_FOLLOWED = f"""
 INSERT INTO hsmx_cluster.followed {_CURRENT_OIDS}
 ON CONFLICT (schema_name, table_name) DO UPDATE SET here = excluded.here, there = excluded.there
 """
-_FORGET_NEWLY_SHARED = f"DELETE FROM hsmx_cluster.newly_shared USING ({_CURRENT_OIDS}) AS now WHERE relation = here"
 _RECORD_REPLICATED = b"""
 INSERT INTO hsmx_cluster.followed SELECT nspname, relname, c.oid, 0 FROM hsmx_cluster.publication_row
 JOIN pg_class c ON c.oid = member JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname <> %s
@@ -78,22 +74,15 @@ WHERE nspname <> 'hsmx_cluster' AND EXISTS (SELECT FROM hsmx_cluster.publication
     AND (member IS NULL) = ((nspname, relname) IN (SELECT * FROM unnest(%s::name[], %s::name[])))
 """
 _ON_ENTERING = (
-    b"INSERT INTO hsmx_cluster.newly_shared VALUES (%s::oid) ON CONFLICT DO NOTHING",
     b"SELECT hsmx_cluster.distrust(relation) FROM hsmx_cluster.unreplicated WHERE relation = %s::oid",
     b"DELETE FROM hsmx_cluster.unreplicated WHERE relation = %s::oid AND hsmx_cluster.leased()",
 )
 _ON_LEAVING = (
-    b"DELETE FROM hsmx_cluster.newly_shared WHERE relation = %s::oid",
     # A table that a migration renames leaves only until the new firmware declares it.
     b"""INSERT INTO hsmx_cluster.unreplicated SELECT %s::oid WHERE NOT EXISTS (SELECT FROM hsmx_cluster.migration)
     ON CONFLICT DO NOTHING""",
     b"SELECT hsmx_cluster.announce_distrust(%s::oid) WHERE hsmx_cluster.leased()",
 )
-_NEWLY_SHARED = b"""
-SELECT nspname::text, relname::text FROM hsmx_cluster.newly_shared
-JOIN pg_class c ON c.oid = relation JOIN pg_namespace n ON n.oid = relnamespace
-WHERE relation IN (SELECT member FROM hsmx_cluster.publication_row) ORDER BY 1, 2
-"""
 
 
 def record_synced_tables(own: Connection, published: Iterable[SharedTable]) -> None:
@@ -107,7 +96,6 @@ def record_synced_tables(own: Connection, published: Iterable[SharedTable]) -> N
     """
     tables = _split_into_schema_and_table_arrays(published)
     own.execute(_RECORD_FOLLOWED.encode(), tables)
-    own.execute(_FORGET_NEWLY_SHARED.encode(), tables)
     grant_select_to_apply_role(own, [oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")])
 
 
@@ -144,15 +132,6 @@ def record_change_of_scope(own: Connection, scope: Scope) -> None:
             own.execute(statement, (oid,))
     local = [entry for entry in scope.tables if entry.kind == "local"]  # also those that never were published here
     own.execute(_RECORD_UNREPLICATED.encode(), ([entry.schema for entry in local], [entry.table for entry in local]))
-
-
-def list_newly_shared_tables(own: Connection) -> list[Name]:
-    """Return the tables that this gateway has begun to share, and has neither copied nor served since."""
-    return own.execute(_NEWLY_SHARED).fetchall()
-
-
-def forget_newly_shared_tables(active: Connection) -> None:
-    active.execute("DELETE FROM hsmx_cluster.newly_shared")
 
 
 def take_unreplicated_tables(own: Connection, published: Iterable[SharedTable]) -> list[Name]:

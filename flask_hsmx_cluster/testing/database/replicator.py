@@ -12,7 +12,7 @@ from ...core.rpc.request import cast_reply
 from ...core.rpc.worker import WorkerDispatcher
 from ...core.values import write
 from ...errors import RequestRefused
-from ...replication import api, worker_api
+from ...replication import api, inventory_api, worker_api
 from ...replication.failover.condition import DatabaseCondition
 from ...replication.peer_api import ServerInfo
 from ...replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
@@ -119,6 +119,11 @@ class Replicator:
     @handles(worker_api.ListStillShared)
     def list_still_shared(self) -> worker_api.TableNames:
         return {"tables": []}
+
+    @handles(inventory_api.TakeInventory)
+    def take_inventory(self) -> inventory_api.InventoryReply:
+        """Both servers read one database, so neither has local data."""
+        return {"inventory": write(inventory_api.Inventory())}
 
     @handles(worker_api.RenewSecrets)
     @handles(worker_api.MaintainActive)

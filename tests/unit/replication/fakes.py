@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from typing import Any
 
 from flask_hsmx_cluster.core.rpc.request import WorkerRequest
+from flask_hsmx_cluster.replication.inventory_api import TakeInventory
 
 
 class FakeWorker(ABC):
@@ -13,6 +14,8 @@ class FakeWorker(ABC):
         return True
 
     def send(self, request: WorkerRequest[Any], timeout_s: float | None = None) -> Any:
+        if isinstance(request, TakeInventory):  # no fake database has tables
+            return {"inventory": {}}
         return self.ask(request.wire_name, timeout_s or request.default_timeout_s, **request.to_json())
 
     @abstractmethod

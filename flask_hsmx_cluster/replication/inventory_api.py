@@ -1,0 +1,135 @@
+"""The agent's requests about all of the host's tables, shared or not. :mod:`.inventory` answers in the replicator."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, TypedDict
+
+from ..core.rpc.request import WorkerRequest
+from ..core.values import Count, Json, Text
+from .scope.scope import TableScope
+from .worker_api import RequestWithDsnAndScope
+
+#: The large objects count as this table, which exists while there are any.
+LARGE_OBJECTS: Final = "pg_catalog.pg_largeobject"
+
+
+@dataclass(frozen=True)
+class HostTable:
+    """A table that exists, or that is declared as shared.
+
+    :param oid: 0 if the table doesn't exist.
+    :param columns: its stored columns.
+    :param declared_as: the name under which the scope lists it, which may have another schema.
+    :param wanted: what the scope says of it, by name or by a pattern.
+    :param sent: what is published of it.
+    :param is_followed: it was in sync with the peer's table, perhaps under a former name.
+    :param is_uncopied: version 0.11 had begun to share it, and had not copied it.
+    :param is_recent: it was created after the cluster's schema.
+    :param is_independent: it could be replicated, and neither inherits from a table nor belongs to Alembic.
+    :param refers_to_shared: it has a foreign key to a published table.
+    :param lacks_columns: the declaration names shared columns that the table does not have.
+    """
+
+    schema: str
+    table: str
+    oid: int = 0
+    columns: tuple[str, ...] = ()
+    declared_as: str = ""
+    wanted: TableScope | None = None
+    sent: TableScope | None = None
+    is_followed: bool = False
+    is_uncopied: bool = False
+    is_recent: bool = False
+    is_independent: bool = False
+    refers_to_shared: bool = False
+    lacks_columns: bool = False
+
+    @property
+    def name(self) -> str:
+        return f"{self.schema}.{self.table}"
+
+
+@dataclass(frozen=True)
+class Inventory:
+    """The host's tables.
+
+    :param digest: changes when a table or a column is created, renamed or dropped.
+    :param peer_id: the gateway for which the publications were made; empty if there is none.
+    """
+
+    digest: str = ""
+    peer_id: str = ""
+    tables: tuple[HostTable, ...] = ()
+
+
+class InventoryReply(TypedDict):
+    inventory: Json | None
+
+
+class TakeInventory(RequestWithDsnAndScope, WorkerRequest[InventoryReply], name="inventory"):
+    """List the host's tables. The reply has None if the inventory with this digest is still right."""
+
+    digest: str = ""
+
+
+@dataclass(frozen=True)
+class TablePart:
+    """What a declaration shares of a table, beyond what is shared already.
+
+    :param shared: None if the whole table is local.
+    :param is_new: the table was never known as local. So the rows that were created with it are only seeds.
+    """
+
+    wanted: TableScope
+    shared: TableScope | None = None
+    is_new: bool = False
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        """The local columns of shared rows."""
+        return tuple(name for name in self.shared.local if name not in self.wanted.local) if self.shared else ()
+
+
+@dataclass(frozen=True)
+class Amount:
+    """How much data a gateway has.
+
+    :param count: the number of rows or files; None if they cannot be read.
+    :param digest: a digest of them; empty if none was taken.
+    :param are_seeds: all rows come from the transaction that created the table.
+    """
+
+    count: Count | None = 0
+    digest: Text = ""
+    are_seeds: bool = False
+    exists: bool = True
+
+    @property
+    def is_nothing(self) -> bool:
+        return self.count == 0 or self.are_seeds
+
+    def equals(self, other: Amount) -> bool:
+        return self.count == other.count and (self.count == 0 or self.digest == other.digest != "")
+
+
+class Amounts(TypedDict):
+    amounts: list[Json] | None
+
+
+class MeasureTables(WorkerRequest[Amounts], name="measure_tables"):
+    """Count the rows that have data in these parts, in the background. Repeat the request while the reply has None."""
+
+    parts: tuple[TablePart, ...]
+    max_counted: int
+    max_digested: int
+
+
+class ListNewlyShared(WorkerRequest[dict[str, list[str]]], name="newly_shared"):
+    """An agent of version 0.11 asks this before a failover. It may start this version's replicator after an upgrade."""
+
+
+class KeepBeforeSharing(WorkerRequest[None], name="keep_before_sharing", timeout_s=60.0):
+    """On the passive gateway: archive the local columns and rows of these tables, which the peer is about to send."""
+
+    tables: list[tuple[str, str]]

@@ -1,0 +1,22 @@
+"""Adds the record of what is shared to the agent, and puts it between the host's declarations and replication."""
+
+from __future__ import annotations
+
+from ..core.node.agent import Agent
+from ..files.manager import FilesManager
+from ..replication.manager import ReplicationManager
+from ..replication.process import ReplicatorProcess
+from .ledger import Ledger
+from .manager import SharingManager
+from .measuring import Measurer
+from .undecided import UndecidedTables
+
+
+def register(agent: Agent) -> None:
+    replication, worker = agent.find(ReplicationManager), agent.find(ReplicatorProcess)
+    ledger = agent.add(Ledger(agent, replication, worker, agent.find(FilesManager)))
+    if replication:
+        replication.pair_scope.prepare = ledger.prepare_scope
+    measurer = agent.add(Measurer(agent, worker))
+    sharing = agent.add(SharingManager(agent, ledger, measurer, agent.failover.fail_over))
+    agent.add(UndecidedTables(agent, ledger, measurer, sharing))

@@ -1,0 +1,152 @@
+"""The two questions about what is shared, and their answers.
+
+One asks whose data counts, if a firmware shares what each gateway has kept for itself. The other asks whether a new
+table is shared, if only a guess would keep it local.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Annotated, Final, Literal, TypedDict
+
+from ..core.health.alarm_kinds import AlarmKind, declare_alarms
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..core.rpc.request import ControlRequest
+from ..core.values import Text, max_length, printable
+from ..replication.api import COVERAGE_TOPIC
+from ..replication.scope.scope import MAX_JSON, MAX_TABLES
+
+ANSWER_COMMAND: Final = "hsmx-cluster share"
+#: Counting stops at these numbers.
+MAX_COUNTED_ROWS: Final = 10_000_000
+MAX_COUNTED_FILES: Final = 100_000
+#: The most tables and directories that one text names.
+MAX_NAMED: Final = 20
+#: The name of a table with its schema, or that of a directory.
+Name = Annotated[str, printable(140)]
+Names = Annotated[tuple[Name, ...], max_length(MAX_TABLES)]
+Answer = Literal["shared", "local"]
+_Declarations = Annotated[str, max_length(MAX_JSON)]
+
+
+class Difference(TypedDict):
+    """A table or directory that a firmware newly shares, and in which the gateways differ."""
+
+    name: str
+    kind: Literal["table", "directory"]
+    columns: list[str]  #: only these columns are newly shared, unless the list is empty
+    counts: dict[str, int | None]  #: the rows or files by the gateway's name; None if that is not known
+    is_declared_by_both: bool
+    is_declared_by_active: bool
+
+
+class Undecided(TypedDict):
+    name: str
+    can_be_shared: bool
+
+
+class Questions(TypedDict):
+    kept_local: list[Difference]
+    undecided: list[Undecided]
+    answers: dict[str, Answer]  #: the recorded answers that no declaration has replaced
+    refusal: str  #: why a failover on request is refused, and what to do; empty if no table is undecided
+
+
+class GetQuestions(ControlRequest[Questions], name="sharing_questions", timeout_s=60, slow=True):
+    """List the open questions about what is shared."""
+
+    is_fresh: bool = True  #: count now, and don't reuse the last result
+
+
+class Chosen(TypedDict):
+    gateway: str
+    names: list[str]
+
+
+class ChooseData(ControlRequest[Chosen], name="choose_data", changes=True, timeout_s=120, slow=True):
+    """Say whose data counts. A passive gateway takes over first, and the other one's data is archived."""
+
+    gateway: Text = ""  #: its name; empty for this one
+    names: Names = ()  #: empty for all open questions
+
+
+class DecideTables(ControlRequest[None], name="decide_tables", changes=True, timeout_s=60, slow=True):
+    """Share tables that no declaration covers, or keep them local."""
+
+    names: Names
+    answer: Answer
+
+
+class Lead(ControlRequest[None], name="lead", changes=True):
+    """Say in advance that this gateway's data counts, of all that its running release newly shares."""
+
+
+class DataAtStake(TypedDict):
+    data: list[Difference]
+
+
+class ListDataAtStake(ControlRequest[DataAtStake], name="data_at_stake", timeout_s=90, slow=True):
+    """List what these declarations newly share, and a takeover by this gateway would serve differently.
+
+    The active gateway lists all that they newly share.
+    """
+
+    scope: _Declarations
+    files: _Declarations
+
+
+class TableNames(TypedDict):
+    tables: list[str]
+
+
+class ListNewUndecided(ControlRequest[TableNames], name="new_undecided", timeout_s=30, slow=True):
+    """List the new models of these declarations that are local only by their names."""
+
+    scope: _Declarations
+
+
+def shorten_name(name: str) -> str:
+    """Return a table's name as people write it."""
+    return name.removeprefix("public.").removeprefix("pg_catalog.")
+
+
+def join_names(names: Iterable[str]) -> str:
+    texts = list(names)
+    first = join_sentences(texts[:MAX_NAMED], ", ")
+    more = len(texts) - MAX_NAMED
+    return Sentence("%(names)s and %(n)s more", names=first, n=more) if more > 0 else first
+
+
+def name_data(difference: Difference) -> str:
+    """Return such a name as ``plate``, ``room.note`` or ``photos/``."""
+    name = shorten_name(difference["name"])
+    if difference["kind"] == "directory":
+        return f"{name}/"
+    return " + ".join(f"{name}.{column}" for column in difference["columns"]) or name
+
+
+def format_count(difference: Difference, gateway: str) -> str:
+    count = difference["counts"][gateway]
+    limit = MAX_COUNTED_FILES if difference["kind"] == "directory" else MAX_COUNTED_ROWS
+    return "?" if count is None else f"≥ {count}" if count >= limit else str(count)
+
+
+def describe(differences: Iterable[Difference]) -> str:
+    """Return the names with both gateways' counts."""
+
+    def describe_one(each: Difference) -> str:
+        counts = ", ".join(f"{gateway}: {format_count(each, gateway)}" for gateway in sorted(each["counts"]))
+        return f"{name_data(each)} ({counts})" if counts else name_data(each)
+
+    return join_names(map(describe_one, differences))
+
+
+declare_alarms(
+    COVERAGE_TOPIC.name,
+    #: The firmware shares data that was local, and the gateways differ in it. It stays local. Fix: Say whose data
+    #: counts, on the page *What is shared* or with ``hsmx-cluster share``.
+    AlarmKind("kept_local", Sentence("whose data counts?"), is_shared=True, is_threat=True),
+    #: A new table has had rows for ten minutes, and is local only by its name or for lack of a model. Fix: Share it or
+    #: keep it local, on the page *What is shared* or with ``hsmx-cluster share``.
+    AlarmKind("undecided_tables", Sentence("new tables are not replicated"), is_shared=True, is_threat=True),
+)

@@ -1,0 +1,436 @@
+"""Decides when data that was local is shared, and asks whose data counts if that is not safe.
+
+Nothing is shared before both gateways declare it alike. It is then shared if the passive gateway has none of it, has
+the same, or an operator has said that the active gateway's data counts. The copy always comes from the active gateway.
+
+Both agents compare, so that both show the question. Only the active one shares unasked. The passive one shares first,
+because it must have archived its own data before the first change arrives.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from ..core.health.alarms import Alarm
+from ..core.health.proofs import Proof
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..core.linux.clock import boot_time_s, wait_until
+from ..core.node.api import FailOver
+from ..core.node.manager import Manager
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import UnknownRequest, handles
+from ..errors import ClusterError, RequestRefused
+from ..files.config import Files, read_files_config
+from ..replication.quarantine.api import AnswerBeforeRepair, RepairObstacles
+from ..replication.rules import ANSWERED
+from ..replication.scope.scope import Scope
+from . import api, peer_api
+from .api import Difference
+from .ledger import Ledger
+from .measuring import Amounts, Measurer
+from .peer_api import Parts, Report
+
+JOB: Final = Sentence("what is shared")
+#: Seconds between two looks for new tables, and between two counts of an open question.
+INTERVAL_S: Final = 30.0
+#: The same while something is about to be shared, or the peer has yet to hear of a change.
+PENDING_INTERVAL_S: Final = 2.0
+#: The pair is not ready for this many seconds after a decision. By then, the checks of the copy or an alarm follow.
+HANDOFF_S: Final = 3.0
+#: An answer in advance waits this many seconds for the passive gateway's takeover.
+LEAD_TIMEOUT_S: Final = 120.0
+#: How long an answer waits for the role to move, in seconds.
+TAKEOVER_TIMEOUT_S: Final = 10.0
+
+
+class SharingManager(AgentPart, Manager):
+    """Compares the data that is kept local, and handles the answers.
+
+    :param fail_over: carries out an operator's failover.
+    :ivar peer: the other gateway's last report; None if it has sent none, as version 0.11 doesn't.
+    :ivar differences: the open questions.
+    """
+
+    def __init__(
+        self, core: AgentCore, ledger: Ledger, measurer: Measurer, fail_over: Callable[[FailOver], object]
+    ) -> None:
+        super().__init__(core)
+        self._ledger = ledger
+        self._measurer = measurer
+        self._fail_over = fail_over
+        self._round = threading.RLock()  # held while this agent compares or shares; never needed to answer the peer
+        self._reported: Report | None = None
+        self._is_due = True  # the last round has failed, or has left something to do
+        self._unready_until = math.inf
+        self._leads_until = -math.inf
+        self._has_shared = False
+        self.peer: Report | None = None
+        self.differences: list[Difference] = []
+
+    def start(self) -> None:
+        self._ledger.follow_membership()
+
+    def periodic_jobs(self) -> Periodic:
+        return {JOB: (self._choose_interval_s, self.settle)}
+
+    def _choose_interval_s(self) -> float:
+        return PENDING_INTERVAL_S if self._is_due and self._cluster.peer() else INTERVAL_S
+
+    def on_role_change(self) -> None:
+        self._note_role()
+        self._wake(JOB)
+
+    def on_join(self) -> None:
+        self._wake(JOB)
+
+    def on_leave(self) -> None:
+        self._ledger.follow_membership()
+        self._forget_peer()
+
+    def _forget_peer(self) -> None:
+        self.peer = self._reported = None
+        self.differences = []
+
+    # -- comparing --------------------------------------------------------------------------------------------
+
+    def settle(self) -> str:
+        """Share what is safe to share, and note what is in question.
+
+        :raises ClusterError: the peer or a database does not answer.
+        """
+        with self._round:
+            self._is_due = True
+            self._ledger.follow_membership()
+            if self._cluster.peer() is None:
+                self._forget_peer()
+                return Sentence("no other gateway")
+            self._note_role()
+            if self._heartbeat.peer_revision() is None:
+                return Sentence("the other gateway does not answer")
+            self._ledger.review()
+            if self._report() != self._reported or self._list_kept():
+                self.exchange()
+            self._compare_and_share()
+            return api.describe(self.differences) or Sentence("OK")
+
+    def exchange(self) -> None:
+        """Exchange the reports with the peer."""
+        report = self._report()
+        try:
+            self.peer = self._rpc.send(peer_api.ExchangeReports(report=report))
+        except UnknownRequest:
+            self.peer = None
+        self._reported = report
+        self._ledger.merge(self.peer)
+
+    @handles(peer_api.ExchangeReports)
+    def answer_exchange(self, request: peer_api.ExchangeReports) -> Report:
+        self._ledger.review()
+        self._ledger.merge(request.report)
+        is_news, self.peer = request.report != self.peer, request.report
+        if is_news:
+            self._unready_until = math.inf if self._list_kept() else self._unready_until
+            self._wake(JOB)
+        self._reported = self._report()
+        return self._reported
+
+    def _report(self) -> Report:
+        report = self._ledger.report()
+        return replace(report, leads=True) if boot_time_s() < self._leads_until else report
+
+    def _list_kept(self) -> set[str]:
+        return self._ledger.kept.names | (self.peer.kept.names if self.peer else set())
+
+    def _compare_and_share(self) -> None:
+        own, peer = self._report(), self.peer
+        safe: set[str] = set()
+        differences = []
+        if peer and (parts := own.kept.merge(self._measurer.translate_paths(peer.kept, peer.paths))).names:
+            if not (active_id := self._find_active_gateway()):
+                return
+            is_active = active_id == self._cluster.node_id
+            active, passive = (own, peer) if is_active else (peer, own)
+            agreed = _select_agreed(parts.names, own, peer)
+            answered = {table.name for table in self._ledger.tables if table.wanted and table.wanted.why == ANSWERED}
+            led = parts.names - answered if active.leads else set()
+            # A directory that the passive gateway already shares may be one that the active gateway has left.
+            safe = agreed & (led | (parts.tables.keys() - passive.kept.names))
+            # What only the passive gateway declares is not served yet.
+            doubtful = parts.select((agreed | active.kept.names) - safe - led)
+            known = [each["name"] for each in self.differences]
+            for name, amounts in self._measurer.compare(doubtful, known).items():
+                if not ((amounts.there if is_active else amounts.here).is_nothing or amounts.are_equal):
+                    differences.append(self._describe(name, parts, amounts, own, peer))
+                elif name in agreed:
+                    safe.add(name)
+            if safe and is_active:
+                self._share_on_both(safe)
+        is_news = differences and not self.differences
+        self.differences = sorted(differences, key=lambda each: each["name"])
+        self._is_due = bool(safe)
+        if self.peer is peer and (not safe or self._cluster.role() == "active") and self._unready_until == math.inf:
+            self._unready_until = boot_time_s() + HANDOFF_S * bool(is_news or safe)
+
+    def _describe(self, name: str, parts: Parts, amounts: Amounts | None, own: Report, peer: Report) -> Difference:
+        counts = {self._config.node_name: amounts.here.count, self._name_peer(): amounts.there.count} if amounts else {}
+        table = parts.tables.get(name)
+        is_whole = table is not None and table.shared is None
+        has_rows = table is None or table.shared is None or table.shared.rows != table.wanted.rows
+        active = own if self._cluster.role() == "active" else peer
+        return Difference(
+            name=name,
+            kind="table" if table else "directory",
+            columns=list(table.columns) if table and not has_rows else [],
+            counts=counts,
+            is_declared_by_both=bool(_select_agreed({name}, own, peer)),
+            is_declared_by_active=name in active.kept.names
+            or (is_whole and active.declared.get(name, "local") != "local"),
+        )
+
+    def _name_peer(self) -> str:
+        peer = self._cluster.peer()
+        return peer.name if peer else ""
+
+    def _find_active_gateway(self) -> str:
+        """Return its node id; "" unless exactly one gateway is known to be active."""
+        peer, heard = self._cluster.peer(), self._heartbeat.snapshot()["peer"]
+        is_peer_active = heard is not None and heard["role"] == "active"
+        if peer is None or is_peer_active == (self._cluster.role() == "active"):
+            return ""
+        return peer.node_id if is_peer_active else self._cluster.node_id
+
+    def _note_role(self) -> None:
+        is_watched = self._ledger.kept.names or self._ledger.record.leads or boot_time_s() < self._leads_until
+        if is_watched and (active_id := self._find_active_gateway()):
+            self._ledger.note_active_gateway(active_id)
+            if active_id == self._cluster.node_id and boot_time_s() < self._leads_until:
+                self._ledger.set_lead()
+                self._leads_until = -math.inf
+
+    # -- sharing ----------------------------------------------------------------------------------------------
+
+    def _share_on_both(self, names: Collection[str]) -> None:
+        """Let the passive gateway share, and then this active one."""
+        request = peer_api.Share(names=tuple(sorted(names)), source=self._cluster.node_id)
+        self._rpc.send(request)
+        self.share(request)
+        self._store.record(
+            "sharing_began",
+            "info",
+            Sentence(
+                "Data that was local is now copied from %(name)s: %(data)s.",
+                name=self._config.node_name,
+                data=api.join_names(map(api.shorten_name, request.names)),
+            ),
+        )
+
+    @handles(peer_api.Share)
+    def share(self, request: peer_api.Share) -> None:
+        if self._find_active_gateway() != request.source:
+            raise RequestRefused(Sentence("The role has moved meanwhile."), Sentence("Try again in a moment."))
+        self._unready_until = math.inf
+        self._has_shared = True
+        self._ledger.share(request.names, is_replaced=request.source != self._cluster.node_id)
+        self.differences = [each for each in self.differences if each["name"] not in request.names]
+        self._unready_until = boot_time_s() + HANDOFF_S
+        self._wake(JOB)
+
+    # -- the answers ------------------------------------------------------------------------------------------
+
+    @handles(api.ChooseData)
+    def choose_data(self, request: api.ChooseData) -> api.Chosen:
+        if request.gateway in ("", self._config.node_name):
+            return self._choose_own_data(request.names)
+        if request.gateway != self._name_peer():
+            raise RequestRefused(
+                Sentence("There is no such gateway in the cluster."), Sentence("`hsmx-cluster status` names both.")
+            )
+        return self._rpc.send(peer_api.ChooseOwnData(names=request.names))
+
+    @handles(peer_api.ChooseOwnData)
+    def choose_own_data_for_peer(self, request: peer_api.ChooseOwnData) -> api.Chosen:
+        return self._choose_own_data(request.names)
+
+    def _choose_own_data(self, names: Collection[str]) -> api.Chosen:
+        with self._round:
+            self.settle()
+            self.exchange()  # an answer needs the peer
+            asked = {each["name"] for each in self.differences if each["is_declared_by_both"]}
+            if unknown := set(names) - asked:
+                raise RequestRefused(
+                    Sentence("No question is open about %(name)s.", name=api.shorten_name(min(unknown))),
+                    Sentence("Both gateways must run the firmware that shares it. The alarms name the open questions."),
+                )
+            own = self._report()
+            waiting = set() if names else own.kept.names - _select_agreed(own.kept.names, own, self.peer or Report())
+            if not asked and not waiting:
+                raise RequestRefused(
+                    Sentence("No question is open about whose data counts."),
+                    Sentence("To share a new table, name it."),
+                )
+            if waiting:
+                self.lead()
+            if self._cluster.role() != "active":
+                self._take_over()
+            if chosen := set(names) or asked:
+                self._share_on_both(chosen)
+            self._ledger.require_saved()
+            return {"gateway": self._config.node_name, "names": sorted(chosen | waiting)}
+
+    def _take_over(self) -> None:
+        try:
+            self._fail_over(FailOver())
+        except ClusterError:
+            self._leads_until = -math.inf
+            raise
+        wait_until(lambda: self._find_active_gateway() == self._cluster.node_id, TAKEOVER_TIMEOUT_S, 0.05)
+        self._note_role()
+
+    @handles(api.Lead)
+    def lead(self) -> None:
+        """Note that this gateway's data counts. A passive gateway stores that once it has taken over."""
+        self._leads_until = boot_time_s() + LEAD_TIMEOUT_S
+        self._note_role()
+        self._wake(JOB)
+
+    @handles(AnswerBeforeRepair)
+    def answer_before_repair(self) -> RepairObstacles:
+        """Scripts for a release that shares more end with a repair, and expect the active gateway's data to count."""
+        refusal = ""
+        try:
+            with self._round:
+                self.settle()
+                refusal = self._answer_for_active_gateway()
+        except ClusterError as error:
+            refusal = error.message if self._list_kept() else ""
+        proofs = (proof for manager in self._managers for proof in manager.proofs())
+        awaited = ("kept_local", "database_tables") if self._has_shared else ("kept_local",)
+        return {"refusal": refusal, "is_copying": not refusal and any(proof.key in awaited for proof in proofs)}
+
+    def _answer_for_active_gateway(self) -> str:
+        """Return why questions stay open, if any do."""
+        moved = {*self._report().kept_since_role_moved, *(self.peer.kept_since_role_moved if self.peer else ())}
+        asked = [each for each in self.differences if each["is_declared_by_both"]]
+        if names := tuple(each["name"] for each in asked if each["name"] not in moved):
+            source = "" if self._cluster.role() == "active" else self._name_peer()
+            self.choose_data(api.ChooseData(gateway=source, names=names))
+        if left := [each for each in asked if each["name"] in moved]:
+            return Sentence(
+                "The role has moved since the firmware began to share %(data)s, so a repair does not say whose data "
+                "counts. Run `hsmx-cluster share` on the gateway whose data does.",
+                data=api.describe(left),
+            )
+        return ""
+
+    # -- before a takeover on request -------------------------------------------------------------------------
+
+    def check_requested_failover(self) -> None:
+        """Refuse to hand over to a gateway whose release shares data that only this one has."""
+        differences = []
+        if not any(manager.is_migrating() for manager in self._managers):  # a migration must end with its takeover
+            with suppress(ClusterError):  # in doubt the role may move, because that replaces nothing
+                differences = self._list_unknown_to_peer()
+        if differences:
+            # The message has the advice, because `maintenance on --wait` prints no remedy.
+            raise RequestRefused(
+                Sentence(
+                    "%(peer)s newly shares data of which it has another version: %(data)s. Install the firmware on "
+                    "%(name)s without maintenance or a failover. Then restart its app, and run "
+                    "`flask cluster agent restart` there.",
+                    peer=self._name_peer(),
+                    data=api.describe(differences),
+                    name=self._config.node_name,
+                ),
+                join_sentences(
+                    [
+                        Sentence("Restarting the agent with systemctl would move the role."),
+                        Sentence(
+                            "If the data of %(peer)s counts, run `hsmx-cluster share` there.", peer=self._name_peer()
+                        ),
+                    ]
+                ),
+            )
+
+    def _list_unknown_to_peer(self) -> list[Difference]:
+        self.exchange()
+        own, peer = self._report(), self.peer
+        if peer is None or peer.leads:
+            return []
+        parts = peer.kept.select(peer.kept.names - _select_agreed(peer.kept.names, own, peer))
+        found = self._measurer.compare(self._measurer.translate_paths(parts, peer.paths)).items()
+        lacking = ((name, each) for name, each in found if not (each.here.is_nothing or each.are_equal))
+        return [self._describe(name, parts, amounts, own, peer) for name, amounts in lacking]
+
+    @handles(api.ListDataAtStake)
+    def list_data_at_stake(self, request: api.ListDataAtStake) -> api.DataAtStake:
+        if self._cluster.peer() is None:
+            return {"data": []}
+        scope = Scope.from_json(request.scope) if request.scope else Scope()
+        parts = self._ledger.preview(scope, read_files_config(request.files))
+        found: dict[str, Amounts | None] = dict.fromkeys(parts.names)
+        if self._cluster.role() != "active":
+            try:
+                parts = parts.merge(self._rpc.send(peer_api.Preview(scope=scope.to_json())))
+                compared = self._measurer.compare(parts)
+            except UnknownRequest:
+                compared = self._measurer.compare_with_unknown(parts)
+            found = {name: amounts for name, amounts in compared.items() if _is_at_stake(name, parts, amounts)}
+        own, peer = self._report(), self.peer or Report()
+        return {"data": [self._describe(name, parts, found[name], own, peer) for name in sorted(found)]}
+
+    @handles(peer_api.Preview)
+    def preview(self, request: peer_api.Preview) -> Parts:
+        return self._ledger.preview(Scope.from_json(request.scope), Files())
+
+    @handles(peer_api.ListNewlyShared)
+    def list_newly_shared(self) -> peer_api.NewlyShared:
+        is_migrating = any(manager.is_migrating() for manager in self._managers)
+        kept = {} if is_migrating or self._report().leads else self._ledger.kept.tables
+        whole = {name: part for name, part in kept.items() if part.shared is None}
+        amounts = self._measurer.measure(Parts(whole))
+        return {
+            "tables": [
+                {"schema": part.wanted.schema, "table": part.wanted.table, "rows": amounts[name].count or 0}
+                for name, part in whole.items()
+            ]
+        }
+
+    # -- the status -------------------------------------------------------------------------------------------
+
+    def proofs(self) -> Iterator[Proof]:
+        until = self._unready_until
+        if boot_time_s() < until and (until < math.inf or self._list_kept()):
+            text = Sentence("The firmware shares data that was local. The gateways are comparing or copying it.")
+            yield Proof("kept_local", Sentence("Newly shared data"), False, text, boot_time_s())
+
+    def alarms(self) -> Iterator[Alarm]:
+        if differences := self.differences:
+            text = Sentence(
+                "The firmware shares data of which each gateway has its own version: %(data)s. It stays local until "
+                "you say whose counts.",
+                data=api.describe(differences),
+            )
+            remedy = Sentence(
+                "Choose on the page “What is shared”, or run `hsmx-cluster share` on the gateway whose data counts. "
+                "The other one's is archived."
+            )
+            yield Alarm("kept_local", "critical", text, remedy)
+
+
+def _select_agreed(names: set[str], own: Report, peer: Report) -> set[str]:
+    """Return those names that both gateways declare alike."""
+    return {name for name in names if name in own.declared and own.declared[name] == peer.declared.get(name)}
+
+
+def _is_at_stake(name: str, parts: Parts, amounts: Amounts) -> bool:
+    """On the passive gateway: return whether it would serve other data than the active one does."""
+    is_new = name in parts.tables and parts.tables[name].is_new
+    if is_new and (amounts.there.is_nothing or amounts.there.count is None):
+        return False
+    return amounts.there.exists and not amounts.are_equal

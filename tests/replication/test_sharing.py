@@ -1,0 +1,288 @@
+"""What was local stays local until that is safe or decided, and no new table is local by a guess."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.replication.inventory_api import LARGE_OBJECTS
+from flask_hsmx_cluster.replication.rules import rule_why
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE
+from flask_hsmx_cluster.sharing import api, ledger, record
+
+from .migrating import GUEST, SCOPE, Form, form, quarantine
+from .sharing_pair import Agent, SharingPair
+
+__all__ = ["form"]
+
+thorough = pytest.mark.thorough
+TABLES = """CREATE TABLE plate (name text PRIMARY KEY); CREATE TABLE radius (name text PRIMARY KEY);
+CREATE TABLE port (kind text, name text, PRIMARY KEY (kind, name))"""
+LOG = SCOPE.tables[1]
+PORT = TableScope("public", "port", "shared", key=("kind", "name"))
+PLATE = TableScope("public", "plate", "shared")
+#: The table ``radius`` has no model here, and ``guest.seen`` is local.
+BEFORE = Scope((GUEST, LOG, replace(PLATE, kind="local"), replace(PORT, rows="kind <> 'wan'")))
+AFTER = Scope((TableScope("public", "guest", "shared"), LOG, PLATE, PORT, TableScope("public", "radius", "shared")))
+ALL_FOUR = "guest.seen (a: 1, b: 1), plate (a: 1, b: 1), port (a: 1, b: 1), radius (a: 1, b: 1)"
+Begin = Callable[..., SharingPair]
+
+
+@pytest.fixture
+def begin(form: Form, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Begin:
+    """Return a function that forms a pair, in which a new table with rows is a question at once."""
+    monkeypatch.setattr(ledger, "UNDECIDED_DELAY_S", 0.0)
+
+    def begin(keeps_record: bool = True) -> SharingPair:
+        gateways, _history = form()
+        for gateway in (gateways.b, gateways.a):
+            gateway.sql(TABLES)
+            gateway.install(BEFORE)
+        assert gateways.settle() == ""
+        return SharingPair(gateways, tmp_path, keeps_record)
+
+    return begin
+
+
+def fill(agent: Agent, value: str) -> None:
+    agent.sql(
+        f"INSERT INTO plate VALUES ('{value}'); INSERT INTO radius VALUES ('{value}'); "
+        f"INSERT INTO port VALUES ('wan', '{value}'); UPDATE guest SET seen = '{value}'"
+    )
+
+
+def read(agent: Agent) -> list[str]:
+    query = "TABLE plate UNION ALL TABLE radius UNION ALL SELECT name FROM port UNION ALL SELECT seen FROM guest"
+    return [value for (value,) in agent.sql(query)]
+
+
+def list_archived(agent: Agent, value: str) -> set[str]:
+    copies = agent.sql(f"SELECT tablename FROM pg_tables WHERE schemaname = '{ASIDE}'", user="postgres")
+    return {
+        name.rpartition(".")[2]
+        for (name,) in copies
+        if value in str(agent.sql(f'TABLE {ASIDE}."{name}"', user="postgres"))
+    }
+
+
+def with_table(scope: Scope, name: str) -> Scope:
+    return Scope((*scope.tables, TableScope("public", name, "shared")))
+
+
+def run_on_both(pair: SharingPair, statements: str) -> None:
+    for agent in (pair.b, pair.a):
+        agent.sql(statements)
+
+
+# -- what was local -------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("spare_has", ["none", pytest.param("the same", marks=thorough)])
+def test_local_data_is_shared_unasked_if_the_spare_has_none_or_the_same(begin: Begin, spare_has: str) -> None:
+    pair = begin()
+    fill(pair.a, "hotel")
+    if spare_has == "the same":
+        fill(pair.b, "hotel")
+    pair.install(AFTER)
+    assert (read(pair.b), pair.a.list_alarms(), pair.b.list_alarms()) == (["hotel"] * 4, {}, {})
+
+
+@pytest.mark.parametrize(("home", "keeps_record"), [("a", False), ("b", True)], ids=["first record", "on the spare"])
+def test_differing_data_stays_local_until_one_answer_and_the_other_is_archived(
+    begin: Begin, home: str, keeps_record: bool
+) -> None:
+    pair = begin(keeps_record)
+    hotel: Agent = getattr(pair, home)
+    fill(hotel, "hotel")
+    fill(hotel.other, "other")
+    pair.install(AFTER)
+    pair.install(AFTER)  # a restart forgets nothing
+    pair.a.sql("UPDATE guest SET price = 1")
+    assert pair.gateways.caught_up()
+    assert (read(hotel), read(hotel.other)) == (["hotel"] * 4, ["other"] * 4)
+    assert all(ALL_FOUR in agent.list_alarms()["kept_local"] for agent in (pair.a, pair.b))
+
+    pair.a.sharing.choose_data(api.ChooseData(gateway=home))
+    pair.settle()
+    assert (pair.active, read(hotel), read(hotel.other)) == (hotel, ["hotel"] * 4, ["hotel"] * 4)
+    assert list_archived(hotel.other, "other") == {"guest", "plate", "port", "radius"}
+    assert (quarantine(pair.gateways), pair.a.list_alarms(), pair.b.list_alarms()) == ([], {}, {})
+
+
+def test_failover_is_refused_while_only_the_spare_shares_what_the_active_gateway_has(begin: Begin) -> None:
+    pair = begin()
+    fill(pair.a, "hotel")
+    lacking = ALL_FOUR.replace("b: 1", "b: 0")
+    assert (pair.b.list_at_stake(BEFORE), pair.b.list_at_stake(AFTER)) == ("", lacking)
+    pair.b.restart(AFTER)
+    with pytest.raises(RequestRefused) as refusal:
+        pair.fail_over()
+    assert lacking in refusal.value.message
+    pair.b.restart(BEFORE)
+    pair.fail_over()  # the release was given up
+
+
+@pytest.mark.parametrize("role_returns", [False, pytest.param(True, marks=thorough)])
+def test_answer_in_advance_outlasts_a_restart_but_not_the_role(begin: Begin, role_returns: bool) -> None:
+    pair = begin()
+    fill(pair.a, "other")
+    fill(pair.b, "hotel")
+    pair.b.restart(AFTER)
+    pair.b.sharing.lead()
+    pair.fail_over()
+    pair.b.restart()
+    pair.settle()
+    for _ in range(2 * role_returns):
+        pair.move_role()
+    pair.a.restart(AFTER)
+    pair.settle()
+    assert read(pair.a) == ["other" if role_returns else "hotel"] * 4
+    assert ("kept_local" in pair.b.list_alarms()) == role_returns
+
+
+@pytest.mark.parametrize("has_role_moved", [False, True])
+def test_repair_answers_for_the_active_gateway_unless_the_role_has_moved(begin: Begin, has_role_moved: bool) -> None:
+    pair = begin()
+    fill(pair.a, "hotel")
+    fill(pair.b, "other")
+    pair.install(AFTER)
+    if has_role_moved:
+        pair.move_role()
+        pair.install(AFTER)
+    refusal = pair.b.sharing.answer_before_repair()["refusal"]
+    pair.settle()
+    assert ("hsmx-cluster share" in refusal) == has_role_moved
+    assert (read(pair.a), read(pair.b)) == (["hotel"] * 4, ["other" if has_role_moved else "hotel"] * 4)
+
+
+def test_missing_model_erases_no_record_and_seeds_were_never_local(begin: Begin) -> None:
+    pair = begin()
+    pair.install(AFTER)
+    pair.a.sql("INSERT INTO plate VALUES ('hotel')")
+    pair.install(Scope(tuple(table for table in AFTER.tables if table != PLATE)))
+    pair.a.sql("UPDATE plate SET name = 'changed'")
+    run_on_both(pair, "CREATE TABLE spa (at text PRIMARY KEY); INSERT INTO spa VALUES (clock_timestamp())")
+    release = with_table(AFTER, "spa")
+    assert pair.b.list_at_stake(release) == ""
+    pair.b.restart(release)
+    pair.a.sharing.check_requested_failover()
+    pair.install(release)
+    assert (pair.b.sql("TABLE plate"), pair.b.sql("TABLE spa")) == ([("changed",)], pair.a.sql("TABLE spa"))
+    assert pair.a.list_alarms() == {}
+
+
+@thorough
+def test_renamed_table_keeps_its_record(begin: Begin) -> None:
+    pair = begin()
+    fill(pair.b, "hotel")
+    pair.a.sql("INSERT INTO plate VALUES ('other'); INSERT INTO log VALUES (1)")
+    renamed = [replace(each, table=f"{each.table}s") for each in (PLATE, LOG)]
+    release = Scope((GUEST, BEFORE.tables[3], *renamed))
+    assert pair.b.list_at_stake(release) == "plate (a: 1, b: 1)"
+    assert pair.gateways.caught_up()
+    run_on_both(pair, "ALTER TABLE plate RENAME TO plates; ALTER TABLE log RENAME TO logs")
+    pair.install(release)
+    assert api.describe(pair.a.sharing.differences) == "plates (a: 1, b: 1)"
+
+
+@thorough
+def test_column_that_a_model_gains_was_local_if_it_was_never_published(begin: Begin) -> None:
+    pair = begin()
+    pair.install(Scope((replace(GUEST, columns=("id", "mail"), local=("seen", "price")), *BEFORE.tables[1:])))
+    pair.install(Scope((replace(GUEST, columns=("id", "mail")), *BEFORE.tables[1:])))
+    pair.b.sql("UPDATE guest SET price = 1")
+    pair.install(BEFORE)
+    assert api.describe(pair.a.sharing.differences) == "guest.price (a: 1, b: 1)"
+
+
+# -- new tables -----------------------------------------------------------------------------------------------------
+
+
+def list_undecided(agent: Agent) -> dict[str, bool]:
+    return {
+        each["name"]: each["can_be_shared"] for each in agent.undecided.get_questions(api.GetQuestions())["undecided"]
+    }
+
+
+def test_new_table_with_rows_is_a_question_with_two_answers(begin: Begin) -> None:
+    pair = begin()
+    by_name = TableScope("public", "license_plate", "local", why=rule_why("a licence"))
+    run_on_both(
+        pair,
+        """CREATE TABLE license_plate (name text PRIMARY KEY); CREATE TABLE scratch (n int); CREATE TABLE empty (n int);
+        CREATE TABLE alembic_version_extra (version_num text); INSERT INTO alembic_version_extra VALUES ('1');
+        CREATE TABLE radius_2027 () INHERITS (radius); INSERT INTO radius_2027 VALUES ('old')""",
+    )
+    pair.install(Scope((*BEFORE.tables, by_name)))
+    pair.a.sql("INSERT INTO license_plate VALUES ('B-1'); SELECT lo_from_bytea(0, 'scan')")
+    pair.b.sql("INSERT INTO scratch VALUES (1); CREATE TABLE lonely AS SELECT 1")
+    pair.settle()
+    wanted = {LARGE_OBJECTS: False, "public.license_plate": True, "public.lonely": False, "public.scratch": True}
+    assert list_undecided(pair.a) == list_undecided(pair.b) == wanted
+    with pytest.raises(RequestRefused, match="license_plate, lonely, scratch"):
+        pair.fail_over()
+    pair.a.sharing.check_requested_failover()  # maintenance still moves the role
+    for name in (LARGE_OBJECTS, "public.lonely", "public.guest", "public.misspelt"):
+        with pytest.raises(RequestRefused):
+            pair.b.undecided.decide_tables(api.DecideTables(names=(name,), answer="shared"))
+
+    pair.b.undecided.decide_tables(api.DecideTables(names=("public.license_plate",), answer="shared"))
+    pair.a.undecided.decide_tables(api.DecideTables(names=(LARGE_OBJECTS, "public.scratch"), answer="local"))
+    pair.b.sql("DROP TABLE lonely")
+    pair.settle()
+    assert (pair.b.sql("TABLE license_plate"), pair.a.list_alarms(), pair.b.list_alarms()) == ([("B-1",)], {}, {})
+
+    (pair.b.state_dir / record.FILE_NAME).unlink()  # the answers come back from the peer
+    pair.b.restart()
+    pair.settle()
+    pair.fail_over()
+    pair.b.sql("INSERT INTO license_plate VALUES ('B-2')")
+    assert pair.gateways.caught_up()
+    assert pair.a.sql("SELECT count(*) FROM license_plate") == [(2,)]
+
+    pair.install(Scope((*BEFORE.tables, replace(by_name, why="declared"))))  # that outranks the answer
+    pair.b.sql("INSERT INTO license_plate VALUES ('B-3')")
+    assert pair.gateways.caught_up()
+    assert pair.a.sql("SELECT count(*) FROM license_plate") == [(2,)]
+
+
+def test_question_opens_only_after_its_delay_and_a_declaration_answers_it(
+    begin: Begin, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pair = begin()
+    run_on_both(pair, "CREATE TABLE job (id int PRIMARY KEY)")
+    monkeypatch.setattr(ledger, "UNDECIDED_DELAY_S", 600.0)
+    pair.a.sql("INSERT INTO job VALUES (1)")
+    pair.settle()
+    assert list_undecided(pair.b) == {}
+    monkeypatch.setattr(ledger, "UNDECIDED_DELAY_S", 0.0)
+    pair.a.restart()
+    pair.settle()
+    assert list_undecided(pair.b) == {}, "the first deadline has outlasted the restart"
+    monkeypatch.setattr(ledger.Moment, "left_s", lambda _moment: 0.0)
+    pair.settle()
+    assert list_undecided(pair.b) == {"public.job": True}
+    pair.install(with_table(BEFORE, "job"))
+    assert (pair.b.sql("TABLE job"), pair.a.list_alarms()) == ([(1,)], {})
+
+
+def test_upgrade_keeps_the_former_guesses_and_names_those_with_rows_once(begin: Begin) -> None:
+    pair = begin(keeps_record=False)
+    run_on_both(
+        pair,
+        """CREATE TABLE license_plate (guest int REFERENCES guest); INSERT INTO license_plate VALUES (1);
+        CREATE TABLE license (key text); INSERT INTO license VALUES ('x'); CREATE TABLE empty (n int)""",
+    )
+    pair.b.sql("INSERT INTO radius VALUES ('x'); INSERT INTO plate VALUES ('x')")
+    by_name = (TableScope("public", name, "local", why=rule_why("a licence")) for name in ("license", "license_plate"))
+    pair.install(Scope((*BEFORE.tables, *by_name)))
+    pair.move_role()
+    pair.install(pair.a.declared)
+    [(kind, text)] = pair.a.events + pair.b.events
+    assert kind == "tables_left_behind" and "model: license_plate, radius." in text
+    assert pair.a.list_alarms() == pair.b.list_alarms() == {}
