@@ -9,6 +9,7 @@ from typing import Any
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import MIN_RESTART_S, RESTART_S, Cause, CauseKind, Timing
+from tests.support.repeats import SEED_SHIFT
 
 from . import operators
 from .arbiter import ROUND_TRIP_S, ArbiterWorld
@@ -625,7 +626,7 @@ def draw_faults(
 
     :param arbiter: the pair has an arbiter. More faults overlap then, because it exists for double faults.
     """
-    dice = random.Random(f"faults {seed}")
+    dice = random.Random(f"faults {seed + SEED_SHIFT}")
     features = ((data, NEEDS_DATA), (services, NEEDS_SERVICES), (arbiter, NEEDS_ARBITER))
     missing = {name for is_there, names in features if not is_there for name in names}
     kinds = {name: kind for name, kind in KINDS.items() if name not in missing}

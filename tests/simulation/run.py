@@ -14,6 +14,7 @@ from typing import Any
 
 from flask_hsmx_cluster.core.decision.model import ArbiterUse, Timing
 from flask_hsmx_cluster.core.settings.model import HEARTBEAT_MS, LEASE_S
+from tests.support.repeats import SEED_SHIFT
 
 from .arbiter import ArbiterWorld
 from .faults import Fault, draw_faults, inject, settle_s
@@ -56,7 +57,7 @@ class Case:
         :param heartbeat_ms: 0: one between 10 ms and 1 s, that the seed chooses.
         :param arbiter: "either": asked or required, as the seed chooses.
         """
-        dice = random.Random(f"case {seed}")
+        dice = random.Random(f"case {seed + SEED_SHIFT}")
         heartbeat_ms = heartbeat_ms or (10 if seed % 20 == 15 else (100, 200, 300, 500, 1000)[seed % 5])  # 10 is slow
         if arbiter == "either":
             arbiter = ("asked", "required")[seed % 2]

@@ -10,7 +10,7 @@ import pytest
 
 from flask_hsmx_cluster.core.decision import events, tables
 from flask_hsmx_cluster.core.decision.model import ArbiterReply, ArbiterUse, MessageType, Role, Timing
-from tests.support.repeats import make_seed_params
+from tests.support.repeats import SEED_SHIFT, make_seed_params
 
 from .arbiter import ArbiterWorld
 from .scenarios import form_cluster
@@ -319,7 +319,7 @@ def test_commits_stay_synchronous_until_the_arbiter_allows_serving_alone() -> No
 @pytest.mark.parametrize("seed", make_seed_params(4, range(12)))
 def test_required_arbiter_prevents_split_brain_under_random_faults(seed: int) -> None:
     world = form_cluster(REQUIRED, seed)
-    dice = random.Random(seed)
+    dice = random.Random(seed + SEED_SHIFT)
     for _ in range(25):
         _inject_fault(world, dice)
         world.run(dice.choice([0.05, 0.3, 1.0, 4.0]))
@@ -405,7 +405,7 @@ def test_arbiter_code_has_no_effect_without_an_arbiter(seed: int, monkeypatch: p
                 super().record_effects(machine, effects)
 
         world = Traced(ArbiterUse.NONE, seed)
-        dice = random.Random(seed)
+        dice = random.Random(seed + SEED_SHIFT)
         world.form()
         for _ in range(20):
             _inject_fault(world, dice)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.support.repeats import make_seed_params
+from tests.support.repeats import SEED_SHIFT, make_seed_params
 from tests.tools.judge.__main__ import main
 from tests.tools.judge.run import list_violations, play_episode, read_results
 from tests.tools.judge.schedule import SCENARIOS, Episode, Pace, draw_episode
@@ -17,7 +17,7 @@ from tests.tools.judge.simulated import stage as simulated
 from tests.tools.judge.table import list_cells
 
 SHORT = Pace(steps=6, repeats=4, longest_s=40.0)
-CELLS = list_cells(1, simulated.TABLE_SITE, simulated.PACE)
+CELLS = list_cells(1 + SEED_SHIFT, simulated.TABLE_SITE, simulated.PACE)
 
 
 class Miss(NamedTuple):
@@ -49,7 +49,7 @@ def list_marks(episode: Episode) -> list[pytest.MarkDecorator]:
 
 @pytest.mark.parametrize("number", make_seed_params(4, range(1, 61)))
 def test_guests_are_served_whenever_either_gateway_could_serve(number: int, tmp_path: Path) -> None:
-    result = play_episode(simulated.open_pair, draw_episode(1, number, simulated.SITES, SHORT), tmp_path)
+    result = play_episode(simulated.open_pair, draw_episode(1 + SEED_SHIFT, number, simulated.SITES, SHORT), tmp_path)
     assert result["faults"]
     assert not list_violations(result)
 
@@ -72,7 +72,7 @@ def test_each_miss_is_a_cell_that_continuous_integration_plays() -> None:
 
 @pytest.mark.parametrize("number", make_seed_params(3, range(1, 41)))
 def test_no_order_of_repairs_loses_a_sale(number: int, tmp_path: Path) -> None:
-    episode = draw_episode(1, number, [simulated.TABLE_SITE], replace(SHORT, steps=4, waits=1.0))
+    episode = draw_episode(1 + SEED_SHIFT, number, [simulated.TABLE_SITE], replace(SHORT, steps=4, waits=1.0))
     result = play_episode(simulated.open_pair, episode, tmp_path)
     assert result["books"]["sales"]
     assert not list_violations(result)

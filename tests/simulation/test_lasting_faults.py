@@ -9,7 +9,7 @@ import pytest
 
 from flask_hsmx_cluster.core.decision.health import MIN_FAILOVER_INTERVAL_S
 from flask_hsmx_cluster.core.decision.model import NEVER, Timing
-from tests.support.repeats import make_seed_params
+from tests.support.repeats import SEED_SHIFT, make_seed_params
 
 from .faults import KINDS, NEEDS_ARBITER, NEEDS_DATA, NEEDS_SERVICES, Fault, inject, settle_s
 from .restarts import form_cluster
@@ -36,7 +36,7 @@ LEFT_OUT = {"leave_and_join", "boot_both", "take_over"}
 
 @pytest.mark.parametrize("seed", make_seed_params(10, range(80)))
 def test_peer_serves_after_short_faults_and_a_permanent_one(seed: int) -> None:
-    dice = random.Random(f"lasting {seed}")
+    dice = random.Random(f"lasting {seed + SEED_SHIFT}")
     data = dice.random() < 0.5
     services = dice.random() < 0.3
     world = World(seed, replace(Timing(), stale_wait_s=10.0), data=data, services=services, replicates=data)

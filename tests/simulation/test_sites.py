@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from sample_app.lab.privileges import REPOSITORY
+from tests.support.repeats import SEED_SHIFT
 from tests.tools.judge.sites.__main__ import FILE_NAME
 from tests.tools.judge.sites.cells import OUTAGES
 from tests.tools.judge.sites.report import fails, loses_more
@@ -43,7 +44,7 @@ VERSION_0_8, VERSION_0_9, VERSION_0_10, LAST_RELEASE = "ae959a1f", "fba5f8f8", "
 
 def play(out: Path, *patterns: str, former: str = "") -> Table:
     """Run the judge as a program, because it forks."""
-    options = ["--jobs=1", f"--former={former}", f"--out={out}", "--table", *patterns]
+    options = ["--jobs=1", f"--seed={1 + SEED_SHIFT}", f"--former={former}", f"--out={out}", "--table", *patterns]
     judge = subprocess.run([sys.executable, "-m", "tests.tools.judge.sites", *options], cwd=REPOSITORY)
     table = json.loads((out / FILE_NAME).read_text())
     assert judge.returncode == any(map(fails, table.values()))

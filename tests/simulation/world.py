@@ -6,7 +6,6 @@ disks and databases. Everything random comes from seeded generators, so that a s
 
 from __future__ import annotations
 
-import os
 import random
 from collections import deque
 from collections.abc import Callable, Set
@@ -20,6 +19,7 @@ from flask_hsmx_cluster.core.decision.model import HandoverReason, Path, Plan, R
 from flask_hsmx_cluster.core.heartbeat.datagram import path_identifier_byte
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
 from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim
+from tests.support.repeats import SEED_SHIFT
 
 from .database import Replication
 from .lan import Lan
@@ -42,8 +42,6 @@ PREFERRED_DELAY_S = 5.0
 CARRIER_TOLD_S = 0.004
 #: The number of recent effects and faults kept for a violation report.
 RECENT = 60
-#: Added to the seed of every world. No test may depend on it.
-SEED_SHIFT = int(os.environ.get("HSMX_SEED_SHIFT", "0"))
 
 
 class World:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 
 import pytest
+
+#: Added to every seed of the simulation: those of its worlds, and of the faults that it draws.
+SEED_SHIFT = int(os.environ.get("HSMX_SEED_SHIFT", "0"))
 
 
 def make_seed_params(count: int, seeds: Sequence[int]) -> list[object]:

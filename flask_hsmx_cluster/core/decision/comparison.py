@@ -72,12 +72,13 @@ class Comparison:
             for (name, port), report in zip(self.state.ports.items(), self.state.peer_ports(), strict=False)
             if report.strangers or port.hears_other_hosts(self.state.now)
         }
+        unplugged = self.find_dead_ports(causes - {UPLINK_DOWN}) - self.state.origin.accepted_dead_ports
         with_guests = self.guest_ports.with_guests()
         if self.state.is_peer_app_down:  # a port without any sign of life must not outweigh the guests' login portal
             with_guests = self.guest_ports.ever_served() or with_hosts
         return Loss(
             guests=self.count_guests(dead & in_use),
-            unreachable=bool(dead) and self.find_dead_ports(causes - {UPLINK_DOWN}) >= self.guest_ports.with_guests(),
+            unreachable=bool(unplugged) and unplugged >= self.guest_ports.with_guests(),
             all_ports=bool(dead) and dead >= self.guest_ports.all(),
             forwarding=NOT_FORWARDING in causes,
             ports_with_guests=len(dead & with_guests),

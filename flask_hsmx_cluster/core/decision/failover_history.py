@@ -11,7 +11,7 @@ from .comparison import DEAD_PORT
 from .events import RecordFailedTakeover
 from .guest_ports import GuestPorts
 from .health import FailoverDamping
-from .model import NEVER, REFUSED, Cause, CauseKind, HandoverReason, Heartbeat, Role, select
+from .model import NEVER, REFUSED, UPLINK_DOWN, Cause, CauseKind, HandoverReason, Heartbeat, Role, select
 from .state import GatewayState
 from .suspicions import PROBATION_S, Suspicion, Suspicions
 from .term_origin import Move, TermOrigin, infer_move
@@ -95,6 +95,7 @@ class FailoverHistory:
         self.tolerated = frozenset() if move is Move.TRIAL else theirs & {REFUSED}
         if unanswered:
             self.tolerated |= select(state.health.causes - theirs, DEAD_PORT)
+        accepted = state.plan.faulty_ports(state.health.causes, DEAD_PORT) if UPLINK_DOWN in theirs else set()
         if grant:
             self._record(move, grant.motive)
         return TermOrigin(
@@ -102,6 +103,7 @@ class FailoverHistory:
             may_roll_back=state.peer_was_active and not resumed and move is not Move.ROLLBACK,
             unanswered_ports=frozenset(unanswered),
             ends_site_outage_trial=move is Move.ROLLBACK and self._site_trials_at[1] > self._trials_at[1],
+            accepted_dead_ports=frozenset(accepted),
         )
 
     def _record(self, move: Move | None, motive: HandoverReason) -> None:

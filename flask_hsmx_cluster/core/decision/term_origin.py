@@ -28,6 +28,8 @@ class TermOrigin(NamedTuple):
     unanswered_ports: frozenset[str] = frozenset()  #: the peer handed over because their guests got no answers
     #: this is the rollback of a trial failover for a site-wide outage, before which no connectivity test had failed
     ends_site_outage_trial: bool = False
+    #: The peer had no uplink, and handed over although these ports were dead here. To go back for them would flap.
+    accepted_dead_ports: frozenset[str] = frozenset()
 
     @property
     def is_trial_or_rollback(self) -> bool:

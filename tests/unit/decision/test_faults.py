@@ -315,3 +315,16 @@ def test_only_an_unused_port_waits_for_the_peers_carrier_to_follow(fault, served
     observe(core, *(Traffic(port, served=True) for port in served.split()))
     core.health.causes = {fault}
     assert measure_delay_s(core) == delay_s
+
+
+def test_role_does_not_return_to_a_peer_that_handed_over_for_its_uplink_knowing_of_the_dead_ports() -> None:
+    """The peer may weigh them otherwise, and would hand over again."""
+    core = create_gateway()
+    core.health.causes |= {LAN0, LAN1}
+    core.peer = replace(PASSIVE, causes=frozenset({UPLINK_DOWN}))
+    assert core.faults.choose_move() is Move.HARD_FAULT
+    core.claim("", (), grant=replace(core.peer, kind=MessageType.GRANT, motive=HandoverReason.HEALTH))
+    core.now += 12
+    assert core.faults.choose_move() is None
+    core.peer = PASSIVE
+    assert core.faults.choose_move() is Move.HARD_FAULT
