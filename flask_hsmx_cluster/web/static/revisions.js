@@ -99,6 +99,7 @@ if (banner) {
     if (!notes.length) return false;
     if (isUndone && response.ok) notes.at(-1).lastElementChild.append(` ${banner.dataset.outdated}`);
     banner.replaceWith(...notes);
+    notes[0].scrollIntoView({block: "nearest"});  // the banner was in sight wherever the page was scrolled to
     return true;
   };
 
