@@ -320,8 +320,9 @@ def test_only_an_unused_port_waits_for_the_peers_carrier_to_follow(fault, served
 def test_role_does_not_return_to_a_peer_that_handed_over_for_its_uplink_knowing_of_the_dead_ports() -> None:
     """The peer may weigh them otherwise, and would hand over again."""
     core = create_gateway()
-    core.health.causes |= {LAN0, LAN1}
-    core.peer = replace(PASSIVE, causes=frozenset({UPLINK_DOWN}))
+    core.uplinks = frozenset({"lan1"})
+    core.health.causes.add(LAN0)
+    core.peer = replace(PASSIVE, causes=frozenset({UPLINK_DOWN, LAN1}))
     assert core.faults.choose_move() is Move.HARD_FAULT
     core.claim("", (), grant=replace(core.peer, kind=MessageType.GRANT, motive=HandoverReason.HEALTH))
     core.now += 12
