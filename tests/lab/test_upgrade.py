@@ -19,6 +19,7 @@ import pytest
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.core.settings.pppoe import Connection
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError
+from flask_hsmx_cluster.sharing import record as sharing_record
 from sample_app.lab import AddressWatch, CommandFailed, Gateway, Lab, Pinger, Seller, form, postgres
 from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
 from tests.support.waiting import wait_until
@@ -96,6 +97,9 @@ def test_a_pair_is_upgraded_one_gateway_at_a_time(lab: Lab, released: Path, moni
     assert stored(lab) == before
     assert not recorded or recorded <= records(lab)
     assert version not in map(version_of, lab.gateways)
+    for gateway in lab.gateways:  # the sample firmware gets no question, and no warning of tables that are left behind
+        assert not any(gateway.call("sharing_questions").values())
+        assert (kept := sharing_record.load(str(gateway.state))) and not (kept.left_behind or kept.has_told)
     with connect(lab.a) as connection:
         notes = {note for (note,) in connection.execute("SELECT note FROM voucher").fetchall()}
     lost = [sale.name for sale in sales if sale.name not in notes]
