@@ -174,7 +174,8 @@ class SharingManager(AgentPart, Manager):
         is_news = differences and not self.differences
         self.differences = sorted(differences, key=lambda each: each["name"])
         self._is_due = bool(safe)
-        if self.peer is peer and (not safe or self._cluster.role() == "active") and self._unready_until == math.inf:
+        is_settled = self.peer == peer and (not safe or self._cluster.role() == "active")  # news has woken this job
+        if is_settled and self._unready_until == math.inf:
             self._unready_until = boot_time_s() + HANDOFF_S * bool(is_news or safe)
 
     def _describe(self, name: str, parts: Parts, amounts: Amounts | None, own: Report, peer: Report) -> Difference:

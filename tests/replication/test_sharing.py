@@ -13,7 +13,8 @@ from flask_hsmx_cluster.replication.inventory_api import LARGE_OBJECTS
 from flask_hsmx_cluster.replication.rules import rule_why
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE
-from flask_hsmx_cluster.sharing import api, ledger, record
+from flask_hsmx_cluster.sharing import api, ledger, manager, record
+from flask_hsmx_cluster.sharing.measuring import Measurer
 
 from .migrating import GUEST, SCOPE, Form, form, quarantine
 from .sharing_pair import Agent, SharingPair
@@ -158,6 +159,19 @@ def test_repair_answers_for_the_active_gateway_unless_the_role_has_moved(begin: 
     pair.settle()
     assert ("hsmx-cluster share" in refusal) == has_role_moved
     assert (read(pair.a), read(pair.b)) == (["hotel"] * 4, ["other" if has_role_moved else "hotel"] * 4)
+
+
+def test_exchange_during_a_comparison_leaves_the_pair_ready(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(manager, "HANDOFF_S", 0.0)
+    pair = begin()
+    fill(pair.b, "hotel")
+    pair.install(AFTER)
+    pair.a.restart()
+    assert list(pair.a.sharing.proofs()), "nothing has been compared yet"
+    measure = Measurer.measure
+    monkeypatch.setattr(Measurer, "measure", lambda *arguments: pair.b.sharing.exchange() or measure(*arguments))
+    pair.a.sharing.settle()
+    assert not list(pair.a.sharing.proofs())
 
 
 def test_missing_model_erases_no_record_and_seeds_were_never_local(begin: Begin) -> None:
