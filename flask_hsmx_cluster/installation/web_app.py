@@ -18,6 +18,7 @@ from string import Template
 from flask.cli import load_dotenv
 
 from ..config import WEB_UID_VARIABLE
+from ..core.linux.interpreter import PopenArguments
 from ..core.linux.nftables import run
 from ..errors import ConfigError
 from . import environment_file, unit
@@ -137,11 +138,26 @@ class WebApp:
             yield
 
     def _switch_user(self, for_good: bool) -> None:
-        account = self.account
-        gid = self.groups[0] if self.groups else account.pw_gid
-        os.setgroups([*os.getgrouplist(account.pw_name, gid), *self.groups[1:]])
+        uid, gid, groups = self._get_credentials()
+        os.setgroups(groups)
         os.setresgid(gid, gid, gid if for_good else -1)
-        os.setresuid(account.pw_uid, account.pw_uid, account.pw_uid if for_good else -1)
+        os.setresuid(uid, uid, uid if for_good else -1)
+
+    def _get_credentials(self) -> tuple[int, int, list[int]]:
+        account = self.account
+        gid, *others = self.groups or (account.pw_gid,)
+        return account.pw_uid, gid, [*os.getgrouplist(account.pw_name, gid), *others]
+
+    def build_popen_arguments(self, uid: int | None = None) -> PopenArguments:
+        """Return the user, variables and directory with which a program runs as the app.
+
+        :param uid: a user in place of the app's. Another one than that does not get the unit's groups.
+        :raises ConfigError: an environment file cannot be read.
+        """
+        web = self if uid in (None, self.uid) else replace(self, uid=uid, groups=())
+        arguments: PopenArguments = {"env": web.read_environment(), "cwd": web.directory or None}
+        uid, gid, groups = web._get_credentials()
+        return arguments if uid == os.geteuid() else {**arguments, "user": uid, "group": gid, "extra_groups": groups}
 
     @contextmanager
     def entered(self) -> Iterator[None]:

@@ -19,11 +19,12 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final, NamedTuple
 
+from ..core.linux.interpreter import PopenArguments
 from ..errors import RequestRefused, cause_of
 from ..installation.machine import find_flask_command
 from ..installation.web_app import WebApp
 from ..replication.migration.api import Model
-from ..replication.migration.cli_directory import READ_ONLY, PopenArguments, build_listing_command, choose_directory
+from ..replication.migration.cli_directory import READ_ONLY, build_listing_command, choose_directory
 from ..startup.loader import REPORT_FD
 from .release import Release
 
@@ -139,15 +140,9 @@ class InstalledApp:
         return {**account, "cwd": choose_directory(self._migrate, account, self._web.directory)}
 
     def _build_account(self) -> PopenArguments:
-        web, entry = self._web, self._web.account
-        environment = web.read_environment()
-        environment["PATH"] = build_path(environment.get("PATH", ""))
-        account: PopenArguments = {"env": environment, "cwd": web.directory or None}
-        if entry.pw_uid == os.geteuid():
-            return account
-        group, *others = web.groups or (entry.pw_gid,)
-        groups = [*os.getgrouplist(entry.pw_name, group), *others]
-        return {**account, "user": entry.pw_uid, "group": group, "extra_groups": groups}
+        account = self._web.build_popen_arguments()
+        account["env"]["PATH"] = build_path(account["env"].get("PATH", ""))
+        return account
 
     def _load(self, variables: dict[str, str]) -> Release:
         with tempfile.TemporaryFile() as file:

@@ -5,11 +5,22 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
+from typing import TypedDict
 
 IMPORT_ROOT = Path(__file__).parents[__name__.count(".")]
 #: ``-m`` searches the current directory first, so a firmware's own ``code.py`` or ``queue.py`` would shadow Python's.
 #: ``-P`` prevents that, but a package that is not installed may only be found there.
 _OPTIONS = ["-P"] if IMPORT_ROOT.name in ("site-packages", "dist-packages") else []
+
+
+class PopenArguments(TypedDict, total=False):
+    """The arguments of ``Popen`` that run a program as another user."""
+
+    user: int
+    group: int
+    extra_groups: list[int]
+    env: dict[str, str]
+    cwd: str | None
 
 
 def module_command(module: str) -> list[str]:

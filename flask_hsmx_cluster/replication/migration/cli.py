@@ -30,13 +30,13 @@ from ...core.cli.waiting import WaitReport
 from ...core.decision.model import MAX_RESTART_S
 from ...core.health.proofs import DECLARATIONS
 from ...core.linux.clock import boot_time_s
-from ...core.linux.interpreter import stop_process
+from ...core.linux.interpreter import PopenArguments, stop_process
 from ...core.node.api import FailOver, GetStatus, SetMaintenance
 from ...errors import AgentUnavailable, ClusterError, ConfigError, RequestRefused, cause_of
 from ..api import STATUS, CopyOrRejoinStatus
 from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 from .api import FindMigrationObstacle, RunMigrationStep, Step, StepResult
-from .cli_directory import PopenArguments, choose_directory, run_read_only
+from .cli_directory import choose_directory, run_read_only
 
 #: How long the command waits for the pair to be ready before it begins, in seconds.
 READY_TIMEOUT_S: Final = 60.0
@@ -82,14 +82,16 @@ def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: 
     Run this on the passive gateway, which takes over afterwards, and then on the other one. PROGRAM migrates the
     database, for example: -- flask db upgrade
     """
-    account = resolve_app_user_arguments(user)
+    uid = _find_app_user(user)
     commands = [split_command(restart, "--then") for restart in restarts]
+    account: PopenArguments = {"env": dict(os.environ)}
     app_directory = ""
     with nullcontext() if os.geteuid() == 0 else suppress(ClusterError):  # only root may be able to read the unit
         web = click.get_current_context().meta[WEB_APP]()
         app_directory = web.directory
     if os.geteuid() == 0:  # without the web app's environment, the program could migrate another database
-        account["env"] = {**web.read_environment(), **account["env"]}
+        account = web.build_popen_arguments(uid)
+        account["env"] |= {name: value for name, value in os.environ.items() if name not in ("HOME", "USER", "LOGNAME")}
     account["cwd"] = choose_directory(program, account, app_directory)
     migration = Migration(in_place)
     with _treat_termination_as_interrupt():
@@ -279,8 +281,8 @@ class Migration:
             echo(f"Maintenance is off: {error.message} Run `flask cluster maintenance on` here.", err=True)
 
 
-def resolve_app_user_arguments(user: str | None) -> PopenArguments:
-    """Return the arguments of ``Popen`` that run a program as the app's user.
+def _find_app_user(user: str | None) -> int:
+    """Return the id of the user who runs the migration.
 
     :raises ConfigError: that would be root, or a user that this one cannot become.
     """
@@ -293,16 +295,9 @@ def resolve_app_user_arguments(user: str | None) -> PopenArguments:
     uid = os.geteuid() if entry is None else entry.pw_uid
     if uid == 0:
         raise ConfigError("Migrations do not run as root.", "Name the user that runs the web app: --user NAME")
-    if entry is None or uid == os.geteuid():
-        return {"env": dict(os.environ)}
-    if os.geteuid() != 0:
+    if os.geteuid() not in (0, uid):
         raise ConfigError(f"Only root can run a program as {user}.", "Run the command as root, or as that user.")
-    return {
-        "user": uid,
-        "group": entry.pw_gid,
-        "extra_groups": os.getgrouplist(entry.pw_name, entry.pw_gid),
-        "env": {**os.environ, "HOME": entry.pw_dir, "USER": entry.pw_name, "LOGNAME": entry.pw_name},
-    }
+    return uid
 
 
 def split_command(text: str, option: str) -> list[str]:

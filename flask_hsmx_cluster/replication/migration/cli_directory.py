@@ -13,8 +13,9 @@ import shutil
 import subprocess
 from collections.abc import Sequence
 from itertools import pairwise
-from typing import Final, TypedDict
+from typing import Final
 
+from ...core.linux.interpreter import PopenArguments
 from ...errors import RequestRefused, cause_of
 
 #: How long the app may take to list its migrations, in seconds.
@@ -32,16 +33,6 @@ _PLAIN_SHELL_COMMAND: Final = re.compile(r"(?:sh|bash|dash) -\w*c '([\w./][\w./:
 #: Keeps the trial run read-only, because an app may migrate as it starts. If the app overrides PGOPTIONS, the second
 #: variable makes its connection fail.
 READ_ONLY: Final = {"PGOPTIONS": "-c default_transaction_read_only=on", "PGTARGETSESSIONATTRS": "read-only"}
-
-
-class PopenArguments(TypedDict, total=False):
-    """The arguments of ``Popen`` that run a program as the app."""
-
-    user: int
-    group: int
-    extra_groups: list[int]
-    env: dict[str, str]
-    cwd: str | None
 
 
 def choose_directory(program: Sequence[str], account: PopenArguments, app_directory: str) -> str | None:
