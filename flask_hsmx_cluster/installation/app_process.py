@@ -39,9 +39,11 @@ class AppProcess:
 
     :param prints: True if the child shares the standard output. Otherwise it prints to the standard error.
     :param is_program: False if the command runs within another program, to which the child must not return.
+    :param warns: False if the command only reads the app, so that cutting its threads short is no news.
     """
 
-    def __init__(self, answers: object, *, prints: bool, is_program: bool) -> None:
+    def __init__(self, answers: object, *, prints: bool, is_program: bool, warns: bool = True) -> None:
+        self._warns = warns
         #: How long :meth:`close` waits for the app to finish its work.
         self.exit_timeout_s = EXIT_TIMEOUT_S
         self._connection, connection = socket.socketpair()
@@ -83,7 +85,7 @@ class AppProcess:
         self._connection.close()
         has_exited = partial(os.waitid, os.P_PID, self._pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         with self._lifeline:
-            if not wait_until(has_exited, self.exit_timeout_s, _POLL_INTERVAL_S):
+            if not wait_until(has_exited, self.exit_timeout_s, _POLL_INTERVAL_S) and self._warns:
                 log.warning(
                     "This command's copy of the app is killed, because its threads or exit handlers still ran after "
                     "%g s. The web server is not affected.",

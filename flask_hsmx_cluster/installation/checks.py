@@ -241,7 +241,7 @@ def _check_systemd_unit(host: Machine) -> Iterator[Finding]:
         )
     if host.web.service and os.geteuid() == 0:
         present_app = web_app.find(files=unit.list_environment_files())
-        if not present_app.is_installed(machine.find_flask_command()):
+        if not present_app.is_installed(machine.find_flask_command(present_app.programs)):
             yield Finding(
                 "unit_old",
                 f"{host.web.service} has another app, user, directory or environment than the agent uses.",

@@ -89,10 +89,18 @@ polkit.addRule(function (action, subject) {
 """
 
 
-def find_flask_command() -> tuple[str, ...]:
-    """Return this environment's ``flask`` command. Symbolic links are not resolved: they leave the environment."""
-    beside = Path(sys.executable).with_name("flask")
-    return (str(beside),) if beside.exists() else (sys.executable, "-m", "flask")
+def find_flask_command(*known: str) -> tuple[str, ...]:
+    """Return this environment's ``flask`` command. Symbolic links are not resolved: they leave the environment.
+
+    A script's first line names Python without links. So a link to the current release is seen only in other paths.
+
+    :param known: directories that may be this environment's programs, such as that of the web server's unit.
+    """
+    python = Path(sys.executable)
+    directories = (Path(each).absolute() for each in (*known, os.path.dirname(sys.argv[0])) if each)
+    programs = next((each for each in directories if each.resolve() == python.parent.resolve()), python.parent)
+    programs = Path(os.path.normpath(programs))
+    return (str(programs / "flask"),) if (programs / "flask").exists() else (str(programs / python.name), "-m", "flask")
 
 
 class Installer:
@@ -376,11 +384,11 @@ def build_machine_unit_settings(config: Config, web: WebApp, environment_files: 
     :param environment_files: the unit's environment files. If empty, those of the installed unit are kept.
     """
     with contextlib.chdir(web.directory or "."):
-        app = find_app_path(web.app or None)
+        app = web.follow_link(find_app_path(web.app or None))
     for_unit = {environment_file.get_source(file): file for file in web.files}
     site = unit.Site(
         app,
-        find_flask_command(),
+        find_flask_command(web.programs),
         str(config.state_dir),
         tuple(for_unit.get(file, file) for file in environment_files),
         tuple(tree.path for tree in config.files.trees),
@@ -390,7 +398,10 @@ def build_machine_unit_settings(config: Config, web: WebApp, environment_files: 
     )
     if web.uid is None:
         return replace(site, is_provisional=not web.loaded_by_agent)
-    paths = {each for path in (sys.prefix, sys.base_prefix, IMPORT_ROOT) for each in (Path(path), Path(path).resolve())}
+    prefixes = (sys.prefix, sys.base_prefix, IMPORT_ROOT)
+    paths = {each for path in prefixes for each in (Path(path), Path(path).resolve())}
+    if (linked := Path(site.command[0]).parents[1]).resolve() in paths:
+        paths.add(linked)
     environment = sorted(path for path in paths if paths.isdisjoint(path.parents))
     return replace(
         site,

@@ -174,7 +174,7 @@ def _open_closed_directories(site: Site) -> dict[str, list[str]]:
 
     return {
         "TemporaryFileSystem": [f"{path}:ro" for path in hidden],
-        "BindReadOnlyPaths": list_hidden(site.environment),
+        "BindReadOnlyPaths": [f"-{path}" for path in list_hidden(site.environment)],  # a former release may be deleted
         "BindPaths": [f"-{path}" for path in list_hidden((site.state_dir, *site.writes))],
     }
 

@@ -68,6 +68,7 @@ class WebApp:
         because its hooks may rely on that user's rights.
     :param workers: the ids of the web server's processes that listen as the app's user.
     :param is_directory_chosen: True if the directory comes from the caller, not from the unit.
+    :param programs: the directory of the unit's program, as the unit names it.
     :param footprint: what this command saw when it had loaded the app.
     :param umask: the unit's ``UMask=``; None if no unit is known.
     """
@@ -85,6 +86,7 @@ class WebApp:
     served: str = ""
     workers: tuple[int, ...] = ()
     is_directory_chosen: bool = False
+    programs: str = ""
     footprint: Footprint | None = field(default=None, repr=False)
     umask: int | None = None
 
@@ -102,6 +104,12 @@ class WebApp:
         running = (read_umask(pid) for pid in reversed(self.workers))
         # A server that detaches itself sets 0, which says nothing about the site's wishes.
         return next(filter(None, running), self.umask)
+
+    def follow_link(self, path: str) -> str:
+        """Return a path in the app's directory as the unit reaches it. That may be by a link to the current release."""
+        release = os.path.realpath(self.directory or "/")
+        is_inside = self.directory and f"{path}/".startswith(f"{release}/")
+        return os.path.normpath(self.directory) + path.removeprefix(release) if is_inside else path
 
     def with_user(self, uid: int) -> WebApp:
         """Return the circumstances of an app that has no known unit, if it runs as a user in its file's directory."""
@@ -188,18 +196,20 @@ class WebApp:
 
     def render_private_file(self) -> str:
         """Return the environment file with what may be secret. It is empty if none is needed."""
-        has_arguments = unit.hide_arguments(self.app) != self.app
-        return environment_file.render({**self.private, **({"FLASK_APP": self.app} if has_arguments else {})})
+        app = self.follow_link(self.app)
+        has_arguments = unit.hide_arguments(app) != app
+        return environment_file.render({**self.private, **({"FLASK_APP": app} if has_arguments else {})})
 
     def render_unit(self, command: Sequence[str]) -> str:
         """Return the service that loads the app for the agent.
 
         :param command: the program ``flask``.
         """
-        app = unit.hide_arguments(self.app)
+        given = self.follow_link(self.app)
+        app = unit.hide_arguments(given)
         # The agent trusts this service, and the user can write ~/.local.
         variables = {**self.variables, WEB_UID_VARIABLE: str(self.uid), "FLASK_APP": app, NO_USER_SITE: "1"}
-        option = ("--app", app) if app and app == self.app else ()  # the app's files would override the variable
+        option = ("--app", app) if app and app == given else ()  # the app's files would override the variable
         files = (*self.files, str(unit.get_private_file())) if self.render_private_file() else self.files
         return unit.render_app_service(
             {
@@ -256,9 +266,15 @@ def read_installed() -> WebApp | None:
     settings = unit.read(unit.read_file(unit.APP_SERVICE))
     service, served = ("".join(settings.get(key, ())) for key in (unit.WEB_UNIT_KEY, unit.WEB_APP_KEY))
     variables = {**installed.variables, **environment_file.read({str(unit.get_private_file())} & set(installed.files))}
-    return replace(
-        installed, groups=installed.groups[1:], app=variables.get("FLASK_APP", ""), service=service, served=served
-    )
+    app = variables.get("FLASK_APP", "")
+    return replace(installed, groups=installed.groups[1:], app=app, service=service, served=served)
+
+
+def read_programs(service: str) -> str:
+    """Return the directory of a unit's program; empty if there is no such unit."""
+    with suppress(ConfigError):
+        return _read_unit(service).programs
+    return ""
 
 
 def read_running() -> dict[str, WebApp]:
@@ -378,7 +394,8 @@ def _read_unit(name: str, worker_uid: int | None = 0) -> WebApp:
     directory = shown.get("WorkingDirectory", "").removeprefix("!")  # the mark of one that may be missing
     directory = account.pw_dir if directory == "~" else directory
     umask = int(shown["UMask"], 8) if shown.get("UMask") else None
-    web = WebApp(account.pw_uid, groups, directory, "", variables, files, shown["Id"], umask=umask)
+    programs = os.path.dirname("".join(re.findall(r"^\{ path=(.*?) ; ", shown.get("ExecStart", ""))))
+    web = WebApp(account.pw_uid, groups, directory, "", variables, files, shown["Id"], programs=programs, umask=umask)
     return _add_command_line(web, "".join(re.findall(r"argv\[\]=(.*?) ; ignore_errors=", shown.get("ExecStart", ""))))
 
 

@@ -398,7 +398,7 @@ def test_the_agent_sees_only_its_python_in_a_closed_directory(home: Path) -> Non
     text = unit.render(site)
     settings = unit.read(text)
     assert settings["TemporaryFileSystem"] == [f"{home}:ro"]
-    assert (settings["BindReadOnlyPaths"], settings["BindPaths"]) == ([f"{home}/site/venv"], [f"-{home}/up"])
+    assert (settings["BindReadOnlyPaths"], settings["BindPaths"]) == ([f"-{home}/site/venv"], [f"-{home}/up"])
     assert settings["AmbientCapabilities"] == unit.read(unit.SHIPPED.read_text())["AmbientCapabilities"]
     assert unit.render(unit.Site(**{**vars(site), "former": text})) == text
 
@@ -503,3 +503,23 @@ def test_a_service_whose_app_hangs_ends_with_its_connection(tmp_path: Path) -> N
             blocking = (tmp_path / "loading").open("w")  # returns when the app has begun to read
         with blocking:
             assert service.wait(60) < 0
+
+
+@pytest.mark.parametrize("seen_in", ["the unit", "the command"])
+def test_the_units_follow_a_link_to_the_current_release(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seen_in: str
+) -> None:
+    release, current = tmp_path / "releases/1", tmp_path / "current"
+    (release / "venv/bin").mkdir(parents=True)
+    for name in ("hotel.py", "venv/bin/flask"):
+        (release / name).touch()
+    current.symlink_to(release)
+    monkeypatch.setattr(sys, "executable", f"{release}/venv/bin/python")
+    monkeypatch.setattr(sys, "argv", [f"{current if seen_in == 'the command' else release}/venv/bin/flask"])
+    programs = f"{current}/venv/bin" if seen_in == "the unit" else "/usr/bin"
+    web = WebApp(NOBODY, directory=str(current), app=f"{release}/hotel.py", programs=programs)
+    site = machine.build_machine_unit_settings(Config.load({}, firmware_version="6"), web, [])
+    for text in (unit.render(site), site.app_service):
+        assert f"{current}/venv/bin/flask " in text
+        assert f"FLASK_APP={current}/hotel.py" in text
+        assert str(release) not in text
