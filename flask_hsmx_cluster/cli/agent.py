@@ -56,6 +56,7 @@ from ..startup.loader import (
     Report,
     is_agent_waiting_for_app,
 )
+from ..upgrade.examiner import add_findings
 from .group import cluster
 
 #: The environment variable that holds the file descriptor from which the agent reads its configuration.
@@ -168,7 +169,7 @@ def run_agent(info: ScriptInfo) -> NoReturn:
     """
     environment = info.data.get(_ENVIRONMENT) or dict(os.environ)
     if descriptor := os.environ.pop(REPORT_FD, ""):
-        _load_app_and_build_report(info, environment).send(int(descriptor))
+        add_findings(_load_app_and_build_report(info, environment), info).send(int(descriptor))
     state_dir = host_app.find_state_dir()
     config = consume_config_from_previous_agent(state_dir)
     failure = loader = None

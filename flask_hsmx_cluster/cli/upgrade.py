@@ -6,16 +6,17 @@ import os
 import shutil
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 
 import click
 
-from .. import extension
 from ..core.cli.base import HelpSection, Output, command, echo, refuse_development_pair
 from ..core.linux.clock import wall_time
 from ..errors import ClusterError, ConfigError, cause_of
-from ..installation import host_app, machine
+from ..installation import host_app, machine, web_app
 from ..replication.migration.cli import split_command
-from ..upgrade import storage
+from ..upgrade import own_scope, storage
+from ..upgrade.advice import Outcome
 from ..upgrade.installed_app import build_path
 from ..upgrade.options import Options
 from ..upgrade.procedure import Upgrade
@@ -28,7 +29,7 @@ from ..upgrade.procedure import Upgrade
     help="Applies the app's migrations, such as 'flask db upgrade'. It runs as the app's user, and only if needed.",
 )
 @click.option("--then", multiple=True, metavar="COMMAND", help="Restarts another of the app's units. It runs as root.")
-@click.option("--lead", is_flag=True, help="The data that the release newly shares is on this gateway.")
+@click.option("--lead", is_flag=True, help="Answers the command's question: the hotel's data is on this gateway.")
 @click.option("--in-place", is_flag=True, help="Install on the active gateway, because the other one cannot take over.")
 @click.argument("installer", nargs=-1, required=True)
 def upgrade(migrate: str | None, then: Sequence[str], lead: bool, in_place: bool, installer: Sequence[str]) -> Output:
@@ -52,19 +53,38 @@ def upgrade(migrate: str | None, then: Sequence[str], lead: bool, in_place: bool
             "The unit of the app's web server is not known, so nothing was changed.",
             "Name it, and repeat the command: flask cluster agent install --web-unit NAME",
         )
+    if host_app.is_program(installer):
+        own_scope.leave_callers_unit()
+    _follow_link_to_environment(web.service)
     os.environ["PATH"] = build_path(os.environ.get("PATH", ""))
     _require_own_pip(installer[0])
     try:
-        with storage.outlive_terminal(), storage.lock():
+        with storage.lock():
+            outcome = _run_and_log(options, web)
+    except OSError as error:
+        raise ConfigError(f"{storage.get_log_path()} cannot be written: {cause_of(error)}.") from None
+    return Output(outcome, outcome.next)
+
+
+def _run_and_log(options: Options, web: web_app.WebApp) -> Outcome:
+    try:
+        with storage.outlive_terminal():
             echo(f"{wall_time('seconds')} If the terminal closes, this goes on in {storage.get_log_path()}.", err=True)
-            last_line = Upgrade(options, web, extension.state().agent_config().database_url).run()
+            outcome = Upgrade(options, web).run()
     except ClusterError as error:
         storage.append_to_log(f"Error: {error.message} {error.remedy}")
         raise
-    except OSError as error:
-        raise ConfigError(f"{storage.get_log_path()} cannot be written: {cause_of(error)}.") from None
-    storage.append_to_log(last_line)
-    return Output({"next": last_line}, last_line)
+    storage.append_to_log(outcome.next)
+    return outcome
+
+
+def _follow_link_to_environment(service: str) -> None:
+    """Reach Python as the web server's unit does. The installer may point a link in that path to a new environment."""
+    programs = Path(service and web_app.read_programs(service))
+    if not all(map(os.path.exists, (programs / "hsmx-cluster", programs.parent / "pyvenv.cfg"))):
+        programs = Path(machine.find_flask_command()[0]).parent
+    if programs != Path(sys.executable).parent and (programs / "python").exists():
+        sys.executable = str(programs / "python")
 
 
 def _require_own_pip(program: str) -> None:

@@ -7,7 +7,7 @@ import os
 import re
 import sys
 import sysconfig
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -22,6 +22,7 @@ _MAX_ARGUMENTS = 256
 _MAX_SETTINGS_BYTES = 65536
 #: PostgreSQL gives each session's process the title "postgres: [CLUSTER: ]USER DATABASE HOST ACTIVITY".
 _SESSION_TITLE = re.compile(r"postgres: (?:.*?: )?\S+ (.+?) (?:\[local\]|\S+\(\d+\))")
+_NOT_THE_APP = re.compile(r"|(?:hsmx-cluster-.*|cron|atd|sshd?(?:@.*)?)\.service")
 _Key = TypeVar("_Key")
 _Entry = TypeVar("_Entry")
 
@@ -67,6 +68,28 @@ def read_umask(pid: int) -> int | None:
     except OSError:
         return None
     return next((int(line.split()[1], 8) for line in lines if line.startswith(b"Umask:")), None)
+
+
+def list_app_services() -> dict[str, list[int]]:
+    """Return the ids of the processes that use this Python environment, by their services.
+
+    The cluster's own services are left out, and those that run commands for somebody else.
+    """
+    services: dict[str, list[int]] = {}
+    for directory in islice(PROC.glob("[0-9]*"), _MAX_PROCESSES):
+        process = _read_process(directory)
+        if process and not _NOT_THE_APP.fullmatch(process.service) and _uses_this_environment(directory):
+            services.setdefault(process.service, []).append(process.pid)
+    return services
+
+
+def select_running(services: Mapping[str, Collection[int]]) -> dict[str, list[int]]:
+    """Return those processes of some services that have not ended."""
+    running = {
+        name: [pid for pid in pids if (process := _read_process(PROC / str(pid))) and process.service == name]
+        for name, pids in services.items()
+    }
+    return {name: pids for name, pids in sorted(running.items()) if pids}
 
 
 def read_directory(pid: int) -> str:
@@ -138,9 +161,9 @@ def _read_process(directory: Path) -> Process | None:
 def _uses_this_environment(directory: Path) -> bool:
     """A server that is not started from the environment, such as Debian's uWSGI, has mapped one of its libraries."""
     with suppress(OSError):
-        if sys.prefix != sys.base_prefix and f"{sys.prefix}/bin/" in (directory / "cmdline").read_text(
-            errors="replace"
-        ):
+        command = (directory / "cmdline").read_text(errors="replace")
+        programs = (f"{sys.prefix}/bin/", f"{os.path.dirname(sys.executable)}/")
+        if sys.prefix != sys.base_prefix and any(each in command for each in programs):
             return True
         return f"{Path(sysconfig.get_path('platlib')).resolve()}/" in (directory / "maps").read_text(errors="replace")
     return False

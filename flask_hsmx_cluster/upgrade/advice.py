@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import shlex
 import sysconfig
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from ..errors import RequestRefused
-from ..replication.scope.scope import quote_identifier
+from ..core.cli.waiting import Lasting
+from ..replication.rules import format_declaration
+from ..sharing.api import ANSWER_COMMAND, Difference, Questions, describe, name_data, shorten_name
 from .options import Options
-from .plan import Plan
-from .release import NewlyShared, Release
+from .release import Release
 
 #: The cases of the manual's section "If it fails".
 NOT_COMMITTED = "Nothing was committed, or the second gateway failed"
@@ -18,44 +19,49 @@ STRANDED = "The passive gateway was migrated, but didn't take over"
 FIRST_DIED = "The first gateway took over, and died"
 CUT_OFF = "The installer was cut off"
 AGENT_DOWN = "The agent doesn't start"
+NEEDLESS_LEAD = "--lead had no effect, because the command has not asked whose data counts."
 _WAY_BACK = 'the manual\'s steps "Going back to a former firmware"'
 _USUAL_MIGRATION = ("flask", "db", "upgrade")
 
 
-class Stop(RequestRefused):
+class Stop(Lasting):
     """The command cannot go on, and the remedy is the next step."""
+
+
+class GatewayActive(Stop):
+    """The command has not begun, because the passive gateway does."""
+
+    code = "gateway_active"
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """The end of a gateway's turn, as ``--json`` prints it.
+
+    :param next: the last line.
+    :param changed: whether this gateway has another version or database revision than before.
+    :param done: whether both gateways run the release, and nothing is left to do.
+    :param next_gateway: the gateway on which to run the command next, if any.
+    """
+
+    next: str
+    changed: bool
+    done: bool = False
+    next_gateway: str | None = None
 
 
 def name_case(case: str) -> str:
     return f'In the manual\'s section "If it fails", this is the case "{case}".'
 
 
-def describe(data: NewlyShared) -> str:
-    return {
-        "table": f"the table {data.place}",
-        "column": f"the column {data.part} of {data.place}",
-        "rows": f"the rows of {data.place} outside the filter {data.part}",
-        "directory": f"the directory {data.place}",
-        "files": f"the files named {data.part} in {data.place}",
-    }[data.kind]
+def describe_undecided(table: str) -> str:
+    shared, local = (format_declaration(table, word) for word in ("shared", "local"))
+    return f"The new table {table} is local only by its name. Declare it with {shared} or with {local}."
 
 
-def build_look_command(data: NewlyShared, database: str) -> str:
-    """Return a command with which root sees what a gateway has of some data. It works in any directory."""
-    if data.kind == "directory":
-        return shlex.join(["ls", "-lA", data.place])
-    if data.kind == "files":
-        return shlex.join(["find", data.place, "-iname", data.part, "-ls"])
-    schema, _, name = data.place.partition(".")
-    table = ".".join(map(quote_identifier, (name,) if schema == "public" else (schema, name)))
-    query = f"TABLE {table}"
-    if data.kind == "column":
-        query = f"SELECT {quote_identifier(data.part)}, count(*) FROM {table} GROUP BY 1"
-    if data.kind == "rows":
-        query = f"SELECT * FROM {table} WHERE ({data.part}) IS NOT TRUE"
-    if "*" in data.place:
-        query = f"\\dt+ {data.place}"
-    return shlex.join(["runuser", "-u", "postgres", "--", "psql", database, "-c", query])
+def describe_outdated(unit: str, is_certain: bool) -> str:
+    state = "still runs" if is_certain else "is older than this installation, and may run"
+    return f"{unit} {state} the former code. This option restarts it: --then {shlex.quote(f'systemctl restart {unit}')}"
 
 
 @dataclass(frozen=True)
@@ -70,21 +76,43 @@ class Advice:
 
     # -- this gateway's part is done ----------------------------------------------------------------------------
 
-    def for_active(self, release: Release) -> str:
-        if not self.peer:
-            return f"The upgrade is complete: this gateway runs {release}. It has no other gateway."
-        return f"This gateway serves {release}. {self._on_peer()}"
+    def list_left(self, outdated: Iterable[str], on_peer: Iterable[str], questions: Questions) -> list[str]:
+        """Return what the operator has yet to do, although this gateway's turn is over."""
+        units = [*(f"{name} here" for name in outdated), *(f"{name} on {self.peer}" for name in on_peer)]
+        restart = f"Restart what still runs the former code: {', '.join(units)}."
+        names = [name_data(each) for each in questions["kept_local"] if each["is_declared_by_both"]]
+        choose = f"Run `{ANSWER_COMMAND}` on the gateway whose data counts, of {', '.join(names)}."
+        tables = [shorten_name(each["name"]) for each in questions["undecided"]]
+        decide = f"Share these new tables with `{ANSWER_COMMAND} TABLE`, or add --keep-local: {', '.join(tables)}."
+        return [text for text, subjects in ((restart, units), (choose, names), (decide, tables)) if subjects]
 
-    def for_passive(self, release: Release, plan: Plan) -> str:
-        if plan.is_second and plan.changes:
-            return f"The upgrade is complete: both gateways run {release}, and the pair is upgraded and protected."
-        second_turn = f"run `hsmx-cluster failover`, and then this on {self.peer}: {self.options.format()}"
-        if plan.is_second:
-            return (
+    def for_first(self, release: Release, changed: bool, left: Sequence[str], way_back: Release | None) -> Outcome:
+        back = [f"The way back to {way_back} is `hsmx-cluster failover`."] * bool(way_back)
+        line = " ".join([f"This gateway serves {release}.", *back, *left, self._on_peer()])
+        return Outcome(line, changed, next_gateway=self.peer)
+
+    def for_last(self, release: Release, changed: bool, left: Sequence[str]) -> Outcome:
+        if left:
+            return Outcome(" ".join([f"{release} is installed, but the upgrade is not finished.", *left]), changed)
+        if not self.peer:
+            line = f"The upgrade is complete: this gateway runs {release}. It has no other gateway."
+        elif changed:
+            line = f"The upgrade is complete: both gateways run {release}, and the pair is upgraded and protected."
+        else:
+            line = (
                 f"Both gateways run {release}, as before, and the pair is protected. If you have given an upgrade up, "
-                f"or {self.peer} has these files already, that is all. Otherwise {second_turn}"
+                f"or {self.peer} has these files already, that is all. Otherwise run `hsmx-cluster failover`, and "
+                f"then this on {self.peer}: {self.options.format()}"
             )
-        return f"This gateway runs {release}, and {self.peer} does not. To install it there, {second_turn}"
+        return Outcome(line, changed, done=True)
+
+    def for_mixed_pair(self, own: Release, served: Release, changed: bool, left: Sequence[str]) -> Outcome:
+        choice = (
+            f"If guests should get {own.firmware} from this gateway, run `hsmx-cluster failover`. Either way, install "
+            "the release that you want on the gateway that is passive then."
+        )
+        state = f"The gateways differ: this one runs {own}, and {self.peer} serves {served}. No role was moved."
+        return Outcome(" ".join([state, *left, choice]), changed)
 
     # -- the command does not begin -----------------------------------------------------------------------------
 
@@ -95,7 +123,7 @@ class Advice:
         if not has_spare:
             in_place = self.options.format("--in-place")
             message += f" {self.peer} cannot take over now. If the release cannot wait, run this here: {in_place}"
-        return Stop(message, self._on_peer())
+        return GatewayActive(message, self._on_peer())
 
     def refuse_without_agent(self, cause: str) -> Stop:
         return Stop(
@@ -106,14 +134,14 @@ class Advice:
 
     # -- it stops -----------------------------------------------------------------------------------------------
 
-    def ask_for_lead(self, data: list[NewlyShared]) -> Stop:
+    def ask_for_lead(self, data: list[Difference]) -> Stop:
         """Only this text may advise ``--lead``."""
-        flags = [*self.options.flags, "--lead"]
+        early = " --lead counts here only after this question." * self.options.lead
         return Stop(
-            f"The release shares what each gateway has kept for itself: {', '.join(map(describe, data))}. One "
-            "gateway's data will replace the other's, so the release was not started.",
-            f"Look whether the hotel's data is here or on {self.peer}. Run this on that gateway, or here if neither "
-            f"has any: {self.options.format(*flags)}",
+            f"The release shares what each gateway has kept for itself: {describe(data)}. A takeover would serve this "
+            f"gateway's data in place of that on {self.peer}, so the release was not started.{early}",
+            f"Look whether the hotel's data is here or on {self.peer}. The other gateway's will be archived. Run this "
+            f"on the one that has it: {self.options.format('--lead')}",
         )
 
     def refuse_needless_lead(self) -> Stop:
@@ -121,6 +149,13 @@ class Advice:
             "The release is not seen to share what was local, so --lead is no reason to start it on the active "
             "gateway. It is installed here, and the next restart would start it.",
             self._on_peer(),
+        )
+
+    def refuse_front_page(self, cause: str) -> Stop:
+        return Stop(
+            f"{cause} So this gateway has not taken over. To go on regardless, run `hsmx-cluster maintenance off` and "
+            f"`hsmx-cluster failover` here, and then the command on {self.peer}.",
+            f"Mend the release, and run this here: {self.options.format(*self.options.flags)}",
         )
 
     def ask_for_migration(self, cause: str) -> Stop:
@@ -134,10 +169,10 @@ class Advice:
             f"Then follow {_WAY_BACK}.",
         )
 
-    def for_stranded(self, cause: str) -> Stop:
+    def for_stranded(self, cause: str, leads: bool) -> Stop:
         in_place = self.options.format("--in-place")
-        finish = f"To finish, run this on {self.peer}, and then without --in-place here: {in_place}"
-        if self.options.lead:  # the peer's data would replace this gateway's
+        finish = f"To finish regardless, run this on {self.peer}, and then without --in-place here: {in_place}"
+        if leads:  # the peer would serve its own data
             finish = f"Do that, because the hotel's data is here. Then run this here: {self.options.format()}"
         return Stop(f"{cause} {name_case(STRANDED)} To give up, follow {_WAY_BACK}, on this gateway only.", finish)
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypedDict
 
 from ..core.rpc.request import ControlRequest, PeerRequest
 from ..replication.migration.api import Model
 from .release import Release
+
+#: The ids of processes, by the name of their systemd unit.
+Units = dict[str, list[int]]
 
 
 @dataclass(frozen=True)
@@ -15,10 +18,17 @@ class Running:
     """What a gateway runs.
 
     :param revision: the Alembic revision of its database; None if no database is shared, or it does not answer.
+    :param outdated: the app's processes that are older than the last installation.
     """
 
     release: Release
     revision: str | None = None
+    outdated: Units = field(default_factory=dict)
+
+    @property
+    def state(self) -> tuple[str, str, str | None]:
+        """All that tells two gateways apart, or one gateway before and after its turn."""
+        return *self.release.versions, self.revision
 
 
 class GetRunning(ControlRequest[Running], name="running_release", timeout_s=20):
@@ -31,14 +41,30 @@ class PeerGetRunning(PeerRequest[Running], name="running_release", timeout_s=10.
     """Ask which release the other gateway's agent runs."""
 
 
-class MissingColumns(TypedDict):
+class ReportOutdated(ControlRequest[None], name="outdated_units", changes=True):
+    """Tell the agent which processes are older than the installation, so that the other gateway can ask for them."""
+
+    units: Units
+
+
+class Missing(TypedDict):
     columns: list[str]
+    tables: list[str]
 
 
-class FindMissingColumns(ControlRequest[MissingColumns], name="missing_columns", timeout_s=20):
-    """Ask for some columns of these models that their tables lack. An app may create a missing table by itself."""
+class FindMissing(ControlRequest[Missing], name="missing_columns", timeout_s=20):
+    """Ask for some tables and columns of these models that the database lacks."""
 
     models: tuple[Model, ...]
+
+
+class FrontPage(TypedDict):
+    status: int | None  #: None unless the app itself has answered
+    is_app_up: bool
+
+
+class AskFrontPage(ControlRequest[FrontPage], name="front_page", timeout_s=20, slow=True):
+    """Ask this gateway's web app for its front page."""
 
 
 class AnnounceUpgrade(ControlRequest[None], name="announce_upgrade", changes=True):

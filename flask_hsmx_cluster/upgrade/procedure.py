@@ -1,43 +1,45 @@
-"""One gateway's turn in an upgrade. :meth:`Upgrade._take_turn` has the steps, and :mod:`.plan` the decisions.
+"""One gateway's turn in an upgrade. :meth:`Upgrade._take_turn` has the steps.
 
-The passive gateway begins, so no role moves before the release is known. Every step may be repeated.
+The passive gateway begins, so no role moves before the release is known. Only the *first* gateway takes over: the one
+that leaves the release which both ran. Every step may be repeated.
 
 The installer may replace this package. So this process imports nothing afterwards, and suits a newer or older agent.
 """
 
 from __future__ import annotations
 
+import os
 import shlex
 import subprocess
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final, NoReturn
+from typing import Final, NoReturn, TypeVar
 
 from ..core.cli.base import echo, send
-from ..core.cli.waiting import WaitReport
-from ..core.database_address import parse_database_url
+from ..core.cli.waiting import Lasting, WaitReport
 from ..core.health.proofs import ROLES
 from ..core.health.status import NodeStatus, PeerStatus, Status
 from ..core.linux.clock import boot_time_s
 from ..core.linux.interpreter import module_command
 from ..core.node.api import MAX_MAINTENANCE_S, FailOver, GetStatus, SetMaintenance
-from ..errors import AgentUnavailable, ClusterError, RequestRefused, cause_of
+from ..errors import AgentUnavailable, ClusterError, ConfigError, RequestRefused, cause_of
+from ..installation import unit
 from ..installation.machine import find_flask_command
+from ..installation.processes import list_app_services, select_running
 from ..installation.web_app import WebApp
-from ..replication.api import STATUS
 from ..replication.migration.api import RunMigrationStep
 from ..replication.migration.cli import Migration, NotReady
+from ..sharing.api import Difference, GetQuestions, Lead, ListDataAtStake, ListNewUndecided, Questions
 from ..status.cli import set_maintenance
-from . import advice, plan, storage
-from .advice import Advice, Stop
-from .api import AnnounceUpgrade, FindMissingColumns, GetRunning, Running
+from . import advice, storage
+from .advice import Advice, Outcome, Stop
+from .api import AnnounceUpgrade, AskFrontPage, FindMissing, GetRunning, ReportOutdated, Running
 from .installed_app import Examination, InstalledApp, UnknownRevision
 from .options import Options
-from .plan import Plan
-from .release import Release, list_newly_shared, list_no_longer_named
-from .storage import Progress
+from .release import Release
+from .storage import PageAnswer, Progress
 
 #: How long the command waits for the agent, for the other gateway, or until this one could take over, in seconds.
 READY_TIMEOUT_S: Final = 60.0
@@ -45,106 +47,90 @@ READY_TIMEOUT_S: Final = 60.0
 COPY_TIMEOUT_S: Final = 600.0
 #: How long it tries to take over once this gateway is ready, in seconds.
 FAILOVER_TIMEOUT_S: Final = 20.0
-POLL_INTERVAL_S: Final = 1.0
+#: How long a restarted app may give server errors, in seconds.
+WARM_UP_S: Final = 4.0
+#: How long it may take to create its tables, in seconds.
+TABLES_TIMEOUT_S: Final = 15.0
+POLL_INTERVAL_S: Final = 0.2
 _CLUSTER: Final = module_command("flask_hsmx_cluster.cli")
 _RESTART_AGENT: Final = [*_CLUSTER, "agent", "restart", "--within-s", "60"]
 _HOLD_BACK: Final = SetMaintenance(on=True, duration_s=MAX_MAINTENANCE_S)
+_Result = TypeVar("_Result")
 
 
-class _Interrupted(ClusterError):
-    """The operator has pressed Ctrl-C."""
+class _PageFails(Lasting):
+    """The release's front page gives a server error, and the former one did not."""
 
 
 class Upgrade:
-    """One run of the command.
+    """One run of the command."""
 
-    :param database_url: the address of the app's database, for the advice on how to look at it.
-    """
-
-    def __init__(self, options: Options, web: WebApp, database_url: str | None) -> None:
+    def __init__(self, options: Options, web: WebApp) -> None:
         self._options = options
-        self._database_url = database_url
         self._restarts = [*([["systemctl", "restart", web.service]] if web.service else []), *options.then]
-        status = self._wait_for_agent()
-        self._peer_name = status["peer"]["name"] if status["peer"] else ""
+        try:
+            self._at_start = _get_status()
+        except AgentUnavailable as error:
+            raise Advice(options, "").refuse_without_agent(error.message) from None
+        self._peer_name = self._at_start["peer"]["name"] if self._at_start["peer"] else ""
+        self._was_passive = _is_passive(self._at_start)
         self._advice = Advice(options, self._peer_name)
-        self._progress = self._recall_progress(status)
-        self._app = InstalledApp(web, options.migrate, self._read_running().revision)
-        self._was_cut_off = self._progress.stage == "installing"
+        self._agent = _read_running()
+        self._progress = self._recall_progress()
+        self._app = InstalledApp(web, options.migrate, self._agent.revision)
+        self._has_restarted_agent = False
+        self._page_fails_since: float | None = None
 
-    def run(self) -> str:
+    def run(self) -> Outcome:
         """Do this gateway's part, and return what comes next.
 
         :raises Stop: its part is not done.
         """
         self._end_abandoned_migration()
-        status = _get_status()
-        is_active = bool(self._peer_name) and not _is_passive(status)
+        is_active = bool(self._peer_name) and not self._was_passive
         has_taken_over = self._progress.stage == "started" and self._progress.installer == self._options.installer
         only_finishes = is_active and has_taken_over and not self._options.in_place
         if is_active and not only_finishes:
-            self._require_reason_to_install_here(status)
+            self._require_reason_to_install_here()
+        if not only_finishes:
+            self._require_decided_tables()
         try:
-            last_line = self._finish_after_takeover() if only_finishes else self._take_turn()
+            outcome = self._finish_serving() if only_finishes else self._take_turn()
             storage.forget_progress()
         except ClusterError as error:
             self._stop(error)
         except OSError as error:
             self._stop(ClusterError(f"The upgrade has failed: {cause_of(error)}."))
         except KeyboardInterrupt:
-            self._stop(_Interrupted("The upgrade was interrupted."))
-        return last_line
+            self._stop(ClusterError("The upgrade was interrupted."))
+        return outcome
 
-    def _take_turn(self) -> str:
-        is_passive = _is_passive()
-        if is_passive:
+    def _take_turn(self) -> Outcome:
+        if self._was_passive:
             self._enter_maintenance()
-        self._install()
-        found = self._app.examine()
-        self._save(replace(self._progress, stage="installed"))
+            self._note_front_page()
+        found = self._install()
+        if self._was_passive and not _is_passive():
+            raise RequestRefused("This gateway has taken over meanwhile, so the release was not started.")
         if not self._options.migrate:
             self._require_no_migration(found)
-        if is_passive and not _is_passive():
-            raise RequestRefused("This gateway has taken over meanwhile, so the release was not started.")
-        self._require_source_of_shared_data(found.release)
+        self._ask_about_sharing(found)
         has_followed = self._start(found)
-        if not _is_passive():
-            self._note_serving(found.release, was_passive=is_passive)
-        release = found.release or self._app.load()
-        if not found.release and _is_passive():
-            self._require_source_of_shared_data(release)
-        self._renew_agent()
-        return self._rejoin(release, has_followed) if _is_passive() else self._describe_serving(release)
-
-    def _finish_after_takeover(self) -> str:
-        """Finish a run that was cut off when this gateway served the release already. This installs nothing."""
-        self._renew_agent()
-        return self._describe_serving(_get_versions(_get_status()["node"]))
+        if _is_passive():
+            return self._finish_passive(found, has_followed)
+        self._save(replace(self._progress, stage="started"))
+        return self._finish_serving(found)
 
     # -- before anything changes --------------------------------------------------------------------------------
 
-    def _wait_for_agent(self) -> Status:
-        try:
-            return _get_status()
-        except AgentUnavailable as error:
-            raise Advice(self._options, "").refuse_without_agent(error.message) from None
-
-    def _recall_progress(self, status: Status) -> Progress:
-        """Return the upgrade that is under way, or a new one. The operator may have ended the last one by hand."""
-        try:
-            own = self._read_running()
-        except RequestRefused:
-            raise RequestRefused(
-                "The running agent is older than this command, so nothing was changed.",
-                'Finish this upgrade here with the manual\'s "Single steps of an upgrade".',
-            ) from None
+    def _recall_progress(self) -> Progress:
+        """Return the upgrade that is under way, or a new one. The operator may have finished the last one by hand."""
         progress = storage.read_progress()
-        if progress and not status["node"]["maintenance_left_s"]:
-            peer = self._ask_peer()
-            if peer and plan.are_alike(progress.former, own, peer):
-                may_lack_repair = list_newly_shared(progress.former.release, own.release)
-                progress = Progress(progress.former, progress.installer) if may_lack_repair else None
-        return progress or Progress(own, self._options.installer)
+        if progress and not self._at_start["node"]["maintenance_left_s"]:
+            peer = _ask_peer()
+            if peer and peer.state == self._agent.state != progress.former.state:
+                progress = None
+        return progress or Progress(self._agent, self._options.installer)
 
     def _end_abandoned_migration(self) -> None:
         """If the last run was killed in its migration, let the pair's writes resume now."""
@@ -152,22 +138,25 @@ class Upgrade:
             with suppress(ClusterError):  # it has ended
                 send(RunMigrationStep(step="end", ticket=self._progress.ticket))
 
-    def _require_reason_to_install_here(self, status: Status) -> None:
+    def _require_reason_to_install_here(self) -> None:
         """Refuse on an active gateway. ``--lead`` only answers a question, so the spare must have met the release."""
-        peer = status["peer"]
+        peer = self._at_start["peer"]
         if not peer or self._options.in_place:
             return
-        here, there = self._read_running(), self._ask_peer()
-        shares_more = there is not None and plan.is_peer_sharing_more(here.release, there.release)
+        shares_more = not all(each["is_declared_by_active"] for each in _ask_questions()["kept_local"])
         if self._options.lead and (peer["maintenance"] or shares_more):
             return
-        own, theirs = _get_versions(status["node"]), _get_versions(peer)
-        is_in_step = there is not None and there.revision == here.revision and not peer["maintenance"]
-        is_peers_turn = peer["role"] == "passive" and (peer["maintenance"] or own != theirs)
-        # Another path may be the peer's own, or that of a release which has moved the directory.
-        may_share_more = there is not None and bool(list_newly_shared(here.release, there.release))
-        may_fail_over = is_in_step and own != theirs and not (may_share_more or self._options.lead)
-        raise self._advice.refuse_active(own, may_fail_over, has_spare=status["readiness"]["ready"] or is_peers_turn)
+        own, there = self._agent.release, _ask_peer()
+        differs = _get_versions(peer).versions != own.versions
+        is_in_step = there is not None and there.revision == self._agent.revision and not peer["maintenance"]
+        is_peers_turn = peer["role"] == "passive" and (peer["maintenance"] or differs)
+        has_spare = self._at_start["readiness"]["ready"] or is_peers_turn
+        raise self._advice.refuse_active(own, is_in_step and differs and not shares_more, has_spare)
+
+    def _require_decided_tables(self) -> None:
+        """The second gateway goes on: it moves no role, and sharing the table may need its migration."""
+        if (refusal := _ask_questions()["refusal"]) and not (self._was_passive and self._has_peer_changed()):
+            raise Stop(f"Nothing was installed. {refusal}", "Then repeat the command.")
 
     def _enter_maintenance(self) -> None:
         _retry(_require_active_peer, READY_TIMEOUT_S)
@@ -176,103 +165,142 @@ class Upgrade:
         echo("+ hsmx-cluster maintenance on --wait", err=True)
         set_maintenance(_HOLD_BACK, wait=True)
 
+    def _note_front_page(self) -> None:
+        """Ask only once: a repeat would compare a bad release with itself."""
+        if self._progress.front_page is None:
+            status = _ask_front_page()[0]
+            answer: PageAnswer = "silent" if status is None else "worked" if status < 500 else "failed"
+            self._save(replace(self._progress, front_page=answer))
+
     # -- installing and starting --------------------------------------------------------------------------------
 
-    def _install(self) -> None:
+    def _install(self) -> Examination:
+        was_cut_off = self._progress.stage == "installing"
         self._save(replace(self._progress, installer=self._options.installer, stage="installing"))
-        _run(self._options.installer)
-        _run(["sync"])
+        try:
+            _run(self._options.installer)
+            if not os.path.exists(os.readlink("/proc/self/cwd")):  # it has deleted the former release
+                os.chdir("/")
+            _run(["sync"])
+            self._save(replace(self._progress, older=self._progress.older | list_app_services()))
+            echo("Examining the release.", err=True)
+            found = self._app.examine()
+        except UnknownRevision as error:
+            storage.forget_progress()  # the way back does not pass through this command
+            raise self._advice.point_to_way_back(error.message) from None
+        except ClusterError as error:
+            if was_cut_off:
+                raise self._advice.for_cut_off_installer(error.message) from None
+            self._save(replace(self._progress, stage="installed"))
+            raise
+        self._save(replace(self._progress, stage="installed"))
+        return found
 
     def _require_no_migration(self, found: Examination) -> None:
         """Name a forgotten ``--migrate``. On a passive gateway, a readiness check looks at the models later."""
         if found.is_migrated is False:
             raise self._advice.ask_for_migration("The release has migrations that the database has not run.")
-        if not _is_passive() and (missing := send(FindMissingColumns(models=self._app.read_models()))["columns"]):
+        if not self._was_passive and (missing := send(FindMissing(models=found.models))["columns"]):
             raise self._advice.ask_for_migration(f"The database lacks the models' columns {', '.join(missing)}.")
 
-    def _require_source_of_shared_data(self, release: Release | None) -> None:
-        """Stop unless the operator has said that the newly shared data is here. Nobody else knows."""
-        if not self._peer_name:
-            return
-        if release is None:
-            echo("The release loads only after its migration, so it is not known whether it shares more.", err=True)
-        in_question = self._make_plan(release).in_question if release else []
-        if in_question and not self._options.lead:
-            database = parse_database_url(self._database_url).database if self._database_url else ""
-            echo("To see what a gateway has, run on each:", err=True)
-            for data in in_question:
-                echo(f"  {advice.build_look_command(data, database)}", err=True)
-            raise self._advice.ask_for_lead(in_question)
-        if not in_question and not self._options.in_place and not _is_passive():
-            raise self._advice.refuse_needless_lead()
-        if release and not in_question and self._options.lead:
-            echo(f"--lead has no effect, because the release shares nothing that {self._peer_name} does not.", err=True)
+    def _ask_about_sharing(self, found: Examination) -> None:
+        """Stop before a takeover would serve this gateway's data in place of the hotel's. The agent knows which."""
+        if found.release and found.release.keeps_record and not self._agent.release.keeps_record:
+            self._renew_agent()  # the command of version 0.11 has begun this upgrade
+        at_stake = self._list_data_at_stake(found)
+        names = tuple(each["name"] for each in at_stake)
+        if self._was_passive:
+            leads = self._options.lead and bool(names) and set(names) <= set(self._progress.asked)
+            self._save(replace(self._progress, asked=names, leads=leads))
+            if at_stake and not leads:
+                raise self._advice.ask_for_lead(at_stake)
+        else:
+            self._save(replace(self._progress, leads=self._options.lead and bool(at_stake or not found.release)))
+            if self._peer_name and not at_stake and not self._options.in_place:
+                raise self._advice.refuse_needless_lead()
+        with suppress(ClusterError):  # the agent asks about them in any case
+            for table in send(ListNewUndecided(scope=found.config.get("scope", "")))["tables"]:
+                echo(advice.describe_undecided(table), err=True)
+
+    def _list_data_at_stake(self, found: Examination) -> list[Difference]:
+        is_asked = self._peer_name and (self._was_passive or self._options.lead) and self._agent.release.keeps_record
+        if not is_asked or found.release is None:
+            return []
+        question = ListDataAtStake(scope=found.config.get("scope", ""), files=found.config.get("files", ""))
+        data = _retry(lambda: send(question), READY_TIMEOUT_S)["data"]
+        if not data or not self._was_passive:
+            return data
+        peer = _retry(lambda: _read_running(on_peer=True), READY_TIMEOUT_S)
+        migrates_ahead = found.is_migrated is False and peer.revision == self._agent.revision
+        is_second = peer.release.versions == found.release.versions and not migrates_ahead
+        has_own_version = found.release.versions != self._progress.former.release.versions
+        return [each for each in data if not (is_second and (has_own_version or each["is_declared_by_active"]))]
 
     def _start(self, found: Examination) -> bool:
         """Migrate if needed, and restart the app. Return whether this gateway has followed the peer's migration."""
-        has_followed = False
-        if self._options.migrate and not (found.is_migrated and self._has_revision_of_peer()):
-            has_followed = self._migrate(found.release)
-        else:
-            for program in self._restarts:
-                _run(program)
-        return has_followed
+        peer = _ask_peer() if self._was_passive else None
+        has_revision_of_peer = peer is None or peer.revision == self._agent.revision
+        if self._options.migrate and not (found.is_migrated and has_revision_of_peer):
+            return self._migrate(found)
+        for program in self._restarts:
+            _run(program)
+        return False
 
-    def _note_serving(self, release: Release | None, was_passive: bool) -> None:
-        """Let a repeat renew the agent. A gateway that has replaced a dead one was not asked about its data yet."""
-        is_unasked = was_passive and self._progress.stage != "started" and not self._options.lead
-        if is_unasked and release and self._make_plan(release).in_question:
-            raise RequestRefused("This gateway has taken over meanwhile, so it does not share the release's data yet.")
-        self._save(replace(self._progress, stage="started"))
-
-    def _migrate(self, release: Release | None) -> bool:
+    def _migrate(self, found: Examination) -> bool:
         """The first gateway takes over in this step, if the database changes."""
-        restarts = list(self._restarts)
-        is_passive = _is_passive()
-        # That prolongs the pause of writes. But the former agent could not publish the migrated tables.
-        if is_passive and release and self._drops_named_column(release):
-            restarts.append(_RESTART_AGENT)
-        migration = Migration(in_place=not is_passive, before_failover=self._announce_takeover)
+        can_publish = found.release is None or self._agent.release.can_publish(found.models, found.release)
+        restarts_agent = self._was_passive and not can_publish  # that prolongs the pause of writes
+        migration = Migration(in_place=not self._was_passive, before_failover=self._prepare_takeover)
         self._save(replace(self._progress, ticket=migration.ticket))
         echo(f"+ {shlex.join(self._options.migrate)}", err=True)
         account = self._app.migration_account
         try:
+            restarts = [*self._restarts, *[_RESTART_AGENT] * restarts_agent]
             outcome = migration.apply(self._options.migrate, account, restarts)
         except ClusterError as error:
             error.remedy = ""  # it is one for `migrate`
             raise
+        self._has_restarted_agent |= restarts_agent
         return outcome is not None and outcome["mode"] == "follow"
 
-    def _drops_named_column(self, release: Release) -> bool:
-        """Return whether a column that the running agent's declarations name has left the models."""
-        unnamed = list_no_longer_named(self._progress.former.release, release)
-        models = self._app.read_models() if unnamed else ()
-        return not unnamed <= {(f"{each.schema}.{each.table}", name) for each in models for name in each.columns}
-
     def _renew_agent(self) -> None:
+        """Renew the agent's units. Restart it, unless it runs the release with these units already."""
+        units = _read_units()
         _run([*find_flask_command(), "cluster", "agent", "install"])
-        was_serving = bool(self._peer_name) and not _is_passive()
+        if not self._has_restarted_agent or _read_units() != units:
+            self._restart_agent()
+        self._agent = _retry(_read_running, READY_TIMEOUT_S)
+
+    def _restart_agent(self) -> None:
         _run(_RESTART_AGENT)
-        if was_serving:  # without a peer that agrees to the restart, the new agent is passive for its start-up delay
-            _retry(_require_active_gateway, READY_TIMEOUT_S)
+        self._has_restarted_agent = True
 
     # -- on a gateway that is still passive ---------------------------------------------------------------------
 
-    def _rejoin(self, release: Release, has_followed: bool) -> str:
+    def _finish_passive(self, found: Examination, has_followed: bool) -> Outcome:
         """Wait until this gateway is a spare again, and end its maintenance. The first gateway then takes over."""
-        part = self._make_plan(release)
-        if has_followed:
-            part = replace(part, takes_over=False, changes=True)
-        timeout_s = COPY_TIMEOUT_S if part.repairs else READY_TIMEOUT_S
-        if part.repairs and STATUS.of(_get_status()):
-            _retry(_repair, timeout_s, WaitReport())
-        _retry(lambda: self._require_ready(excused=ROLES), timeout_s, WaitReport(for_spare=not part.is_second))
+        former, new = self._progress.former.release, found.release
+        keeps_units = new is not None and (new.extension, new.directories) == (former.extension, former.directories)
+        if keeps_units and not self._has_restarted_agent:
+            self._restart_agent()  # its readiness checks then run while the units are looked at
+        self._renew_agent()
+        own, served = self._agent.release, _get_versions(_get_status()["peer"] or self._at_start["node"])
+        is_new = own.versions != former.versions or self._progress.leads
+        is_first = is_new and former.versions == served.versions and not has_followed
+        may_copy = not is_first and replace(own, firmware=former.firmware, extension=former.extension) != former
+        _retry(lambda: self._require_ready(ROLES), COPY_TIMEOUT_S if may_copy else READY_TIMEOUT_S, for_spare=is_first)
+        if is_first:
+            self._take_over()
+            way_back = None if self._progress.leads else former
+            return self._advice.for_first(own, True, self._list_left(), way_back)
+        _retry(self._require_app, READY_TIMEOUT_S)
         send(SetMaintenance(on=False))
-        if part.takes_over:
-            _retry(self._take_over, FAILOVER_TIMEOUT_S, WaitReport())
-            return self._describe_serving(release)
         _retry(self._require_ready, READY_TIMEOUT_S)
-        return self._advice.for_passive(release, part)
+        self._agent = _read_running()  # its database has answered by now
+        changed = has_followed or self._has_changed()
+        if own.versions != served.versions:
+            return self._advice.for_mixed_pair(own, served, changed, self._list_left())
+        return self._advice.for_last(own, changed, self._list_left(is_last=True))
 
     def _require_ready(self, excused: str = "") -> None:
         proofs = _get_status()["readiness"].get("proofs", [])
@@ -281,33 +309,92 @@ class Upgrade:
             if proof["key"] == "database_models" and proof["state"] == "failed" and not self._options.migrate:
                 raise self._advice.ask_for_migration(proof["text"])
         if obstacles:
-            raise NotReady(f"This gateway is not ready to take over. {' '.join(proof['text'] for proof in obstacles)}")
+            reasons = dict.fromkeys(proof["text"] for proof in obstacles)
+            raise NotReady(" ".join(["This gateway is not ready to take over.", *reasons]))
 
     def _take_over(self) -> None:
-        if _is_passive():
-            self._announce_takeover()
-            send(FailOver())
+        def fail_over() -> None:
+            if _is_passive():
+                self._announce_takeover()
+                send(FailOver())
+
+        try:
+            _retry(self._require_front_page, READY_TIMEOUT_S)
+        except _PageFails as error:
+            raise self._advice.refuse_front_page(error.message) from None
+        send(SetMaintenance(on=False))
+        _retry(fail_over, FAILOVER_TIMEOUT_S)
+
+    def _prepare_takeover(self) -> None:
+        self._require_front_page()
+        self._announce_takeover()
 
     def _announce_takeover(self) -> None:
         if self._progress.stage != "started":
             self._save(replace(self._progress, stage="started"))
-        with suppress(RequestRefused):  # the agent has gone back to a version before 0.11
-            send(AnnounceUpgrade(leads=self._options.lead))
+        send(AnnounceUpgrade(leads=self._progress.leads))
+
+    def _require_app(self) -> int | None:
+        """Return the status of the restarted app's front page. An app that has never answered here is not awaited."""
+        status, is_app_up = _ask_front_page()
+        if self._progress.front_page != "silent" and not is_app_up:
+            raise NotReady("The restarted app does not answer yet.")
+        return status
+
+    def _require_front_page(self) -> None:
+        status = self._require_app()
+        if status is not None and status >= 500 and self._progress.front_page != "failed":
+            self._page_fails_since = self._page_fails_since or boot_time_s()
+            is_lasting = boot_time_s() - self._page_fails_since >= WARM_UP_S
+            kind = _PageFails if is_lasting else NotReady
+            raise kind(f"The release's front page answers with status {status}, and the former one did not.")
 
     # -- the end ------------------------------------------------------------------------------------------------
 
-    def _describe_serving(self, release: Release) -> str:
-        if self._peer_name and _get_status()["node"]["maintenance_left_s"]:  # it has replaced a dead gateway
+    def _finish_serving(self, found: Examination | None = None) -> Outcome:
+        """Finish on a gateway whose app serves the release. Without ``found``, a former run has installed that."""
+        self._renew_agent()
+        if (
+            self._peer_name
+        ):  # without a peer that agrees to the restart, the new agent is passive for its start-up delay
+            _retry(_require_active_gateway, READY_TIMEOUT_S)
+        if self._progress.leads and self._agent.release.keeps_record:
+            _retry(lambda: send(Lead()), READY_TIMEOUT_S)
+        if found and not self._options.migrate:
+            self._require_tables(found)
+        if not self._peer_name:
+            return self._advice.for_last(self._agent.release, self._has_changed(), self._list_left())
+        if _get_status()["node"]["maintenance_left_s"]:  # it has replaced a dead gateway
             send(SetMaintenance(on=False))
-        return self._advice.for_active(release)
+        return self._advice.for_first(self._agent.release, self._has_changed(), self._list_left(), way_back=None)
+
+    def _require_tables(self, found: Examination) -> None:
+        """Only now is a missing table a sign of a forgotten ``--migrate``: the app might have created it."""
+        deadline, report = boot_time_s() + TABLES_TIMEOUT_S, WaitReport()
+        while missing := send(FindMissing(models=found.models)).get("tables"):
+            cause = f"The release has started, and the database lacks its tables {', '.join(missing)}."
+            if boot_time_s() > deadline:
+                self._save(replace(self._progress, stage="installed"))  # a repeat must not merely finish
+                raise self._advice.ask_for_migration(cause)
+            report.tell(cause)
+            time.sleep(POLL_INTERVAL_S)
+
+    def _list_left(self, is_last: bool = False) -> list[str]:
+        """Name what keeps the former code, and return what is left to do. Nothing is restarted: it may be at work."""
+        older = select_running(self._progress.older)
+        outdated = older if self._has_changed() else select_running(self._progress.former.outdated)
+        for name in older:
+            echo(advice.describe_outdated(name, is_certain=name in outdated), err=True)
+        if self._options.lead and not self._progress.leads:
+            echo(advice.NEEDLESS_LEAD, err=True)
+        with suppress(RequestRefused):  # the agent has version 0.11
+            send(ReportOutdated(units=outdated))
+        peer = _ask_peer() if is_last else None
+        return self._advice.list_left(outdated, peer.outdated if peer else (), _ask_questions())
 
     def _stop(self, error: ClusterError) -> NoReturn:
         """Keep a passive gateway in maintenance, and tell the operator where things stand."""
         cause = f"{error.message} {error.remedy}".strip()
-        is_installing = self._progress.stage == "installing"
-        if is_installing and not self._was_cut_off and not isinstance(error, _Interrupted):
-            with suppress(OSError):  # the installer has ended by itself
-                self._save(replace(self._progress, stage="installed"))
         try:
             status = _get_status()
         except ClusterError:
@@ -318,17 +405,12 @@ class Upgrade:
         give_up = self._advice.describe_giving_up(self._progress.former.release, is_passive, is_second)
         if isinstance(error, Stop):
             stop = error
-        elif isinstance(error, UnknownRevision):
-            stop = self._advice.point_to_way_back(cause)
-            storage.forget_progress()  # the way back does not pass through this command
-        elif is_installing and self._was_cut_off:
-            stop = self._advice.for_cut_off_installer(cause)
         elif not is_passive:
             stop = self._advice.for_active_failure(cause)
         elif status["peer"] and status["peer"]["role"] == "unknown":
             stop = self._advice.for_silent_peer(cause)
         elif self._is_stranded():
-            stop, give_up = self._advice.for_stranded(cause), ""
+            stop, give_up = self._advice.for_stranded(cause, self._progress.leads), ""
         else:
             stop = self._advice.for_failure(cause, is_spare_unready=isinstance(error, NotReady) and not is_second)
         raise Stop(" ".join(filter(None, (stop.message, state, give_up))), stop.remedy) from None
@@ -346,39 +428,51 @@ class Upgrade:
         storage.save_progress(progress)
         self._progress = progress
 
-    def _read_running(self, on_peer: bool = False) -> Running:
-        return send(GetRunning(on_peer=on_peer))
-
-    def _ask_peer(self) -> Running | None:
-        """Return None if there is no peer, it does not answer, or either agent has a version before 0.11."""
-        with suppress(ClusterError):
-            return self._read_running(on_peer=True)
-        return None
-
-    def _make_plan(self, installed: Release) -> Plan:
-        former, status = self._progress.former.release, _get_status()
-        is_active = not _is_passive(status)
-        if running := self._ask_peer():
-            return plan.make_plan(former, installed, running.release, is_active)
-        versions = (_get_versions(status["peer"]) if status["peer"] else former).versions
-        inferred = former if is_active else plan.infer_peer(versions, former, installed)
-        return plan.make_plan(former, installed, inferred or self._read_running(on_peer=True).release, is_active)
-
-    def _has_revision_of_peer(self) -> bool:
-        """Return False if this passive gateway's migration has yet to be followed by a takeover or a resync."""
-        peer = self._ask_peer() if _is_passive() else None
-        return peer is None or peer.revision == self._read_running().revision
+    def _has_changed(self) -> bool:
+        return self._agent.state != self._progress.former.state
 
     def _has_peer_changed(self) -> bool:
-        former, peer = self._progress.former, self._ask_peer()
-        return peer is not None and (peer.release.versions, peer.revision) != (former.release.versions, former.revision)
+        peer = _ask_peer()
+        return peer is not None and peer.state != self._progress.former.state
 
     def _is_stranded(self) -> bool:
-        if not self._progress.ticket:  # this upgrade has migrated nothing
+        """Return whether this passive gateway was migrated first, and has not taken over."""
+        if not self._progress.ticket or (before := self._progress.former.revision) is None:
             return False
         with suppress(ClusterError):
-            return plan.is_stranded(self._progress.former, self._read_running(), self._read_running(on_peer=True))
+            return _read_running().revision not in (None, before) and _read_running(on_peer=True).revision == before
         return False
+
+
+def _read_running(on_peer: bool = False) -> Running:
+    return send(GetRunning(on_peer=on_peer))
+
+
+def _ask_peer() -> Running | None:
+    """Return None if there is no peer, or it does not answer."""
+    with suppress(ClusterError):
+        return _read_running(on_peer=True)
+    return None
+
+
+def _ask_questions() -> Questions:
+    """Return none if the agent has version 0.11, or its database fails. The release may be meant to cure that."""
+    with suppress(ClusterError):
+        return send(GetQuestions())
+    return {"kept_local": [], "undecided": [], "answers": {}, "refusal": ""}
+
+
+def _ask_front_page() -> tuple[int | None, bool]:
+    """Return its status, and whether the app is up."""
+    try:
+        page = send(AskFrontPage())
+    except RequestRefused:  # the agent has version 0.11
+        return None, True
+    return page["status"], page["is_app_up"]
+
+
+def _read_units() -> list[str]:
+    return [unit.read_file(path) for path in (unit.INSTALLED, unit.APP_SERVICE, unit.get_private_file())]
 
 
 def _get_status() -> Status:
@@ -413,25 +507,16 @@ def _require_active_gateway() -> None:
         raise RequestRefused("No gateway has become active after the agent's restart.")
 
 
-def _repair() -> None:
-    data = STATUS.of(_get_status())
-    if not data or not data.get("follows") or data["following"]["under_way"]:
-        raise RequestRefused("This gateway has not copied the shared rows yet.")
-    _run([*_CLUSTER, "verify", "--repair"])
-
-
-def _retry(attempt: Callable[[], object], timeout_s: float, report: WaitReport | None = None) -> None:
-    """Repeat an attempt until it raises no error. After the timeout, raise the last one."""
-    deadline = boot_time_s() + timeout_s
+def _retry(attempt: Callable[[], _Result], timeout_s: float, for_spare: bool = False) -> _Result:
+    """Repeat an attempt until it raises no error, and say why it waits. After the timeout, raise the last error."""
+    deadline, report = boot_time_s() + timeout_s, WaitReport(for_spare)
     while True:
         try:
-            attempt()
-            return
+            return attempt()
         except ClusterError as error:
-            if isinstance(error, Stop) or boot_time_s() > deadline:
+            if isinstance(error, Lasting | ConfigError) or boot_time_s() > deadline:
                 raise
-            if report:
-                report.tell(error.message)
+            report.tell(error.message)
         time.sleep(POLL_INTERVAL_S)
 
 

@@ -1,18 +1,17 @@
-"""What an upgrade needs to know about a release, and how two releases differ. Pure logic.
+"""What an upgrade needs to know about a release. Pure logic.
 
-A release may come with another version of the extension. So these types read only the few keys that they need.
+A release may come with another version of the extension. So these types read only the few keys that they need. The
+command of version 0.11 asks the agent for all of them.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
-from dataclasses import dataclass, replace
-from fnmatch import fnmatchcase
-from typing import Literal, NamedTuple
+from collections.abc import Iterable
+from dataclasses import dataclass
 
 from ..core.values import Json, read
-from ..files.config import is_inside_directory
+from ..replication.migration.api import Model
 
 
 @dataclass(frozen=True)
@@ -29,12 +28,10 @@ class Table:
     mirrored: tuple[tuple[str, str], ...] = ()
 
     @property
-    def name(self) -> str:
-        return f"{self.schema}.{self.table}"
-
-    @property
-    def named_columns(self) -> set[str]:
-        return {*self.local, *self.key, *(name for pair in self.mirrored for name in pair)}
+    def needed_columns(self) -> set[str]:
+        """The columns without which the table cannot be published. That of a whole table finds the key by itself."""
+        key = self.key if self.rows or self.columns else ()
+        return {*self.local, *key, *(name for pair in self.mirrored for name in pair)}
 
 
 @dataclass(frozen=True)
@@ -73,78 +70,17 @@ class Release:
     def versions(self) -> tuple[str, str]:
         return self.firmware, self.extension
 
-    def find_declaration(self, name: str) -> Table | None:
-        """Return a table's own declaration, or else that of the longest pattern which covers it."""
-        own = next((table for table in self.tables if table.name == name), None)
-        covering = (pattern for pattern in self.patterns if name == pattern.name or fnmatchcase(name, pattern.name))
-        return own or max(covering, key=lambda pattern: len(pattern.name.replace("*", "")), default=None)
+    @property
+    def keeps_record(self) -> bool:
+        """Whether its agent records what the pair shares, and so can be asked about it."""
+        return not self.extension.startswith("0.11.")
 
-    def with_paths_of(self, own: Release, former: Release) -> Release:
-        """Return the peer's release as it would be here. A directory may have another path on each gateway.
-
-        A path that this gateway had before stays, because then the release has moved the directory.
-        """
-        before = {(directory.name, directory.path) for directory in former.directories}
-        unmoved = {directory.name for directory in self.directories if (directory.name, directory.path) in before}
-        paths = {directory.name: directory.path for directory in own.directories if directory.name not in unmoved}
-        moved = (replace(directory, path=paths.get(directory.name, directory.path)) for directory in self.directories)
-        return replace(self, directories=tuple(moved))
-
-
-class NewlyShared(NamedTuple):
-    """Data that each gateway has kept for itself so far.
-
-    :param place: the name of a table, or the path of a directory.
-    :param part: the name of the column, the former filter of the rows, or the pattern of the files.
-    """
-
-    kind: Literal["table", "column", "rows", "directory", "files"]
-    place: str
-    part: str = ""
-
-
-def list_newly_shared(before: Release, after: Release) -> list[NewlyShared]:
-    """Return what is local in one release and shared in the next.
-
-    A table that the first doesn't know is new. But if a local table or column goes as a shared one comes, a migration
-    may have renamed it.
-    """
-    return [*_compare_tables(before, after), *_compare_directories(before, after)]
-
-
-def _compare_tables(before: Release, after: Release) -> Iterator[NewlyShared]:
-    new = [now for now in after.tables if now.kind != "local" and not before.find_declaration(now.name)]
-    for name in sorted({each.name for release in (before, after) for each in (*release.tables, *release.patterns)}):
-        was, now = before.find_declaration(name), after.find_declaration(name)
-        if was and now:
-            yield from _compare_declarations(name, was, now)
-        elif was and was in before.tables:  # it may be renamed to the new table that is most like it
-            yield from min((list(_compare_declarations(name, was, each)) for each in new), key=len, default=[])
-
-
-def _compare_declarations(name: str, was: Table, now: Table) -> Iterator[NewlyShared]:
-    if now.kind == "local":
-        return
-    if was.kind == "local":
-        yield NewlyShared("table", name)
-    if was.rows not in ("", now.rows):
-        yield NewlyShared("rows", name, was.rows)
-    gains_column = not now.columns or not set(now.columns) <= set(was.columns)
-    for column in was.local:
-        if column not in now.local and gains_column:
-            yield NewlyShared("column", name, column)
-
-
-def _compare_directories(before: Release, after: Release) -> Iterator[NewlyShared]:
-    for now in after.directories:
-        was = next((each for each in before.directories if is_inside_directory(now.path, each.path)), None)
-        if was is None:
-            yield NewlyShared("directory", now.path)
-        else:
-            yield from (NewlyShared("files", now.path, name) for name in was.exclude if name not in now.exclude)
-
-
-def list_no_longer_named(before: Release, after: Release) -> set[tuple[str, str]]:
-    """Return table and name of each column that a shared table's declaration has stopped naming."""
-    found = ((was, after.find_declaration(was.name)) for was in before.tables if was.kind != "local")
-    return {(was.name, column) for was, now in found if now for column in was.named_columns - now.named_columns}
+    def can_publish(self, models: Iterable[Model], successor: Release) -> bool:
+        """Return whether this release's agent can publish the tables once they fit its successor's models."""
+        present = {(model.schema, model.table): set(model.columns) for model in models}
+        declared = {(table.schema, table.table): table.needed_columns for table in successor.tables}
+        return all(
+            table.needed_columns <= declared[name] | present.get(name, set())
+            for table in self.tables
+            if table.kind != "local" and (name := (table.schema, table.table)) in declared
+        )

@@ -8,9 +8,9 @@ import signal
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import BinaryIO, Literal
+from typing import BinaryIO, Literal, NoReturn
 
 from ..core.cli.base import echo
 from ..core.i18n.formats import escape_controls
@@ -18,9 +18,10 @@ from ..core.linux import file_io
 from ..core.values import JsonConfig
 from ..errors import ConfigError
 from ..installation import machine
-from .api import Running
+from .api import Running, Units
 
 _SHOW_INTERVAL_S = 0.1
+PageAnswer = Literal["worked", "failed", "silent"]
 
 
 @dataclass(frozen=True)
@@ -32,12 +33,20 @@ class Progress(JsonConfig):
     :param stage: ``installing`` remains if the installer is cut off, until a release loads.
         ``started`` once this gateway may serve the release, and only the agent may still be the former one.
     :param ticket: that of the last migration, so that a repeated command can end it.
+    :param front_page: how the former release's front page answered; None until it is asked.
+    :param asked: the names of the data about which the command has asked whose counts.
+    :param leads: whether the operator has answered that it is this gateway's.
+    :param older: the app's processes that ran when the installer ended.
     """
 
     former: Running
     installer: tuple[str, ...]
     stage: Literal["installing", "installed", "started"] = "installed"
     ticket: str = ""
+    front_page: PageAnswer | None = None
+    asked: tuple[str, ...] = ()
+    leads: bool = False
+    older: Units = field(default_factory=dict)
 
 
 def get_log_path() -> Path:
@@ -97,7 +106,9 @@ def outlive_terminal() -> Iterator[None]:
         has_ended = threading.Event()
         showing = threading.Thread(target=_show, args=(reader, terminal, has_ended), daemon=True)
         on_hangup = signal.signal(signal.SIGHUP, signal.SIG_IGN)
-        on_termination = signal.signal(signal.SIGTERM, signal.default_int_handler)
+        on_termination = signal.signal(signal.SIGTERM, _interrupt)
+        if (on_interrupt := signal.getsignal(signal.SIGINT)) != signal.SIG_IGN:
+            signal.signal(signal.SIGINT, _interrupt)
         os.dup2(log.fileno(), 2)
         showing.start()
         try:
@@ -108,6 +119,13 @@ def outlive_terminal() -> Iterator[None]:
             showing.join()
             signal.signal(signal.SIGHUP, on_hangup)
             signal.signal(signal.SIGTERM, on_termination)
+            signal.signal(signal.SIGINT, on_interrupt)
+
+
+def _interrupt(_number: int, _frame: object) -> NoReturn:
+    """Ctrl-C also comes as SIGTERM from :mod:`.own_scope`, which must not cut the tidying up short."""
+    signal.signal(signal.SIGTERM, lambda _number, _frame: None)
+    raise KeyboardInterrupt
 
 
 def _show(log: BinaryIO, terminal: BinaryIO, has_ended: threading.Event) -> None:

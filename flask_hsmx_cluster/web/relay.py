@@ -60,7 +60,7 @@ def _connect_signals(setup: BlueprintSetupState) -> None:
 
 
 def _mark_own_answer(_app: Flask, response: Any, **_extra: Any) -> Any:
-    if is_peer_request():
+    if is_peer_request() or APP_HEADER in request.headers:  # an upgrade asks for the front page with it
         response.headers[APP_HEADER] = "1"
     return response
 

@@ -1,11 +1,13 @@
 """The manual's one command installs two releases, while guests buy vouchers."""
 
 import shlex
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
 from tests.machines.firmware import USE_WHEEL, build_firmware
 from tests.machines.observation import no_sale_lost
+from tests.machines.page import with_values
 from tests.machines.pair import Gateway, Pair
 
 MIGRATION = """
@@ -18,7 +20,10 @@ db.Table("locker", db.Column("id", db.Integer, primary_key=True), info={{"cluste
 db.metadata.tables["voucher"].append_column(db.Column("colour", db.Text, info={{"cluster": "{kind}"}}))
 """
 #: As under cron, neither the app nor its programs can be found.
-BARE_ROOT = "env -i PATH=/usr/bin:/bin /opt/firmware/venv/bin/"
+BARE_ROOT = "env -i PATH=/usr/bin:/bin"
+#: As an update button of the app does it. The restart of that unit ends the shell.
+IN_APP = "echo 0 >/sys/fs/cgroup/system.slice/firmware.service/cgroup.procs; "
+LOG = "/var/lib/hsmx-cluster-upgrade/log"
 COMPLETE = "the pair is upgraded and protected.\n"
 
 
@@ -26,35 +31,48 @@ def query(gateway: Gateway, statement: str) -> str:
     return gateway.run(f"runuser -u firmware -- psql -Atqd firmware -c {shlex.quote(statement)}").stdout.strip()
 
 
+def run_loop(pair: Pair, wheel: str) -> str:
+    """Run the manual's loop, with the machines' shells in place of ssh. Return what the commands have logged."""
+    values, loop = pair.upgrading.blocks("From a script")
+    shells = (
+        f'*-{name}) {shlex.join(each.shell(*BARE_ROOT.split()))} sh -c "$*";;' for name, each in pair.gateways.items()
+    )
+    ssh = f"ssh() {{ host=$1; shift; case $host in {' '.join(shells)} esac; }}\n"
+    script = ssh + with_values(values, {"WHEEL": wheel}) + loop.text
+    done = subprocess.run(["sh", "-c", script], capture_output=True, text=True, timeout=600, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stderr
+
+
 def test_one_command_installs_a_migration_and_then_a_release_that_shares_more(
     pair: Pair, tmp_path: Path, report: Callable[[str], None]
 ) -> None:
-    migrating, sharing = (
-        pair.build_upgrade_command(
-            pair.copy_to_gateways(build_firmware(tmp_path, version, MODELS.format(kind=kind), {"one": MIGRATION}))
-        )
+    migrating, wheel = (
+        pair.copy_to_gateways(build_firmware(tmp_path, version, MODELS.format(kind=kind), {"one": MIGRATION}))
         for version, kind in ((2, "local"), (3, "shared"))
     )
+    sharing = pair.build_upgrade_command(wheel)
     for gateway in pair.gateways.values():
         gateway.run(USE_WHEEL)
 
-    with no_sale_lost(pair, "upgrade with a migration", report):
-        first, second = pair.passive, pair.active
-        last_line = first.run(BARE_ROOT + migrating, timeout=300).stdout
-        assert last_line.endswith(f"Run the command on gateway-{second.name}: {migrating}")
-        assert second.run(BARE_ROOT + migrating, timeout=300).stdout.endswith(COMPLETE)
-    assert (pair.active, {query(gateway, "TABLE alembic_version") for gateway in (first, second)}) == (first, {"one"})
+    first, second = pair.passive, pair.active
+    for title, pauses in (("upgrade with a migration", 1), ("the same upgrade again", 0)):
+        with no_sale_lost(pair, title, report):
+            assert run_loop(pair, migrating).count("pauses its writes") == pauses
+        revisions = {query(gateway, "TABLE alembic_version") for gateway in (first, second)}
+        assert (pair.active, revisions) == (first, {"one"})
 
     first, second = second, first
     query(first, "INSERT INTO locker VALUES (1), (2); UPDATE voucher SET colour = 'blue'")
-    query(second, "INSERT INTO locker VALUES (7), (8), (9)")  # more rows, which would bar an ordinary failover
+    query(second, "INSERT INTO locker VALUES (7), (8), (9)")
     read = "SELECT (SELECT sum(id) FROM locker), count(colour) FROM voucher"
     hotels = query(first, read)
     with no_sale_lost(pair, "upgrade that shares more", report):
         question = first.run(sharing, check=False, timeout=300)
         assert (question.returncode, pair.active) == (1, second)
-        assert "the table public.locker, the column colour of public.voucher" in question.stderr
-        first.run(question.stderr.splitlines()[-1].rpartition(": ")[2], timeout=300)
+        assert all(f"{name} (" in question.stderr for name in ("locker", "voucher.colour")), question.stderr
+        first.run(IN_APP + question.stderr.splitlines()[-1].rpartition(": ")[2], check=False, timeout=300)
+        log = first.run(f"flock {LOG} cat {LOG}", timeout=300).stdout
+        assert log.endswith(f"Run the command on gateway-{second.name}: {sharing}"), log
         assert second.run(sharing, timeout=300).stdout.endswith(COMPLETE)
     assert (pair.active, query(first, read), query(second, read)) == (first, hotels, hotels)
-    second.run("hsmx-cluster database discard --all --yes")

@@ -53,6 +53,7 @@ ON_A_GATEWAY = {
     "/home/hotel/site/venv/bin/pip",
     "/home/hotel/site/venv/bin/flask",
 }
+IN_THE_SHELL = {".", "case", "cd", "done", "esac", "exit", "for", "if", "set"}
 UPGRADE_NOTES = Page(DOCS / "upgrade-notes.md")
 
 
@@ -64,7 +65,7 @@ def shell(text: str) -> None:
         if program.startswith("./"):
             assert os.access(REPOSITORY / program, os.X_OK), program
         else:
-            assert program in {".", "case", "cd", "esac", "set", *ON_A_GATEWAY} or shutil.which(program), program
+            assert program in {*IN_THE_SHELL, *ON_A_GATEWAY} or shutil.which(program), program
     for module in re.findall(r"python -m ([\w.]+)", commands):
         assert importlib.util.find_spec(module), module
 

@@ -176,9 +176,9 @@ def test_script_or_app_is_sought_in_both_directories(
     monkeypatch.chdir(tmp_path)
     (release := tmp_path / "release").mkdir()
     with pytest.raises(RequestRefused, match="cannot work in"):
-        choose_directory([sys.executable, *arguments], {"env": {}}, "")
+        choose_directory([sys.executable, *arguments], {"env": {}}, [None])
     (release / "app.py").write_text("raise SystemExit('no such column')")
-    assert choose_directory([sys.executable, *arguments], {"env": {}}, str(release)) == str(release)
+    assert choose_directory([sys.executable, *arguments], {"env": {}}, [None, str(release)]) == str(release)
 
 
 @pytest.mark.skipif(not shutil.which("make"), reason="make is not installed")
@@ -187,9 +187,9 @@ def test_makefile_is_sought_and_no_recipe_runs(tmp_path: Path, monkeypatch: pyte
     monkeypatch.chdir(tmp_path)
     (release := tmp_path / "release").mkdir()
     with pytest.raises(RequestRefused, match=f"cannot work in {release}: Makefile was not found"):
-        choose_directory(shlex.split(line), {"env": {}}, str(release))
+        choose_directory(shlex.split(line), {"env": {}}, [None, str(release)])
     (release / "Makefile").write_text("migrate:\n\t+touch migrated\n")
-    assert choose_directory(shlex.split(line), {"env": {}}, str(release)) == str(release)
+    assert choose_directory(shlex.split(line), {"env": {}}, [None, str(release)]) == str(release)
     assert not (release / "migrated").exists()
 
 
@@ -197,7 +197,7 @@ def test_alembic_is_asked_whether_it_finds_its_migrations(tmp_path: Path, monkey
     monkeypatch.chdir(tmp_path)
     (tmp_path / "alembic.ini").write_text("[alembic]\nscript_location = history\n")
     with pytest.raises(RequestRefused, match=f"cannot work in {tmp_path}: Path doesn't exist"):
-        choose_directory([sys.executable, "-m", "alembic", "upgrade", "head"], {"env": {}}, "")
+        choose_directory([sys.executable, "-m", "alembic", "upgrade", "head"], {"env": {}}, [None])
 
 
 def test_plain_shell_command_is_asked_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -205,7 +205,7 @@ def test_plain_shell_command_is_asked_too(tmp_path: Path, monkeypatch: pytest.Mo
     (flask := tmp_path / "flask").write_text('#!/bin/sh\necho "Could not locate a Flask application for $2"; exit 1')
     flask.chmod(0o755)
     with pytest.raises(RequestRefused, match="for heads"):
-        choose_directory(["sh", "-c", "./flask db upgrade"], {"env": {}}, "")
+        choose_directory(["sh", "-c", "./flask db upgrade"], {"env": {}}, [None])
 
 
 def test_app_that_fails_on_the_old_schema_is_migrated_where_its_migrations_are(
@@ -216,7 +216,7 @@ def test_app_that_fails_on_the_old_schema_is_migrated_where_its_migrations_are(
     (flask := tmp_path / "flask").write_text("""#!/bin/sh
         [ "$2" = heads ] && [ -d "$4" ] && echo "no such column" || echo "Path doesn't exist"; exit 1""")
     flask.chmod(0o755)
-    assert choose_directory([str(flask), "db", "upgrade", "r2", "-d", "history"], {"env": {}}, "/") is None
+    assert choose_directory([str(flask), "db", "upgrade", "r2", "-d", "history"], {"env": {}}, [None, "/"]) is None
 
 
 @pytest.mark.parametrize(("mode", "changed"), [("lead", False), ("follow", True), ("in_place", True)])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ...errors import RequestRefused
 from ..linux.clock import boot_time_s
 from .base import echo
 
@@ -11,6 +12,10 @@ _WITHOUT_SPARE = (
     "Still waiting. If a release cannot wait for the spare, press Ctrl-C, and install it on the active gateway with "
     "`hsmx-cluster upgrade --in-place`."
 )
+
+
+class Lasting(RequestRefused):
+    """Waiting will not cure this, so the attempt is not repeated."""
 
 
 class WaitReport:

@@ -26,7 +26,7 @@ from typing import Final, Unpack
 import click
 
 from ...core.cli.base import WEB_APP, HelpSection, Output, command, echo, send
-from ...core.cli.waiting import WaitReport
+from ...core.cli.waiting import Lasting, WaitReport
 from ...core.decision.model import MAX_RESTART_S
 from ...core.health.proofs import DECLARATIONS
 from ...core.linux.clock import boot_time_s
@@ -36,16 +36,16 @@ from ...errors import AgentUnavailable, ClusterError, ConfigError, RequestRefuse
 from ..api import STATUS, CopyOrRejoinStatus
 from ..storage.migration_config import LOCK_TIMEOUT_S, RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 from .api import FindMigrationObstacle, RunMigrationStep, Step, StepResult
-from .cli_directory import choose_directory, run_read_only
+from .cli_directory import choose_directory, list_directories, run_read_only
 
 #: How long the command waits for the pair to be ready before it begins, in seconds.
 READY_TIMEOUT_S: Final = 60.0
-READY_INTERVAL_S: Final = 2.0
+READY_INTERVAL_S: Final = 0.5
 #: How long a refused failover is retried, in seconds. The restarted web app may need a while.
 FAILOVER_TIMEOUT_S: Final = 60.0
 #: How long the command waits for the resync, in seconds. The resync goes on without it.
 RESYNC_TIMEOUT_S: Final = 600.0
-POLL_INTERVAL_S: Final = 0.5
+POLL_INTERVAL_S: Final = 0.2
 #: How long a program gets to end after SIGTERM, in seconds.
 STOP_TIMEOUT_S: Final = 3.0
 #: The shortest maintenance that the agent accepts, in seconds.
@@ -92,7 +92,7 @@ def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: 
     if os.geteuid() == 0:  # without the web app's environment, the program could migrate another database
         account = web.build_popen_arguments(uid)
         account["env"] |= {name: value for name, value in os.environ.items() if name not in ("HOME", "USER", "LOGNAME")}
-    account["cwd"] = choose_directory(program, account, app_directory)
+    account["cwd"] = choose_directory(program, account, list_directories(program, app_directory))
     migration = Migration(in_place)
     with _treat_termination_as_interrupt():
         outcome = migration.apply(program, account, commands)
@@ -256,6 +256,7 @@ class Migration:
 
     def _fail_over(self) -> None:
         deadline = boot_time_s() + FAILOVER_TIMEOUT_S
+        report = WaitReport()
         while True:
             self._keep_migration_alive()
             try:
@@ -266,9 +267,10 @@ class Migration:
                     send(SetMaintenance(on=False))
                     send(FailOver())
                 return
-            except ClusterError:
-                if boot_time_s() > deadline:
+            except ClusterError as error:
+                if isinstance(error, Lasting) or boot_time_s() > deadline:
                     raise
+                report.tell(error.message)
                 time.sleep(POLL_INTERVAL_S)
 
     def _restore_maintenance(self) -> None:
@@ -370,6 +372,7 @@ def _wait_for_resync() -> None:
 
     :raises RequestRefused: the resync keeps failing.
     """
+    echo("Waiting for the copy of the shared rows.", err=True)
     began_at = tried_at = boot_time_s()
     while (now := boot_time_s()) - began_at < RESYNC_TIMEOUT_S:
         data = STATUS.of(send(GetStatus()))

@@ -13,6 +13,7 @@ import shutil
 import subprocess
 from collections.abc import Sequence
 from itertools import pairwise
+from pathlib import Path
 from typing import Final
 
 from ...core.linux.interpreter import PopenArguments
@@ -35,16 +36,28 @@ _PLAIN_SHELL_COMMAND: Final = re.compile(r"(?:sh|bash|dash) -\w*c '([\w./][\w./:
 READ_ONLY: Final = {"PGOPTIONS": "-c default_transaction_read_only=on", "PGTARGETSESSIONATTRS": "read-only"}
 
 
-def choose_directory(program: Sequence[str], account: PopenArguments, app_directory: str) -> str | None:
-    """Return the app's directory, or None for the caller's, which is preferred as it may hold a new release.
+def list_directories(program: Sequence[str], app_directory: str, is_installed: bool = False) -> list[str | None]:
+    """Return the directories in which a program may find the release, the likeliest first. None is the caller's.
 
-    :raises RequestRefused: the program would fail in both.
+    :param is_installed: True if an installer will replace the app's directory, or point its link elsewhere. The
+        caller then stays behind in a former release.
     """
-    directories = [None, app_directory or None]
-    if not _may_be_in_release(program):
-        directories.reverse()
+    app, here, release = app_directory or None, os.getcwd(), os.path.realpath(app_directory)
+    if app and is_installed and release != "/" and Path(here).is_relative_to(release):
+        below = os.path.relpath(here, release)
+        return [app] if below == "." else [os.path.join(app, below), app]
+    is_linked = app and release != os.path.normpath(app)
+    is_here = _may_be_in_release(program) and not (is_linked and is_installed)
+    return list(dict.fromkeys([None, app] if is_here else [app, None]))
+
+
+def choose_directory(program: Sequence[str], account: PopenArguments, directories: Sequence[str | None]) -> str | None:
+    """Return the first directory in which a program works.
+
+    :raises RequestRefused: it would fail in each.
+    """
     failures = []
-    for directory in dict.fromkeys(directories):
+    for directory in directories:
         if not (obstacle := _find_obstacle(program, {**account, "cwd": directory})):
             return directory
         failures.append(f"`{shlex.join(program)}` cannot work in {directory or os.getcwd()}: {obstacle}.")

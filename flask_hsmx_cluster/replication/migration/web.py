@@ -31,8 +31,14 @@ def register(blueprint: Blueprint) -> None:
     def declare_models() -> None:
         if is_peer_request() and repetitions.begin_attempt_if_due(boot_time_s()):
             with suppress(ClusterError):  # the agent is down, or of an older version
-                if host_database().is_replicable() and (metadata := host_database().tables()):
-                    state().send(DeclareModels(models=tuple(map(_describe_model, metadata.tables.values()))))
+                if host_database().is_replicable() and host_database().tables():
+                    state().send(DeclareModels(models=list_models()))
+
+
+def list_models() -> tuple[Model, ...]:
+    """Return the current app's models of the shared database."""
+    metadata = host_database().tables()
+    return tuple(map(_describe_model, metadata.tables.values())) if metadata else ()
 
 
 def _describe_model(table: Table) -> Model:

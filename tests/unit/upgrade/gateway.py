@@ -19,9 +19,18 @@ from flask_hsmx_cluster.installation import machine
 from flask_hsmx_cluster.installation.web_app import WebApp
 from flask_hsmx_cluster.replication.migration.api import Model, RunMigrationStep
 from flask_hsmx_cluster.replication.migration.cli import NotReady
+from flask_hsmx_cluster.sharing.api import GetQuestions, Lead, ListDataAtStake, ListNewUndecided
 from flask_hsmx_cluster.upgrade import procedure
-from flask_hsmx_cluster.upgrade.advice import Stop
-from flask_hsmx_cluster.upgrade.api import AnnounceUpgrade, FindMissingColumns, GetRunning, Running
+from flask_hsmx_cluster.upgrade.advice import Outcome, Stop
+from flask_hsmx_cluster.upgrade.api import (
+    AnnounceUpgrade,
+    AskFrontPage,
+    FindMissing,
+    GetRunning,
+    ReportOutdated,
+    Running,
+    Units,
+)
 from flask_hsmx_cluster.upgrade.installed_app import Examination
 from flask_hsmx_cluster.upgrade.options import Options
 from flask_hsmx_cluster.upgrade.release import Release
@@ -35,7 +44,11 @@ class Killed(BaseException):
 
 @dataclass
 class Gateway:
-    """:param faults: what happens at a step instead of it, once."""
+    """:param faults: what happens at a step instead of it, once.
+    :param pages: the status of the front page by the firmware's version, if it is not 200.
+    :param differs: whether the gateways differ in the data that :data:`.SHARING` shares.
+    :param workers: the app's further processes.
+    """
 
     name: str
     role: str
@@ -49,7 +62,16 @@ class Gateway:
     maintenance_s: int | None = None
     obstacle: tuple[str, str] | None = None
     has_agent: bool = True
-    lacks_column: bool = False
+    missing: dict[str, list[str]] = field(default_factory=dict)
+    served: Release = FORMER
+    pages: dict[str, int | None] = field(default_factory=dict)
+    differs: bool = True
+    leads: bool = False
+    undecided: tuple[str, ...] = ()
+    workers: Units = field(default_factory=dict)
+    outdated: Units = field(default_factory=dict)
+    units: str = "first"
+    outcome: Outcome | None = None
     models: tuple[Model, ...] = ()
     loads_early: bool = True
     steps: list[str] = field(default_factory=list)
@@ -59,7 +81,7 @@ class Gateway:
         """Run the command, and return its last line."""
         self.steps.clear()
         self._wheel = release, head
-        clock = count()
+        clock = count(1)
         for module, name, value in (
             (machine, "UPGRADE_DIRECTORY", self.root),
             (procedure, "send", self._answer),
@@ -67,6 +89,9 @@ class Gateway:
             (procedure, "subprocess", SimpleNamespace(run=self._run)),
             (procedure, "InstalledApp", lambda *_arguments: self),
             (procedure, "Migration", self._make_migration),
+            (procedure, "list_app_services", lambda: dict(self.workers)),
+            (procedure, "select_running", self._select_running),
+            (procedure, "_read_units", lambda: self.units),
             (procedure, "POLL_INTERVAL_S", 0),
             (procedure, "boot_time_s", lambda: next(clock)),
             (waiting, "boot_time_s", lambda: next(clock)),
@@ -74,7 +99,8 @@ class Gateway:
             self.monkeypatch.setattr(module, name, value)
         self.root.mkdir(exist_ok=True)
         typed = Options(("install", release.firmware), **options)
-        return procedure.Upgrade(typed, WebApp(service="firmware"), "postgresql:///hotel").run()
+        self.outcome = procedure.Upgrade(typed, WebApp(service="firmware")).run()
+        return self.outcome.next
 
     def stops(self, release: Release, head: str = "one", **options: Any) -> Stop:
         with pytest.raises(Stop) as stop:
@@ -87,7 +113,7 @@ class Gateway:
             self.upgrade(release, head, **options)
 
     def reboot(self) -> None:
-        self.running = self.installed
+        self.running = self.served = self.installed
 
     def take_over(self) -> None:
         assert self.peer is not None
@@ -97,13 +123,8 @@ class Gateway:
 
     def examine(self) -> Examination:
         self._meet_fault("examine")
-        return Examination(self.installed, self.head == self.revision) if self.loads_early else Examination(None, False)
-
-    def read_models(self) -> tuple[Model, ...]:
-        return self.models
-
-    def load(self) -> Release:
-        return self.installed
+        found = Examination(self.installed, self.head == self.revision, models=self.models)
+        return found if self.loads_early else Examination(None, False)
 
     @property
     def migration_account(self) -> dict[str, str]:
@@ -123,13 +144,20 @@ class Gateway:
 
     def _run(self, program: Sequence[str], **_arguments: object) -> SimpleNamespace:
         text = shlex.join(program)
-        step = next((each for each in ("agent install", "agent restart", "verify --repair") if each in text), text)
+        step = next((each for each in ("agent install", "agent restart") if each in text), text)
         self._do("install" if program[0] == "install" else step)
         if program[0] == "install":
             self.installed, self.head = self._wheel
         if step == "agent restart":
-            self.running = self.installed
+            self.running, self.outdated = self.installed, {}
+        if step == "systemctl restart firmware":
+            self.served = self.installed
+        if program[:2] == ("systemctl", "restart"):
+            self.workers.pop(program[2], None)
         return SimpleNamespace(returncode=0)
+
+    def _select_running(self, units: Units) -> Units:
+        return {name: pids for name, pids in units.items() if self.workers.get(name) == pids}
 
     def _make_migration(self, in_place: bool, before_failover: Callable[[], None]) -> SimpleNamespace:
         def apply(_program: object, _account: object, restarts: Sequence[Sequence[str]]) -> dict[str, str]:
@@ -141,7 +169,7 @@ class Gateway:
             for program in restarts:
                 self._run(program)
             if mode == "lead" and self.head != "one":
-                before_failover()
+                procedure._retry(before_failover, 60)
                 self._answer(SetMaintenance(on=False))
                 self._answer(FailOver())
             return {"mode": mode}
@@ -154,21 +182,43 @@ class Gateway:
         self._meet_fault("request")
         if not self.has_agent:
             raise AgentUnavailable("The agent does not answer.")
+        is_new = isinstance(request, AskFrontPage | ReportOutdated) or ".sharing." in type(request).__module__
+        if is_new and not self.running.keeps_record:
+            raise RequestRefused("The agent does not know this request.")
         match request:
             case GetStatus():
                 return self._build_status()
             case GetRunning(on_peer=on_peer):
                 if (gateway := self.peer if on_peer else self) is None or gateway.role == "unknown":
                     raise PeerUnavailable("The other gateway does not answer.")
-                return Running(gateway.running, gateway.revision)
+                return Running(gateway.running, gateway.revision, gateway._select_running(gateway.outdated))
+            case ReportOutdated(units=units):
+                self.outdated = units
+            case AskFrontPage():
+                status = self.pages.get(self.served.firmware, 200)
+                return {"status": status, "is_app_up": status is not None}
+            case ListDataAtStake():
+                is_listed = self.role == "active" or self.differs
+                return {"data": self._list_differences(self.installed) if is_listed else []}
+            case GetQuestions():
+                pair = [self, *filter(None, [self.peer])]
+                kept = [each for gateway in pair for each in self._list_differences(gateway.running)][:1] * self.differs
+                undecided = [{"name": name} for name in self.undecided]
+                return {"kept_local": kept, "undecided": undecided, "refusal": "Run `share`." * bool(undecided)}
+            case ListNewUndecided():
+                return {"tables": ["public.license_plate" for table in self.models if table.table == "license_plate"]}
+            case Lead():
+                self._do("lead")
+                self.leads = True
             case SetMaintenance(on=on):
                 assert not on or self.role == "passive", "That would fail over."
                 self._do("maintenance on" if on else "maintenance off")
                 self.maintenance_s = request.duration_s if on else None
-            case FindMissingColumns():
-                return {"columns": ["public.room.floor"] * self.lacks_column}
+            case FindMissing():
+                return {"columns": [], "tables": [], **self.missing}
             case AnnounceUpgrade():
                 self._do("announce lead" if request.leads else "announce")
+                self.leads = request.leads and self.running == self.installed
             case FailOver():
                 assert not self.maintenance_s
                 self._do("failover")
@@ -177,6 +227,17 @@ class Gateway:
                 self._do("end migration")
                 raise RequestRefused("The cluster has given up this migration.")
         return None
+
+    def _list_differences(self, release: Release) -> list[dict[str, Any]]:
+        pair = [self, *filter(None, [self.peer])]
+        sharing = [each for each in pair if each.running.directories]
+        difference = {
+            **{"name": "photos", "kind": "directory", "counts": {"A": 0, "B": 5}},
+            "is_declared_by_both": len(sharing) == 2,
+            "is_declared_by_active": any(each.role == "active" for each in sharing),
+        }
+        is_settled = len(sharing) == 2 and any(each.leads for each in pair)
+        return [difference] if release.directories and not is_settled else []
 
     def _describe(self) -> dict[str, Any]:
         return {
@@ -198,5 +259,4 @@ class Gateway:
             "node": self._describe(),
             "peer": self.peer and self.peer._describe(),
             "readiness": {"ready": not proofs, "proofs": proofs},
-            "data": {"follows": True, "following": {"under_way": False}},
         }

@@ -15,6 +15,8 @@ from flask_hsmx_cluster.upgrade.installed_app import InstalledApp, NotLoaded, Un
 from flask_hsmx_cluster.version import __version__
 
 ALEMBIC = ("alembic", "upgrade", "head")
+DOWNGRADE = ("alembic", "downgrade", "one")
+FLASK = ("flask", "db", "upgrade")
 APP = """
 import os, flask, flask_hsmx_cluster, sqlalchemy as sa
 {at_start}
@@ -31,6 +33,12 @@ mode = "ro" if "read_only=on" in os.environ.get("PGOPTIONS", "") else "rw"
 with sqlalchemy.create_engine(f"sqlite:///file:db?mode={mode}&uri=true").begin() as connection:
     context.configure(connection=connection)
     context.run_migrations()
+"""
+#: Like Flask-Migrate, this adds Alembic's commands to `flask`. The app counts how often it is loaded.
+WITH_COMMANDS = """
+import alembic.config, click
+open("loads", "a").write(".")
+app.cli.command("db")(click.argument("action")(lambda action: alembic.config.main([action])))
 """
 MIGRATES = "from alembic import command, config; command.upgrade(config.Config('alembic.ini'), 'head')"
 
@@ -62,7 +70,14 @@ def test_the_apps_programs_come_first_whatever_the_path_is() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("revision", "migrate", "is_migrated"),
-    [("two", ALEMBIC, True), ("one", (), False), ("", (), None), ("two", ("true",), None)],
+    [
+        ("two", ALEMBIC, True),
+        ("one", ("alembic", "-q", "upgrade", "head"), None),
+        ("two", DOWNGRADE, None),
+        ("one", (), False),
+        ("", (), None),
+        ("two", ("true",), None),
+    ],
 )
 def test_the_release_and_its_migrations_are_found(
     tmp_path: Path, revision: str, migrate: tuple[str, ...], is_migrated: bool | None
@@ -75,7 +90,7 @@ def test_the_release_and_its_migrations_are_found(
 
 @pytest.mark.slow
 def test_the_models_are_read_although_the_app_prints(tmp_path: Path) -> None:
-    [model] = install(tmp_path, "two", at_start="print('{starting}', flush=True)").read_models()
+    [model] = install(tmp_path, "two", at_start="print('{starting}', flush=True)").examine().models
     assert (model.schema, model.table, model.columns) == ("public", "room", ("id",))
 
 
@@ -112,3 +127,36 @@ def test_an_app_that_needs_its_migration_to_load_is_not_migrated_by_the_look(
 def test_an_app_that_writes_local_rows_as_it_starts_is_loaded(tmp_path: Path) -> None:
     found = install(tmp_path, "two", ALEMBIC, "assert 'PGOPTIONS' not in os.environ").examine()
     assert (found.release is not None, found.is_migrated) == (True, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("revision", "is_migrated"), [("one", False), ("two", True)])
+def test_the_app_is_loaded_once(tmp_path: Path, revision: str, is_migrated: bool) -> None:
+    app = install(tmp_path, revision, FLASK, at_start="print('ready')")
+    with (tmp_path / "hotel.py").open("a") as file:
+        file.write(WITH_COMMANDS)
+    assert (app.examine().is_migrated, app.migration_account["cwd"]) == (is_migrated, str(tmp_path))
+    assert (tmp_path / "loads").read_text() == "."
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("app_in", "shell_in", "migrates_in"),
+    [("current", "former", "new"), ("new", "former", "new"), ("former", "new", "new")],
+    ids=["a link is moved", "the shell is in a former release", "only the shell's directory has the release"],
+)
+def test_the_new_migrations_are_found_wherever_the_shell_stands(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, app_in: str, shell_in: str, migrates_in: str
+) -> None:
+    for name in ("former", "new"):
+        (tmp_path / name).mkdir()
+        install(tmp_path / name, "one")
+    (tmp_path / "former/versions/two.py").unlink()
+    (current := tmp_path / "current").symlink_to("former")
+    monkeypatch.chdir(tmp_path / shell_in)
+    web = WebApp(os.geteuid(), directory=str(tmp_path / app_in), variables={"FLASK_APP": "hotel"})
+    app = InstalledApp(web, ALEMBIC, "one")
+    current.unlink()
+    current.symlink_to("new")
+    assert app.examine().is_migrated is False
+    assert Path(app.migration_account["cwd"] or ".").resolve() == tmp_path / migrates_in

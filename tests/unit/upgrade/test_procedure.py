@@ -11,10 +11,11 @@ import pytest
 from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
 from flask_hsmx_cluster.replication.migration.api import Model
 from flask_hsmx_cluster.upgrade import advice
+from flask_hsmx_cluster.upgrade.advice import Outcome, Stop
 from flask_hsmx_cluster.upgrade.installed_app import NotLoaded, UnknownRevision
-from flask_hsmx_cluster.upgrade.release import Release
+from flask_hsmx_cluster.upgrade.release import Release, Table
 
-from .examples import FORMER, PHOTOS, PLAIN, ROOM, SHARING, UNNAMED_SHARING
+from .examples import FORMER, PLAIN, ROOM, SHARING, UNNAMED_SHARING
 from .gateway import Gateway
 
 MIGRATE: dict[str, Any] = {"migrate": ("flask", "db", "upgrade")}
@@ -46,15 +47,19 @@ def assert_upgraded(active: Gateway, passive: Gateway, release: Release) -> None
         assert not list(gateway.root.glob("*"))
 
 
-@pytest.mark.parametrize("release", [PLAIN, replace(FORMER, extension="0.12.0")], ids=["firmware", "extension"])
-def test_only_the_first_gateway_takes_over(first: Gateway, second: Gateway, release: Release) -> None:
+@pytest.mark.parametrize(
+    ("release", "agent"),
+    [(PLAIN, AGENT[::-1]), (replace(FORMER, extension="0.13.0"), AGENT), (replace(FORMER, extension="0.11.0"), AGENT)],
+    ids=["firmware", "extension", "former extension"],
+)
+def test_only_the_first_gateway_takes_over(first: Gateway, second: Gateway, release: Release, agent: list[str]) -> None:
     options = {**MIGRATE, "then": (("restart", "the worker"),)}
     words = f"--migrate 'flask db upgrade' --then 'restart '\"'\"'the worker'\"'\"'' -- install {release.firmware}"
     assert first.upgrade(release, **options).endswith(f"Run the command on B: hsmx-cluster upgrade {words}")
-    steps = [*INSTALL, APP, "restart 'the worker'", *AGENT, "maintenance off"]
-    assert first.steps == [*steps, "announce", "failover"]
+    steps = [*INSTALL, APP, "restart 'the worker'", *agent]
+    assert first.steps == [*steps, "maintenance off", "announce", "failover"]
     assert second.upgrade(release, **options).endswith(COMPLETE)
-    assert second.steps == steps
+    assert second.steps == [*steps, "maintenance off"]
     assert_upgraded(first, second, release)
 
 
@@ -63,17 +68,72 @@ def test_a_migration_takes_over_before_the_agent_restarts(first: Gateway, second
     assert "Run the command on B" in first.upgrade(release, "two", **MIGRATE)
     assert first.steps == [*INSTALL, "migrate lead", APP, *TAKE_OVER, *AGENT]
     assert second.upgrade(release, "two", **MIGRATE).endswith(COMPLETE)
-    assert second.steps == [*INSTALL, "migrate follow", APP, *AGENT, "maintenance off"]
+    assert second.steps == [*INSTALL, "migrate follow", APP, *AGENT[::-1], "maintenance off"]
     assert_upgraded(first, second, release)
 
 
-@pytest.mark.parametrize(("column", "restarts"), [("renamed", ["agent restart"]), ("note", [])])
-def test_the_agent_restarts_in_the_pause_only_if_a_named_column_goes(
-    first: Gateway, column: str, restarts: list[str]
+WHOLE = replace(ROOM, columns=(), local=())
+
+
+@pytest.mark.parametrize(
+    ("before", "columns", "is_needed"),
+    [
+        pytest.param(ROOM, ("id", "remark"), True, id="a local column goes"),
+        pytest.param(ROOM, ("id", "note"), False, id="a local column is no longer declared"),
+        pytest.param(ROOM, ("number", "note"), True, id="the key of listed columns goes"),
+        pytest.param(replace(WHOLE, rows="id > 9"), ("number",), True, id="the key of a filter goes"),
+        pytest.param(WHOLE, ("number",), False, id="the key of a whole table goes"),
+    ],
+)
+def test_the_agent_restarts_once_and_in_the_pause_only_if_replication_needs_that(
+    first: Gateway, before: Table, columns: tuple[str, ...], is_needed: bool
 ) -> None:
-    first.models = (Model("public", "room", ("id", column)),)
-    first.upgrade(replace(PLAIN, tables=(replace(ROOM, columns=(), local=()),)), "two", lead=True, **MIGRATE)
-    assert first.steps == [*INSTALL, "migrate lead", APP, *restarts, "announce lead", *TAKE_OVER[1:], *AGENT]
+    first.running = replace(FORMER, tables=(before,))
+    first.models = (Model("public", "room", columns),)
+    first.upgrade(replace(PLAIN, tables=(replace(WHOLE, key=columns[:1]),)), "two", **MIGRATE)
+    ending = ["agent restart", *TAKE_OVER, "agent install"] if is_needed else [*TAKE_OVER, *AGENT]
+    assert first.steps == [*INSTALL, "migrate lead", APP, *ending]
+
+
+def test_an_agent_that_has_restarted_with_outdated_units_restarts_again(first: Gateway) -> None:
+    first.faults["agent install"] = lambda: setattr(first, "units", "second")
+    first.upgrade(PLAIN)
+    assert first.steps == [*INSTALL, APP, "agent restart", *AGENT, "maintenance off", "announce", "failover"]
+
+
+@pytest.mark.parametrize("head", ["one", "two"])
+def test_only_a_takeover_without_a_migration_names_the_way_back(first: Gateway, head: str) -> None:
+    last_line = first.upgrade(PLAIN, head, **MIGRATE)
+    assert (f"The way back to {FORMER} is `hsmx-cluster failover`." in last_line) == (head == "one")
+
+
+def test_a_wrong_second_wheel_gets_no_guests(first: Gateway, second: Gateway) -> None:
+    first.upgrade(replace(PLAIN, firmware="3.0"))
+    last_line = second.upgrade(PLAIN)
+    assert (second.role, second.maintenance_s, second.outcome) == ("passive", None, Outcome(last_line, changed=True))
+    assert all(text in last_line for text in ("runs 2.0", "A serves 3.0", "`hsmx-cluster failover`"))
+    assert "hsmx-cluster upgrade" not in last_line
+
+
+def test_a_gateway_of_a_mixed_pair_takes_over_if_it_migrates_ahead(first: Gateway, second: Gateway) -> None:
+    first.upgrade(PLAIN)
+    second.upgrade(replace(PLAIN, firmware="3.0"), "two", **MIGRATE)
+    assert second.role == "active"
+
+
+@pytest.mark.parametrize("head", ["one", "two"])
+def test_a_playbook_is_told_what_has_changed_and_who_is_next(first: Gateway, second: Gateway, head: str) -> None:
+    def run(gateway: Gateway) -> object:
+        try:
+            gateway.upgrade(PLAIN, head, **MIGRATE)
+        except Stop as stop:
+            return stop.as_dict()["code"]
+        assert gateway.outcome is not None
+        return gateway.outcome.changed, gateway.outcome.done, gateway.outcome.next_gateway
+
+    assert [run(each) for each in (second, first, second)] == ["gateway_active", (True, False, "B"), (True, True, None)]
+    assert [run(each) for each in (first, second)] == ["gateway_active", (False, True, None)]
+    assert second.steps == [*INSTALL, APP, *AGENT[::-1], "maintenance off"]
 
 
 def test_a_release_that_nothing_tells_apart_names_the_failover(first: Gateway, second: Gateway) -> None:
@@ -101,9 +161,74 @@ def test_a_failover_between_the_turns_is_named_on_both(first: Gateway, second: G
     second.obstacle = "files_photos", "Its copy is not up to date yet."
     assert "`hsmx-cluster failover`" in second.stops(PLAIN).message
     second.obstacle = None
-    assert "`hsmx-cluster failover`, and then this on B" in first.upgrade(PLAIN)
+    assert "`hsmx-cluster failover`" in first.upgrade(PLAIN)
     first.take_over()
     assert second.upgrade(PLAIN).endswith(COMPLETE)
+
+
+# The front page ------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("before", [200, 404, None])
+def test_a_release_whose_front_page_fails_gets_no_guests(first: Gateway, before: int | None) -> None:
+    first.pages = {"1.0": before, "2.0": 500}
+    for _repeat in range(2):
+        stop = first.stops(PLAIN)
+        assert all(text in stop.message for text in ("status 500", "To go on regardless", "To give up"))
+        assert (first.role, "maintenance off" in first.steps, first.maintenance_s) == ("passive", False, DAY_S)
+    assert "serves 2.1" in first.upgrade(replace(PLAIN, firmware="2.1"))
+
+
+def test_a_migrated_release_whose_front_page_fails_names_its_case(first: Gateway) -> None:
+    first.pages = {"2.0": 503}
+    stop = first.stops(PLAIN, "two", **MIGRATE)
+    assert (first.role, "status 503" in stop.message, advice.STRANDED in stop.message) == ("passive", True, True)
+    assert "--in-place" in stop.remedy
+
+
+def test_a_front_page_that_has_failed_before_stops_nothing(first: Gateway) -> None:
+    first.pages = {"1.0": 500, "2.0": 500}
+    assert "This gateway serves" in first.upgrade(PLAIN)
+
+
+def test_a_second_gateway_whose_app_does_not_start_is_no_protection(first: Gateway, second: Gateway) -> None:
+    first.upgrade(PLAIN)
+    second.pages = {"2.0": None}
+    assert "app does not answer" in second.stops(PLAIN).message
+
+
+def test_an_app_that_starts_slowly_is_awaited(first: Gateway) -> None:
+    class Starting(dict[str, int | None]):
+        def get(self, _version: object, _default: object = None) -> int | None:
+            return next(answers)
+
+    answers = iter([200, None, None, 503, 200])
+    first.pages = Starting()
+    assert "This gateway serves" in first.upgrade(PLAIN)
+    assert not list(answers)
+
+
+# The app's other units -----------------------------------------------------------------------------------------------
+
+
+def test_the_upgrade_is_not_complete_while_a_unit_of_either_gateway_has_the_former_code(
+    first: Gateway, second: Gateway, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first.workers, second.workers = {"billing.service": [7]}, {"mail.service": [8]}
+    assert "billing.service here" in first.upgrade(PLAIN)
+    assert "--then 'systemctl restart billing.service'" in capsys.readouterr().err
+    assert second.upgrade(PLAIN).endswith("former code: mail.service here, billing.service on A.")
+    assert second.outcome is not None
+    assert not second.outcome.done
+    first.workers = {"billing.service": [9]}
+    assert second.upgrade(PLAIN).endswith("former code: mail.service here.")
+    second.workers = {"mail.service": [10]}
+    assert second.upgrade(PLAIN).startswith("Both gateways run")
+
+
+def test_a_unit_that_the_command_restarts_is_not_named(first: Gateway) -> None:
+    first.workers = {"billing.service": [7]}
+    assert "former code" not in first.upgrade(PLAIN, then=(("systemctl", "restart", "billing.service"),))
 
 
 # A release that shares more ------------------------------------------------------------------------------------------
@@ -118,38 +243,73 @@ def test_the_gateway_with_the_data_leads(
 ) -> None:
     for _repeat in range(2):
         stop = first.stops(release, head, **MIGRATE)
-        assert "the table public.plate, the directory /srv/photos" in stop.message
+        assert "photos/ (A: 0, B: 5)" in stop.message
         assert "hsmx-cluster upgrade --lead --migrate" in stop.remedy
         assert (first.steps, first.maintenance_s) == ([*INSTALL, "maintenance on"], DAY_S)
         if reboots:
             first.reboot()
     leader, other = (first, second) if source == "A" else (second, first)
     assert "--lead" not in leader.upgrade(release, head, lead=True, **MIGRATE)
-    assert ("announce lead" in leader.steps) == (leader is first)
-    assert other.upgrade(release, head, lead=True, **MIGRATE).endswith(COMPLETE)
-    assert other.steps[-2:] == ["verify --repair", "maintenance off"]
+    assert (leader.leads, other.leads) == (True, False)
+    assert "protected" in other.upgrade(release, head, lead=True, **MIGRATE)
+    assert not other.leads
     assert_upgraded(leader, other, release)
 
 
-def test_the_question_says_how_to_look(first: Gateway, capsys: pytest.CaptureFixture[str]) -> None:
-    first.stops(SHARING)
-    assert "  runuser -u postgres -- psql hotel -c 'TABLE \"plate\"'\n  ls -lA /srv/photos\n" in capsys.readouterr().err
+def test_data_that_is_alike_is_no_question(first: Gateway, second: Gateway) -> None:
+    first.differs = second.differs = False
+    first.upgrade(SHARING)
+    assert second.upgrade(SHARING).endswith(COMPLETE)
 
 
-def test_a_release_that_was_started_by_hand_is_asked_about_too(first: Gateway) -> None:
-    first.running = SHARING
-    assert "--lead" in first.stops(SHARING).remedy
+def test_lead_counts_on_the_passive_gateway_only_after_the_question(first: Gateway) -> None:
+    assert "only after this question" in first.stops(SHARING, lead=True).message
+    first.upgrade(SHARING, lead=True)
+    assert (first.role, first.leads) == ("active", True)
 
 
-def test_another_path_of_the_peers_directory_is_no_question(first: Gateway, second: Gateway) -> None:
-    second.running = replace(SHARING, directories=(replace(PHOTOS, path="/data/photos"),))
-    assert first.upgrade(SHARING).endswith(COMPLETE)
+def test_a_needless_lead_answers_nothing_and_the_open_question_is_named(
+    first: Gateway, second: Gateway, capsys: pytest.CaptureFixture[str]
+) -> None:
+    second.upgrade(SHARING, in_place=True)
+    last_line = first.upgrade(SHARING, lead=True)
+    assert advice.NEEDLESS_LEAD in capsys.readouterr().err
+    assert ("`hsmx-cluster share`" in last_line, "protected" in last_line) == (True, False)
+    assert (first.role, first.leads, second.leads) == ("passive", False, False)
 
 
-def test_a_widened_directory_is_a_question_after_a_start_by_hand(first: Gateway, second: Gateway) -> None:
-    first.running = replace(SHARING, firmware="3.0", directories=(replace(PHOTOS, path="/srv"),))
-    second.running = SHARING
-    assert "the directory /srv." in first.stops(first.running).message
+def test_a_question_that_an_earlier_release_has_left_open_stops_the_next(first: Gateway, second: Gateway) -> None:
+    first.running = second.running = SHARING
+    assert "--lead" in first.stops(replace(SHARING, firmware="3.0")).remedy
+
+
+def test_a_peer_that_cannot_be_asked_stops_the_release(first: Gateway, second: Gateway) -> None:
+    first.faults["examine"] = lambda: setattr(second, "role", "unknown")
+    assert "--in-place" in first.stops(SHARING).remedy
+    assert APP not in first.steps
+
+
+def test_an_agent_without_the_record_is_renewed_before_it_is_asked(first: Gateway, second: Gateway) -> None:
+    first.running = second.running = replace(FORMER, extension="0.11.0")
+    assert "--lead" in first.stops(SHARING, "two", **MIGRATE).remedy
+    assert first.steps == [*INSTALL, *AGENT, "maintenance on"]
+
+
+def test_an_undecided_table_refuses_the_first_gateway_before_its_installer(first: Gateway, second: Gateway) -> None:
+    first.undecided = ("public.notes",)
+    assert ("`share`" in first.stops(PLAIN).message, first.steps) == (True, [])
+    first.undecided, second.undecided = (), ("public.notes",)
+    first.upgrade(PLAIN)
+    assert second.upgrade(PLAIN).endswith("--keep-local: notes.")
+
+
+def test_the_declarations_of_a_new_undecided_model_are_printed(
+    first: Gateway, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first.models = (Model("public", "license_plate", ("id",)),)
+    assert "This gateway serves" in first.upgrade(PLAIN)
+    printed = capsys.readouterr().err
+    assert all(f'cluster.scope("license_plate", "{word}")' in printed for word in ("shared", "local"))
 
 
 def test_in_place_waits_until_the_restarted_agent_serves_without_its_dead_spare(
@@ -181,72 +341,39 @@ def test_the_active_gateway_can_lead_after_the_spare_has_started_the_release(fir
     first.maintenance_s = None
     assert "failover" not in second.stops(SHARING).message
     second.upgrade(SHARING, lead=True)
-    assert first.upgrade(SHARING).endswith(COMPLETE)
+    assert first.upgrade(SHARING).startswith("Both gateways run 2.0")
     assert_upgraded(second, first, SHARING)
 
 
-def test_a_directory_that_moves_without_a_new_version_is_asked_about(first: Gateway, second: Gateway) -> None:
-    first.running = second.running = SHARING
-    moved = replace(SHARING, directories=(replace(PHOTOS, path="/srv"),))
-    assert "the directory /srv." in first.stops(moved).message
-    first.upgrade(moved, lead=True)
-    assert second.upgrade(moved).endswith(COMPLETE)
+def test_a_release_that_loads_late_leaves_the_question_to_the_agent(first: Gateway, second: Gateway) -> None:
+    first.loads_early = second.loads_early = False
+    first.upgrade(SHARING, "two", **MIGRATE)
+    assert "`hsmx-cluster share`" in second.upgrade(SHARING, "two", **MIGRATE)
+    assert (first.leads, second.leads) == (False, False)
 
 
-def test_no_failover_is_advised_to_a_spare_that_has_started_a_wider_directory(first: Gateway, second: Gateway) -> None:
-    first.running = second.running = SHARING
-    wider = replace(SHARING, firmware="3.0", directories=(replace(PHOTOS, path="/srv"),))
-    first.stops(wider)
-    first.reboot()
-    first.maintenance_s = None
-    assert "failover" not in second.stops(wider).message
-    assert "--lead" in first.stops(wider).remedy
-    second.upgrade(wider, lead=True)
-    assert first.upgrade(wider).endswith(COMPLETE)
-    assert_upgraded(second, first, wider)
-
-
-def test_a_release_that_loads_late_is_asked_about_before_a_takeover(first: Gateway) -> None:
-    first.loads_early = False
-    assert "--lead" in first.stops(SHARING, **MIGRATE).remedy
-    assert (first.role, first.running) == ("passive", FORMER)
-
-
-def test_a_second_gateway_that_has_replaced_the_first_is_asked(first: Gateway, second: Gateway) -> None:
-    first.stops(SHARING)
-    first.upgrade(SHARING, lead=True)
-    second.is_killed_at("agent install", SHARING)
-    second.role, first.role = "active", "unknown"
-    second.stops(SHARING)
-    assert "--lead" in second.stops(SHARING, in_place=True).remedy
-    assert second.running == FORMER
-
-
-def test_a_second_gateway_that_replaces_the_first_as_its_app_restarts_is_asked(first: Gateway, second: Gateway) -> None:
+def test_a_second_gateway_that_replaces_the_first_does_not_answer_for_it(first: Gateway, second: Gateway) -> None:
     def replace_first() -> None:
         second.role, first.role = "active", "unknown"
 
+    first.stops(SHARING)
     first.upgrade(SHARING, lead=True)
     second.faults[APP] = replace_first
-    assert "--in-place" in second.stops(SHARING).remedy
-    second.stops(SHARING)
-    assert "--lead" in second.stops(SHARING, in_place=True).remedy
-    assert second.running == FORMER
+    assert "This gateway serves" in second.upgrade(SHARING, lead=True)
+    assert (second.leads, second.maintenance_s) == (False, None)
 
 
 # Without a spare -----------------------------------------------------------------------------------------------------
 
 
-def test_an_urgent_release_needs_no_spare_but_still_an_answer(first: Gateway, second: Gateway) -> None:
+def test_an_urgent_release_needs_no_spare(first: Gateway, second: Gateway) -> None:
     first.role = "unknown"
     stop = second.stops(SHARING, "two", **MIGRATE)
     assert "hsmx-cluster upgrade --in-place --migrate" in stop.message
     assert "--lead" not in stop.message + stop.remedy
-    assert "upgrade --in-place --lead" in second.stops(SHARING, "two", in_place=True, **MIGRATE).remedy
-    assert second.steps == ["install", "sync"]
     last_line = second.upgrade(SHARING, "two", in_place=True, lead=True, **MIGRATE)
     assert "on A: hsmx-cluster upgrade --migrate" in last_line
-    assert second.steps == ["install", "sync", "migrate in_place", APP, *AGENT]
+    assert second.steps == ["install", "sync", "migrate in_place", APP, *AGENT, "lead"]
     first.role = "passive"
     assert first.upgrade(SHARING, "two", **MIGRATE).endswith(COMPLETE)
 
@@ -300,6 +427,7 @@ def test_a_refused_takeover_brings_maintenance_back(first: Gateway) -> None:
     ],
 )
 def test_a_repeat_finishes_after_a_kill(first: Gateway, second: Gateway, head: str, step: str, reboots: bool) -> None:
+    first.stops(SHARING, head, **MIGRATE)
     first.is_killed_at(step, SHARING, head, lead=True, **MIGRATE)
     if reboots:
         first.reboot()
@@ -307,9 +435,8 @@ def test_a_repeat_finishes_after_a_kill(first: Gateway, second: Gateway, head: s
     assert "Run the command on B" in first.upgrade(SHARING, head, lead=True, **MIGRATE)
     assert ("install" in first.steps) != was_active
     assert (first.steps[0] == "end migration") == (head == "two" and step != "install")
-    second.is_killed_at("verify --repair", SHARING, head, **MIGRATE)
+    second.is_killed_at("maintenance off", SHARING, head, **MIGRATE)
     assert second.upgrade(SHARING, head, **MIGRATE).endswith(COMPLETE)
-    assert "verify --repair" in second.steps
     assert_upgraded(first, second, SHARING)
 
 
@@ -372,9 +499,17 @@ def test_a_forgotten_migration_is_named(first: Gateway) -> None:
 
 
 def test_a_serving_gateway_names_a_forgotten_migration(second: Gateway) -> None:
-    second.lacks_column = True
+    second.missing = {"columns": ["public.room.floor"]}
     assert "upgrade --in-place --migrate" in second.stops(PLAIN, in_place=True).remedy
     assert second.steps == ["install", "sync"]
+
+
+def test_a_lone_gateway_names_a_forgotten_migration_by_the_tables_that_its_app_has_not_created(first: Gateway) -> None:
+    first.peer, first.role = None, "active"
+    first.missing = {"tables": ["public.spa"]}
+    assert "--migrate 'flask db upgrade'" in first.stops(PLAIN).remedy
+    first.faults[APP] = first.missing.clear
+    assert "is complete" in first.upgrade(PLAIN)
 
 
 def test_the_second_gateway_gets_no_advice_that_only_suits_the_first(first: Gateway, second: Gateway) -> None:
