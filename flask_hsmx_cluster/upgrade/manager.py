@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from ..core.node.agent import Agent
-from ..core.node.app_probe import probe_web_app
+from ..core.node.app_probe import Probe, probe_web_app
 from ..core.node.part import AgentPart
 from ..core.rpc.dispatch import handles
 from ..core.values import write
@@ -27,6 +27,7 @@ class UpgradeHandlers(AgentPart):
         self._worker = agent.find(ReplicatorProcess)
         self._sharing = agent.get(SharingManager)
         self._outdated: api.Units = {}
+        self.probe: Probe = probe_web_app
 
     @handles(api.GetRunning)
     def get_running(self, request: api.GetRunning) -> api.Running:
@@ -50,7 +51,7 @@ class UpgradeHandlers(AgentPart):
     def ask_front_page(self) -> api.FrontPage:
         """The app need not listen on every link."""
         port, routes = self._config.http_port, self._rpc.peer().routes
-        address = next((each.local for each in routes if probe_web_app(each.local, port, self._config.peer_path)), "")
+        address = next((each.local for each in routes if self.probe(each.local, port, self._config.peer_path)), "")
         return {"status": front_page.fetch_status(address, port) if address else None, "is_app_up": bool(address)}
 
     @handles(api.FindMissing)

@@ -12,6 +12,7 @@ from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.core.store.store import PeerInfo
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.interfaces.manager import InterfaceManager
+from flask_hsmx_cluster.upgrade.manager import UpgradeHandlers
 from tests.unit.gateways import ENDS_OF_B
 
 from ..pair import EVENTS, FuzzPair
@@ -43,6 +44,7 @@ _SAMPLES: dict[str, Any] = {
     "in_place": False,
     "on_peer": True,
     "leads": False,
+    "units": {"billing.service": [1]},
     "is_fresh": True,
     "gateway": "B",
     "names": ["public.plate"],
@@ -104,6 +106,7 @@ class FuzzTarget(Target):
         self._server = ControlServer(agent.config, agent.control)
         # What answers or does not is another target's business, and waiting for it costs executions.
         agent.get(InterfaceManager).watch = lambda: ""  # type: ignore[method-assign]
+        agent.get(UpgradeHandlers).probe = lambda *_: False
         peer_info = self._system.world.a.store.peer()
         assert isinstance(peer_info, PeerInfo)
 

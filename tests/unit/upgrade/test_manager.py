@@ -19,6 +19,12 @@ def test_each_agent_tells_its_own_release_and_the_peers(world: World) -> None:
     assert told == [world.a.config.firmware_version, "5.4"]
 
 
+def test_an_app_that_answers_on_no_link_has_no_front_page(world: World) -> None:
+    handlers = world.a.agent.get(UpgradeHandlers)
+    handlers.probe = lambda *_: False
+    assert handlers.ask_front_page() == {"status": None, "is_app_up": False}
+
+
 @pytest.mark.parametrize(("reasons", "warnings"), [(["request"], 0), (["request", "request"], 1), (["fault"], 1)])
 def test_only_the_announced_failover_is_no_warning(pair: Pair, reasons: list[str], warnings: int) -> None:
     agent = pair.world.a.agent
