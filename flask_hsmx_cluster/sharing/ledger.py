@@ -160,8 +160,7 @@ class Ledger(AgentPart):
         kept = kept.select(kept.names.difference(shares))
         trees = (kept.directories[each.name].shared if each.name in kept.names else each for each in self.files.trees)
         shared = replace(self.files, trees=tuple(filter(None, trees)))
-        # A directory that is kept local as a whole may take the name of another one, to which the firmware may return.
-        former = (each for each in now.directories if each.tree.name in kept.names.difference(_names(shared)))
+        former = (each for each in now.directories if each.tree.name not in _names(shared))
         now = replace(now, directories=(*map(directories.record_tree, shared.trees), *former))
         if not now.peer_id:
             self._inventory, self.tables = None, ()
@@ -216,12 +215,12 @@ class Ledger(AgentPart):
         :param is_replaced: the peer's data counts. The copy of a whole table or directory archives by itself.
         :raises ClusterError: the database does not answer.
         """
-        parts = [part for name, part in self.kept.tables.items() if name in names]
-        if self._worker and is_replaced and (partly := [part.wanted for part in parts if part.shared]):
-            self._worker.send(KeepBeforeSharing(tables=[(each.schema, each.table) for each in partly]))
+        found = [(table.schema, table.table) for table in self.tables if table.name in names]
+        if self._worker and is_replaced and found:
+            self._worker.send(KeepBeforeSharing(tables=found))
         with self._lock:
             self._apply(shares=names)
-        if self._replication and parts:
+        if self._replication and found:
             self._replication.set_up()
 
     def note_active_gateway(self, node_id: str) -> None:
@@ -286,6 +285,8 @@ class Ledger(AgentPart):
                     del decisions[name]
                 elif decision.state != "declared" and is_declared and theirs.release == self.release:
                     decisions[name] = Decision(decision.revision + 1, "declared")
+        declared = {*_names(self.files), *theirs.paths}  # a directory is local once neither gateway declares it
+        now = replace(now, directories=tuple(each for each in now.directories if each.tree.name in declared))
         is_done = theirs.release == self.release and not self.kept.names and not theirs.kept.names
         now = replace(now, decisions=decisions, leads="" if is_done else now.leads)
         self.record = replace(now, left_behind=(), has_told=True) if theirs.has_told else now

@@ -159,8 +159,9 @@ class SharingManager(AgentPart, Manager):
             agreed = _select_agreed(parts.names, own, peer)
             answered = {table.name for table in self._ledger.tables if table.wanted and table.wanted.why == ANSWERED}
             led = parts.names - answered if active.leads else set()
-            # A directory that the passive gateway already shares may be one that the active gateway has left.
-            safe = agreed & (led | (parts.tables.keys() - passive.kept.names))
+            # Of anything less than a whole table, the passive gateway may have begun to share its own version.
+            followed = {name for name, part in parts.tables.items() if not part.shared} - passive.kept.names
+            safe = agreed & (led | followed)
             # What only the passive gateway declares is not served yet.
             doubtful = parts.select((agreed | active.kept.names) - safe - led)
             known = [each["name"] for each in self.differences]
