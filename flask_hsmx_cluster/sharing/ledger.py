@@ -34,6 +34,8 @@ from .record import Decision, Record, TableRecord
 log = logging.getLogger(__name__)
 #: A new table becomes a question when it has had rows for this many seconds. Most scratch tables are gone by then.
 UNDECIDED_DELAY_S: Final = 600.0
+#: After a failover, sharing a directory waits this many seconds for the fetch of the last files.
+FETCH_TIMEOUT_S: Final = 25.0
 
 
 class Ledger(AgentPart):
@@ -213,8 +215,14 @@ class Ledger(AgentPart):
         """Share these tables and directories as they are declared.
 
         :param is_replaced: the peer's data counts. The copy of a whole table or directory archives by itself.
-        :raises ClusterError: the database does not answer.
+        :raises ClusterError: the database does not answer, or a fetch of files is pending.
         """
+        files = self._files_manager if is_replaced and not _names(self.files).isdisjoint(names) else None
+        if files and not files.prepare_maintenance(FETCH_TIMEOUT_S):  # else the peer would fetch the local files too
+            raise RequestRefused(
+                Sentence("The last files of the former active gateway are still being fetched."),
+                Sentence("Try again in a moment."),
+            )
         found = [(table.schema, table.table) for table in self.tables if table.name in names]
         if self._worker and is_replaced and found:
             self._worker.send(KeepBeforeSharing(tables=found))

@@ -97,7 +97,7 @@ def test_local_data_outlasts_an_upgrade_and_the_way_back_until_one_answer(lab: L
     wait_for_question(lab)
 
     assert lab.a.cli("share", "--from", lab.b.node_name)["chosen"]["gateway"] == lab.b.node_name
-    wait_until(lambda: read_own_data(lab.a) == ["b"] * 3, lambda: str(lab.a.call("status")["alarms"]))
+    wait_until(lambda: read_own_data(lab.a) == ["b"] * 3, lambda: f"{read_own_data(lab.a)}, {alarms(lab.a)}")
     assert wait_for_ready_pair(lab) is lab.b
     wait_until(lambda: lab.b.call("status")["verdict"]["state"] == "protected")
     assert {path.name for path in lab.a.state.glob("files/aside/*/*/a.*")} == {"a.jpg", "a.pdf"}
