@@ -23,6 +23,7 @@ _MAX_SETTINGS_BYTES = 65536
 #: PostgreSQL gives each session's process the title "postgres: [CLUSTER: ]USER DATABASE HOST ACTIVITY".
 _SESSION_TITLE = re.compile(r"postgres: (?:.*?: )?\S+ (.+?) (?:\[local\]|\S+\(\d+\))")
 _NOT_THE_APP = re.compile(r"|(?:hsmx-cluster-.*|cron|atd|sshd?(?:@.*)?)\.service")
+_UPGRADE = re.compile(r"\bcluster(?:\.cli)?(?: -.*)? upgrade\b")
 _Key = TypeVar("_Key")
 _Entry = TypeVar("_Entry")
 
@@ -73,12 +74,16 @@ def read_umask(pid: int) -> int | None:
 def list_app_services() -> dict[str, list[int]]:
     """Return the ids of the processes that use this Python environment, by their services.
 
-    The cluster's own services are left out, and those that run commands for somebody else.
+    The cluster's own services are left out, and those that run commands for somebody else. So is
+    ``hsmx-cluster upgrade`` itself, whose first process waits in the unit that has started it.
     """
     services: dict[str, list[int]] = {}
     for directory in islice(PROC.glob("[0-9]*"), _MAX_PROCESSES):
         process = _read_process(directory)
-        if process and not _NOT_THE_APP.fullmatch(process.service) and _uses_this_environment(directory):
+        if not process or _NOT_THE_APP.fullmatch(process.service):
+            continue
+        is_upgrade = _UPGRADE.search(_read_text(process.pid, "cmdline").replace("\0", " "))
+        if not is_upgrade and _uses_this_environment(directory):
             services.setdefault(process.service, []).append(process.pid)
     return services
 
