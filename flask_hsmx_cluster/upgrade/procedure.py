@@ -293,14 +293,14 @@ class Upgrade:
             self._take_over()
             way_back = None if self._progress.leads else former
             return self._advice.for_first(own, True, self._list_left(), way_back)
-        _retry(self._require_app, READY_TIMEOUT_S)
+        left = [fault] if (fault := self._find_page_fault()) else []
         send(SetMaintenance(on=False))
         _retry(self._require_ready, READY_TIMEOUT_S)
         self._agent = _read_running()  # its database has answered by now
         changed = has_followed or self._has_changed()
         if own.versions != served.versions:
-            return self._advice.for_mixed_pair(own, served, changed, self._list_left())
-        return self._advice.for_last(own, changed, self._list_left(is_last=True))
+            return self._advice.for_mixed_pair(own, served, changed, left + self._list_left())
+        return self._advice.for_last(own, changed, left + self._list_left(is_last=True))
 
     def _require_ready(self, excused: str = "") -> None:
         proofs = _get_status()["readiness"].get("proofs", [])
@@ -318,10 +318,8 @@ class Upgrade:
                 self._announce_takeover()
                 send(FailOver())
 
-        try:
-            _retry(self._require_front_page, READY_TIMEOUT_S)
-        except _PageFails as error:
-            raise self._advice.refuse_front_page(error.message) from None
+        if fault := self._find_page_fault():
+            raise self._advice.refuse_front_page(fault)
         send(SetMaintenance(on=False))
         _retry(fail_over, FAILOVER_TIMEOUT_S)
 
@@ -334,15 +332,19 @@ class Upgrade:
             self._save(replace(self._progress, stage="started"))
         send(AnnounceUpgrade(leads=self._progress.leads))
 
-    def _require_app(self) -> int | None:
-        """Return the status of the restarted app's front page. An app that has never answered here is not awaited."""
+    def _find_page_fault(self) -> str:
+        """Wait for the restarted app, and say if its front page has begun to fail."""
+        try:
+            _retry(self._require_front_page, READY_TIMEOUT_S)
+        except _PageFails as error:
+            return error.message
+        return ""
+
+    def _require_front_page(self) -> None:
+        """An app that has never answered here is not awaited."""
         status, is_app_up = _ask_front_page()
         if self._progress.front_page != "silent" and not is_app_up:
             raise NotReady("The restarted app does not answer yet.")
-        return status
-
-    def _require_front_page(self) -> None:
-        status = self._require_app()
         if status is not None and status >= 500 and self._progress.front_page != "failed":
             self._page_fails_since = self._page_fails_since or boot_time_s()
             is_lasting = boot_time_s() - self._page_fails_since >= WARM_UP_S

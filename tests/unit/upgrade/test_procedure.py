@@ -197,6 +197,15 @@ def test_a_second_gateway_whose_app_does_not_start_is_no_protection(first: Gatew
     assert "app does not answer" in second.stops(PLAIN).message
 
 
+@pytest.mark.parametrize("release", [PLAIN, replace(PLAIN, firmware="2.1")], ids=["second gateway", "hotfix"])
+def test_a_spare_whose_front_page_fails_is_no_protection(first: Gateway, second: Gateway, release: Release) -> None:
+    first.upgrade(PLAIN)
+    second.pages = {release.firmware: 500}
+    last_line = second.upgrade(release)
+    assert ("status 500" in last_line, "protected" in last_line) == (True, False)
+    assert (second.outcome, second.maintenance_s) == (Outcome(last_line, changed=True), None)
+
+
 def test_an_app_that_starts_slowly_is_awaited(first: Gateway) -> None:
     class Starting(dict[str, int | None]):
         def get(self, _version: object, _default: object = None) -> int | None:
