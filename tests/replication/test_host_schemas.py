@@ -510,6 +510,21 @@ def test_failover_passes_the_drawn_numbers_but_not_the_imported_ones(host: Host,
     assert gateways.app(gateways.b, "INSERT INTO t DEFAULT VALUES RETURNING id") == [((drawn + 1001) * step,)]
 
 
+@pytest.mark.parametrize(("own", "expected"), [(1_001_001, 1002), (500_000, 500_001)])
+def test_sequence_of_the_passive_gateway_is_not_left_among_ids_that_were_imported_since(
+    host: Host, own: int, expected: int
+) -> None:
+    """Version 0.11 keeps it just past the import, which may grow during the upgrade."""
+    gateways = host("CREATE TABLE t (id serial PRIMARY KEY)")
+    gateways.b.execute(f"SELECT setval('t_id_seq', {own})")
+    gateways.app(gateways.a, "INSERT INTO t DEFAULT VALUES")
+    SharedSequences(gateways.a.connection, gateways.scope).publish_positions(gateways.a.connection)
+    gateways.app(gateways.a, "INSERT INTO t SELECT generate_series(1000001, 1002000)")
+    gateways.arrives("SELECT count(*) FROM t", [(2001,)])
+    gateways.promote(gateways.b, gateways.a)
+    assert gateways.app(gateways.b, "INSERT INTO t DEFAULT VALUES RETURNING id") == [(expected,)]
+
+
 @pytest.mark.parametrize("owner", ["t.id", "NONE"])
 def test_sequence_used_only_by_a_trigger_is_advanced_at_failover(host: Host, owner: str) -> None:
     gateways = host(f"""CREATE TABLE t (id int PRIMARY KEY); CREATE SEQUENCE bill_no OWNED BY {owner};

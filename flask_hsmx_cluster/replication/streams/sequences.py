@@ -399,9 +399,11 @@ class SharedSequences:
             if positions and highest is not None and numbering.is_beyond_gap(highest, furthest(positions)):
                 last = _read_last_drawn(connection, sequence, furthest(positions), highest)
                 # Version 0.11 has moved it just past the imported numbers, and so does a pass before the first report.
-                is_in_import = own_value is not None and 0 <= (own_value - highest) // numbering.step <= SAFETY_MARGIN
-                if is_in_import and last != highest and numbering.all_shared:
-                    own_value = last
+                # The import may have grown since, so that the sequence would give out numbers that are in use.
+                if own_value is not None and numbering.is_beyond_gap(own_value, last):
+                    end = _read_last_drawn(connection, sequence, own_value, highest)
+                    if (end == highest or end != own_value) and (own_value - end) // numbering.step <= SAFETY_MARGIN:
+                        own_value, last = (last, last) if numbering.all_shared else (own_value, end)
             if (target := numbering.target(own_value, last, positions, leap)) is not None:
                 targets[sequence.oid] = target
         if targets:
