@@ -78,6 +78,8 @@ class UploadMerge(AgentPart):
         is_set_up = configuration and configuration.role == "active" and configuration.peer.secret
         if not is_set_up or not request.trees or not report.trees or report.busy:
             return False
+        if any(bool(digest) != bool(request.trees.get(name, digest)) for name, digest in report.digests.items()):
+            return False  # a directory is missing on one gateway, perhaps only until its disk is mounted
         began_at = self._began_at = self._began_at or now
         common = (name for name, digest in report.digests.items() if digest and request.trees.get(name))
         results = {name: report.results.get(name, PullResult()) for name in common}
