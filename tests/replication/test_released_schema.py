@@ -10,8 +10,9 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from flask_hsmx_cluster.replication.events import derive_archive_events
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.storage import archived_copies, schema
+from flask_hsmx_cluster.replication.storage import archive_notices, archived_copies, schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
 from flask_hsmx_cluster.replication.storage.quarantine_store import stream_rows
 
@@ -82,6 +83,8 @@ COMMENT ON TABLE hsmx_cluster_aside."public.voucher" IS 'public.voucher';
 UNREPLICATED = "INSERT INTO hsmx_cluster.unreplicated VALUES ('voucher')"
 #: From 0.9.0 on, it may have listed a table that it has just begun to share.
 NEWLY_SHARED = "INSERT INTO hsmx_cluster.newly_shared VALUES ('voucher')"
+ONLY_ARCHIVED = """INSERT INTO hsmx_cluster.only_archived
+VALUES ('public.voucher', '"hsmx_cluster_aside"."public.voucher"', 200000, 1)"""
 #: Selects the cluster's functions that the last installation did not rewrite. Such a function might run as superuser.
 OLD_FUNCTIONS = """
 SELECT proname FROM pg_proc WHERE pronamespace = 'hsmx_cluster'::regnamespace
@@ -106,10 +109,16 @@ def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair
             connection.execute(UNREPLICATED)
         if lists_newly_shared := version not in list(read_releases())[:8]:
             connection.execute(NEWLY_SHARED)
+        if has_notice := version not in list(read_releases())[:8]:
+            connection.execute(ONLY_ARCHIVED)
         gateway = GatewayDatabase(pair.a, *NODE_IDS, SCOPE, tables="")
         if lists_newly_shared:
             listed = connection.execute("SELECT relation::text FROM hsmx_cluster.newly_shared").fetchall()
             assert listed == [("voucher",)]
+        events = derive_archive_events(archive_notices.take_notices(connection), "a")
+        assert [(each.kind, each.severity, "had 200,000 rows on a, and 1 on" in each.text) for each in events] == [
+            ("only_archived", "warning", True)
+        ] * has_notice
         assert schema.read_node_id(connection) == NODE_IDS[0]
         assert connection.execute(OLD_FUNCTIONS).fetchall() == []
         (row,) = stream_rows(connection, Filter(state="", after=0, limit=10), max_length=1000)
