@@ -140,7 +140,7 @@ def test_expired_lease_is_never_renewed_even_without_peer_contact(world: World) 
     world.cut = ALL_PATHS
     world.isolated = True
     world.freeze("a")
-    world.run(world.timing.lease_s + 1)
+    world.run(world.timing.lease_s + 1.1)  # the kernel may end the lease 1.1 s late
     holders: list[str] = []
     world.watchers.append(lambda: holders.extend(world.holders()))
     world.thaw("a")

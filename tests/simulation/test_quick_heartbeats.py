@@ -33,13 +33,20 @@ def run_until(world: World, condition: Callable[[], object]) -> None:
     raise AssertionError(world.log)
 
 
+def check_replaced_within_three_heartbeats_and_a_half(world: World) -> None:
+    """That counts from the dead machine's last frame, if one was still on its way."""
+    died_at = world.now
+    run_until(world, lambda: world.holders() == ["b"])
+    core = world.machines["b"].core
+    assert core.since - max(died_at, core.stalls.alive_at) <= 0.035, world.log
+
+
 @pytest.mark.parametrize("switched", [True, False])
 @pytest.mark.parametrize("seed", range(3))
 def test_dead_machine_is_replaced_within_three_heartbeats_and_a_half(seed: int, switched: bool) -> None:
     world = settle(World(seed, QUICK))
     world.power_off("a", switched)
-    world.run(0.035)
-    assert world.holders() == ["b"], world.log
+    check_replaced_within_three_heartbeats_and_a_half(world)
 
 
 @pytest.mark.parametrize("busy_s", [0.0, 0.02, 0.06])
@@ -48,8 +55,7 @@ def test_machine_that_dies_while_its_agent_is_busy_is_replaced_as_soon(busy_s: f
     world.freeze("a")
     world.run(busy_s)
     world.power_off("a", switched=True)
-    world.run(0.035)
-    assert world.holders() == ["b"], world.log
+    check_replaced_within_three_heartbeats_and_a_half(world)
 
 
 @pytest.mark.parametrize("use", ArbiterUse)

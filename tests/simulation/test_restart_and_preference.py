@@ -240,7 +240,7 @@ def test_agent_killed_after_a_restart_is_replaced_within_an_ordinary_lease() -> 
     world.restart("a", 3.0)
     world.run(3)
     world.kill("a")
-    world.run(world.timing.lease_s + 0.8)
+    world.run(world.timing.lease_s + 1.3)  # the kernel may end the lease 1.1 s late
     assert active(world) == ["b"], world.log
     assert world.both == 0, world.log
 

@@ -27,8 +27,8 @@ SITES = [
     ("*/idle_vlan/*/old_call/*", ["lasting"]),
     ("*/idle_vlan/*/unheard/*", ["lasting"]),
 ]
-#: The cells that still fail, as they do with the last release. In most, a dead trunk or cable parts an idle host from
-#: the guests. Those are a single call, or guests whom the spare doesn't know.
+#: The cells that can still fail, as they do with the last release. In most, a dead trunk or cable parts an idle host
+#: from the guests. Those are a single call, or guests whom the spare doesn't know.
 MISSES = (
     "trunk_guests_at_b/one_vlan/*_host_at_a/unheard/trunk*/lasting",
     "virtual_machines/one_vlan/*_host_at_a/unheard/cable_a/lasting",
@@ -52,8 +52,9 @@ def play(out: Path, *patterns: str, former: str = "") -> Table:
 
 
 def check_misses(table: Table) -> None:
-    misses = [name for name in table if any(fnmatch(name, miss) for miss in MISSES)]
-    assert [name for name, outcome in table.items() if fails(outcome)] == misses
+    """Whether a known miss shows depends on the site's history, which is drawn."""
+    failed = [name for name, outcome in table.items() if fails(outcome)]
+    assert not [name for name in failed if not any(fnmatch(name, miss) for miss in MISSES)]
 
 
 @pytest.mark.parametrize(("site", "courses"), SITES, ids=[site for site, _ in SITES])

@@ -74,7 +74,7 @@ def test_probe_round_evaluated_late_is_repeated(world: World) -> None:
     world.thaw("b")
     world.run(0.4)
     assert world.both == 0, world.log
-    world.run(world.timing.lease_s + 1)
+    world.run(world.timing.lease_s + 1.3)  # the kernel may end the lease 1.1 s late
     assert world.holders() == ["b"], world.log
 
 
@@ -89,7 +89,8 @@ def test_takeover_needs_a_whole_lease_of_silence_while_the_peer_may_have_other_a
     world.run(world.timing.suspect_s + 0.5)
     assert active(world) == ["a"], world.log
     world.run(world.timing.lease_s)
-    assert world.holders() == ["b"], world.log
+    assert b.holds_address(), world.log
+    assert not a.holds_address(b.held), world.log
     a.frozen = False
 
 
