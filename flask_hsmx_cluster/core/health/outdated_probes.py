@@ -11,6 +11,9 @@ from .snapshot import Snapshot
 from .status import AlarmStatus
 from .verdict import find_trouble
 
+#: The alarm of a probe that takes more seconds than this to run again is never withheld, because its fault may last.
+MAX_WITHHOLD_S = 20.0
+
 
 class OutdatedProbeFilter:
     """Keeps the verdict from calling guests offline who are served again. Times are seconds on the boot clock."""
@@ -45,5 +48,7 @@ class OutdatedProbeFilter:
 
     def _is_outdated(self, alarm: Alarm, now: float) -> bool:
         """A probe that failed long before the outage has another cause."""
+        if self._ended_at is None or alarm.recheck_s > MAX_WITHHOLD_S:
+            return False
         has_come_with_outage = now - self._registry.age_s(alarm.key, now) > self._began_at - OUTLIVE_DELAY_S
-        return self._ended_at is not None and now - self._ended_at < alarm.recheck_s and has_come_with_outage
+        return now - self._ended_at < alarm.recheck_s and has_come_with_outage
