@@ -159,7 +159,8 @@ class DismissFailure(
 
 
 REHEARSAL_TOPIC = Topic("rehearsal", Sentence("Open the rehearsal"), view="rehearsal")
-#: A rehearsal failed. Fix: Mend the cause on its sheet and rehearse again, or dismiss the alarm.
 declare_alarms(
-    REHEARSAL_TOPIC.name, AlarmKind("rehearsal", Sentence("rehearsal failed"), is_shared=True, is_threat=True)
+    REHEARSAL_TOPIC.name,
+    #: A rehearsal failed. Fix: Mend the cause on its sheet and rehearse again, or dismiss the alarm.
+    AlarmKind("rehearsal", Sentence("rehearsal failed"), is_shared=True, is_threat=True),
 )
