@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from bisect import bisect_left, bisect_right
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -384,7 +385,28 @@ def _find_split_brains(events: Sequence[EventHeader], bodies: Mapping[EventHeade
     step_downs = [event for event, body in bodies.items() if event.kind == "passive" and "split-brain" in body["text"]]
     reports = (event for event in events if event.kind == "both_active")
     alone = (event for event in reports if all(abs(event.at - other.at) > MAX_LOSS_DELAY_S for other in step_downs))
-    return {*step_downs, *alone}
+    return {*step_downs, *alone, *_find_unnoticed_split_brains(events)}
+
+
+def _find_unnoticed_split_brains(events: Sequence[EventHeader]) -> Iterator[EventHeader]:
+    """Yield an event for each split-brain that a reboot has ended, so that neither gateway has recorded it.
+
+    The former active gateway has outlived the takeover: it has missed the other one's heartbeats, and kept its role.
+    One that has lost a cable then may have served nobody.
+    """
+    passive = set[str]()
+    unplugged = defaultdict[str, float](lambda: -math.inf)
+    takeover = survival = None
+    for event in events:
+        if event.kind.startswith("alarm_carrier_") and event.severity != "info":
+            unplugged[event.node] = event.at
+        elif event.kind == "peer_lost" and takeover and event.node not in (takeover.node, *passive):
+            survival = event if event.at - takeover.at < MAX_LOSS_DELAY_S else survival
+        elif event.kind in ("active", "passive", "both_active", "started"):
+            if survival and event.kind == "started" and unplugged[survival.node] < survival.at - MAX_LOSS_DELAY_S:
+                yield survival
+            takeover, survival = event if event.kind == "active" else None, None
+            passive = passive | {event.node} if event.kind in ("passive", "started") else passive - {event.node}
 
 
 def _separate_faults(incident: Incident) -> Iterator[Incident]:

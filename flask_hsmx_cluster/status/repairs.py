@@ -31,7 +31,7 @@ def find_repair(status: Status) -> Repair | None:
     if kind.name == "database":
         return _plan_database(Sentence("both gateways") if has_both else name)
     if kind.name == WEB_APP:
-        return _plan_web_app(name, is_down=verdict["remedy"] == advise_journal(name))
+        return _plan_web_app(name, is_down=advise_journal(name) in verdict["remedy"])
     if kind.name in ("disk", "database_disk"):
         return _plan_disk(name)
     if kind.name == "sysctl_*":

@@ -11,6 +11,7 @@ from flask import Flask
 
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.core.health.alarms import add_peer_alarms
+from flask_hsmx_cluster.core.health.cause_wording import advise_journal
 from flask_hsmx_cluster.core.health.verdict import HEADLINES, judge
 from flask_hsmx_cluster.startup.loader import Failure
 from flask_hsmx_cluster.startup.manager import build_not_loaded_alarm
@@ -18,6 +19,7 @@ from flask_hsmx_cluster.status.diagram import draw_diagram
 from flask_hsmx_cluster.status.metrics import render_metrics
 from flask_hsmx_cluster.status.nagios import Level, evaluate_status
 from flask_hsmx_cluster.status.next_step import next_step
+from flask_hsmx_cluster.status.repairs import find_repair
 from flask_hsmx_cluster.status.terminal import print_status
 from flask_hsmx_cluster.status.text import (
     choose_status_indicator_colour,
@@ -423,3 +425,39 @@ def test_an_outage_is_not_shown_above_a_guest_who_was_served_just_now(formed_pai
     assert describe_last_served(status)[0] == "A guest was last served just now."
     status["verdict"]["state"] = "offline"
     assert describe_last_served(status)[0] == "A guest was last served 8 s ago."
+
+
+@pytest.mark.parametrize(
+    ("key", "state"), [("database", "partly_offline"), ("dhcp_lease", "offline"), ("conflict_lan0", "unknown")]
+)
+def test_a_fault_does_not_hide_that_guests_depend_on_the_gateway_in_maintenance(
+    formed_pair: SimulatedPair, key: str, state: str
+) -> None:
+    status = build_status(formed_pair, (key, "critical"), served_s={})
+    status["node"]["maintenance_left_s"] = 600
+    verdict = judge(status)
+    assert (verdict["state"], verdict["alarm"]) == (state, key)
+    assert verdict["cause"].endswith(" gateway-a is in maintenance, but the guests depend on it now.")
+    assert verdict["remedy"].endswith("Do no work on gateway-a, except to repair this fault.")
+
+
+def test_the_warning_about_maintenance_changes_no_steps_of_a_repair(formed_pair: SimulatedPair) -> None:
+    status = build_status(formed_pair, ("peer_web_app", "critical"), served_s={})
+    status["alarms"][0]["remedy"] = advise_journal("gateway-b")
+    status["node"]["maintenance_left_s"] = 600
+    status["verdict"] = judge(status)
+    assert "journalctl" in find_repair(status).steps[0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("switched_off", ["a", "b"])
+def test_the_history_names_a_split_brain_that_a_power_switch_has_ended(pair: SimulatedPair, switched_off: str) -> None:
+    pair.wait(150)  # so that an incident of its own begins
+    pair.cut()
+    pair.wait(20)
+    assert pair.a.role == pair.b.role == "active"
+    getattr(pair, switched_off).power_off()
+    pair.restore()
+    getattr(pair, switched_off).power_on()
+    pair.wait(30)
+    assert pair.a.call("incident")["kind"] == "both_active"

@@ -58,6 +58,12 @@ def judge(status: Status) -> VerdictStatus:
     if is_split_brain(status):  # each guest reaches either gateway by chance
         remedy = Sentence("One of them steps down by itself. If not, check the links between them.")
         return _build("unknown", Sentence("Both gateways are active (split-brain)."), remedy)
+    return _warn_against_work(status, _judge_with_active_gateway(status))
+
+
+def _judge_with_active_gateway(status: Status) -> VerdictStatus:
+    node = status["node"]
+    peer = status["peer"]
     path = get_guest_path(status)
     alarms = list_alarms_of(status, own=node["role"] == "active")
     if peer and peer["role"] == "unknown" and path["ports"] and list_unplugged(alarms) >= set(path["ports"]):
@@ -74,7 +80,7 @@ def judge(status: Status) -> VerdictStatus:
         return verdict | {"cause": verdict["cause"] or Sentence("%(peer)s has not reported yet.", peer=peer["name"])}
     if conflict := next((alarm for key, alarm in alarms.items() if identify(key).kind.name == "conflict_*"), None):
         return _explain("unknown", status, conflict)  # no gateway sees the guests who reach the other device
-    return _warn_against_work(status, _judge_spare_gateway(status))
+    return _judge_spare_gateway(status)
 
 
 def find_active_in_maintenance(status: Status) -> str:
@@ -98,12 +104,16 @@ def find_spare_in_maintenance(status: Status) -> str:
 def _warn_against_work(status: Status, verdict: VerdictStatus) -> VerdictStatus:
     if not (name := find_active_in_maintenance(status)):
         return verdict
-    cause = Sentence("%(name)s is in maintenance, but it serves the guests.", name=name)
-    remedy = Sentence("Do not work on %(name)s before you have failed over to the other gateway.", name=name)
-    return verdict | {
-        "cause": join_sentences([cause, verdict["cause"]]),
-        "remedy": join_sentences([remedy, verdict["remedy"]]),
-    }
+    causes, remedies = [verdict["cause"]], [verdict["remedy"]]
+    if verdict["state"] in ("protected", "unprotected"):
+        causes.insert(0, Sentence("%(name)s is in maintenance, but it serves the guests.", name=name))
+        remedies.insert(
+            0, Sentence("Do not work on %(name)s before you have failed over to the other gateway.", name=name)
+        )
+    else:  # the fault comes first, and may need work there, such as starting the app again
+        causes.append(Sentence("%(name)s is in maintenance, but the guests depend on it now.", name=name))
+        remedies.append(Sentence("Do no work on %(name)s, except to repair this fault.", name=name))
+    return verdict | {"cause": join_sentences(causes), "remedy": join_sentences(remedies)}
 
 
 def is_split_brain(status: Status) -> bool:

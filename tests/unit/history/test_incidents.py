@@ -286,6 +286,22 @@ def test_a_split_brain_is_not_listed_as_a_plain_takeover(end: list[Event]) -> No
     assert (text.describe_incident_severity(incident)[1], incident["outage"]) == ("✕", None)
 
 
+@pytest.mark.parametrize(
+    ("events", "is_split_brain"),
+    [
+        ([(1, "A", "peer_lost", "warning", "")], True),
+        ([], False),
+        ([(1, "A", "peer_lost", "warning", ""), (1.1, "A", "passive", "warning", "its lease expired")], False),
+        ([(-5, "A", "passive", "warning", "its lease expired"), (1, "A", "peer_lost", "warning", "")], False),
+        ([(0.5, "A", "alarm_carrier_lan0", "critical", ""), (1, "A", "peer_lost", "warning", "")], False),
+    ],
+    ids=["it went on", "it died", "it gave up", "it had given up", "it was unplugged"],
+)
+def test_a_reboot_hides_no_split_brain(events: list[Event], is_split_brain: bool) -> None:
+    incidents = summarize_incidents(*TAKEOVER, *events, (60, "A", "started", "info", ""))
+    assert any(entry["kind"] == "both_active" for entry in incidents) == is_split_brain
+
+
 def test_a_split_brain_with_an_outage_is_listed_once_and_in_order() -> None:
     incidents = summarize_incidents(
         *TAKEOVER,
