@@ -83,7 +83,7 @@ STATES: dict[str, tuple[Callable[[SimulatedPair], object], str, str, str]] = {
     "LAN of A": (cut(a="lan"), "unprotected", "The guest cable of gateway-a", "Reconnect lan0 of gateway-a"),
     "LAN of B": (cut(b="lan"), "unprotected", "The guest cable of gateway-b", "Reconnect lan0 of gateway-b"),
     "both LAN": (cut("lan", "lan"), "offline", "The guest switch", "Power on the guest switch"),
-    "one of each": (cut("wan", "lan"), "offline", "The guest cable of gateway-b", "Reconnect lan0 of gateway-b"),
+    "one of each": (cut("wan", "lan"), "offline", "The WAN cable of gateway-a", "Reconnect wan0 of gateway-a"),
     "A dead": (lambda pair: pair.a.power_off(), "unprotected", "gateway-a is unreachable", "Bring gateway-a back"),
     "B dead": (lambda pair: pair.b.power_off(), "unprotected", "gateway-b is unreachable", "Bring gateway-b back"),
     "maintenance": (
