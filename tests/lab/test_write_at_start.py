@@ -83,12 +83,14 @@ def test_join_names_the_table_and_only_its_fence_is_lifted_when_it_becomes_local
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
             execute(lab.b, "INSERT INTO sale DEFAULT VALUES")
 
-        # If the table is shared again, it is copied anew.
+        # If the table is shared again, it is copied anew once it is known whose rows count.
         execute(lab.a, "INSERT INTO started VALUES (-1)")
         execute(lab.b, "INSERT INTO started VALUES (-2)")
         assert within(20, lambda: not is_recorded_as_synced(lab.b))
         for gateway in lab.gateways:
             release(gateway, "shared")
             restart_agent(gateway)
+        assert within(40, lambda: "kept_local" in read_alarms(lab.a))
+        assert lab.a.call("choose_data")["names"] == ["public.started"]
         assert within(20, lambda: execute(lab.b, "SELECT FROM started WHERE id = -1"))
         assert within(20, lambda: not execute(lab.b, "SELECT FROM started WHERE id = -2"))
