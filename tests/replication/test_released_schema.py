@@ -109,7 +109,7 @@ def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair
             connection.execute(UNREPLICATED)
         if lists_newly_shared := version not in list(read_releases())[:8]:
             connection.execute(NEWLY_SHARED)
-        if has_notice := version not in list(read_releases())[:8]:
+        if has_notice := version not in list(read_releases())[:10]:
             connection.execute(ONLY_ARCHIVED)
         gateway = GatewayDatabase(pair.a, *NODE_IDS, SCOPE, tables="")
         if lists_newly_shared:
