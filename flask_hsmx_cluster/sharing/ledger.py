@@ -84,6 +84,12 @@ class Ledger(AgentPart):
     def _scope(self) -> Scope:
         return self._replication.pair_scope.own if self._replication else Scope()
 
+    @property
+    def has_peer_same_tables(self) -> bool:
+        """Whether the peer declares the same tables. Every version tells that."""
+        replication = self._replication
+        return replication is not None and replication.get_peer_scope() == replication.pair_scope.digests()
+
     # -- keeping it up to date --------------------------------------------------------------------------------
 
     def follow_membership(self) -> None:
@@ -274,6 +280,11 @@ class Ledger(AgentPart):
                 with self._changing():
                     self._adopt(theirs)
             with self._changing():  # only now, because a table that was shared by an answer came with the join
+                if theirs and self.record.tables and not self.record.is_formed:
+                    # What is new to the pair stays so on a replacement gateway.
+                    new = {name for name in self.list_undeclared() if theirs.tables.get(name, "local") is None}
+                    known = {name: each for name, each in self.record.tables.items() if name not in new}
+                    self.record = replace(self.record, tables=known)
                 self.record = replace(self.record, is_joining=False, is_formed=True)
 
     def _adopt(self, theirs: Report) -> None:

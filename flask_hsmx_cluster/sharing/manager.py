@@ -157,6 +157,8 @@ class SharingManager(AgentPart, Manager):
             is_active = active_id == self._cluster.node_id
             active, passive = (own, peer) if is_active else (peer, own)
             agreed = _select_agreed(parts.names, own, peer)
+            if own.release == peer.release:  # a pattern covers a table that the passive gateway has yet to create
+                agreed |= active.kept.tables.keys() - passive.tables.keys()
             answered = {table.name for table in self._ledger.tables if table.wanted and table.wanted.why == ANSWERED}
             led = parts.names - answered if active.leads else set()
             # Of anything less than a whole table, the passive gateway may have begun to share its own version.
@@ -422,6 +424,16 @@ class SharingManager(AgentPart, Manager):
                 "Choose on the page “What is shared”, or run `hsmx-cluster share` on the gateway whose data counts. "
                 "The other one's is archived."
             )
+            yield Alarm("kept_local", "critical", text, remedy)
+        elif self._reported and not self.peer and self._ledger.kept.tables and self._ledger.has_peer_same_tables:
+            # The peer has version 0.11. If it declared other tables, ``scopes_differ`` would name them.
+            text = Sentence(
+                "The firmware shares data that was local: %(data)s. It stays local, because the version on %(peer)s "
+                "cannot compare it.",
+                data=api.join_names(map(api.shorten_name, sorted(self._ledger.kept.tables))),
+                peer=self._name_peer(),
+            )
+            remedy = Sentence("Give both gateways the same version of the extension.")
             yield Alarm("kept_local", "critical", text, remedy)
 
 

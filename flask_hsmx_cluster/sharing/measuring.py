@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -52,7 +53,9 @@ class Measurer(AgentPart):
         found = self._measure_both(parts, is_thorough=False)
         alike = {name for name, (here, there) in found.items() if here.count and here.count == there.count}
         undigested = {name for name in alike if not found[name].here.digest}.difference(known_to_differ)
-        return found | self._measure_both(parts.select(undigested), is_thorough=True)
+        with suppress(RequestRefused):  # a digest that takes too long would do so each time, so they count as differing
+            found |= self._measure_both(parts.select(undigested), is_thorough=True)
+        return found
 
     def compare_with_unknown(self, parts: Parts) -> dict[str, Amounts]:
         """Measure here only, because the peer has version 0.11."""

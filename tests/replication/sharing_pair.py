@@ -46,13 +46,21 @@ class Agent:
         self.declared = declared or self.declared
         core = self._build_core()
         self._scope = PairScope(self.declared, Mock())
-        self.ledger = Ledger(core, Mock(pair_scope=self._scope, set_up=self.set_up), self.gateway, None)
+        replication = Mock(pair_scope=self._scope, set_up=self.set_up)
+        replication.get_peer_scope = lambda: self.other.declared.digests()
+        self.ledger = Ledger(core, replication, self.gateway, None)
         measurer = Measurer(core, self.gateway)
         self.sharing = SharingManager(core, self.ledger, measurer, self.pair.fail_over)
         self.undecided = UndecidedTables(core, self.ledger, measurer, self.sharing)
         core.managers += [self.sharing, self.undecided]
         self.handlers = Dispatcher(PeerRequest, self.sharing, measurer)
         self.set_up()
+
+    def go_back(self, declared: Scope) -> None:
+        """Start an agent of version 0.11, which shares all that is declared."""
+        self.declared = declared
+        self.handlers = Dispatcher(PeerRequest)
+        self.gateway.install(declared)
 
     def set_up(self) -> None:
         self.ledger.prepare_scope()

@@ -9,12 +9,13 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.inventory_api import LARGE_OBJECTS
+from flask_hsmx_cluster.replication.inventory_api import LARGE_OBJECTS, Amount
 from flask_hsmx_cluster.replication.rules import rule_why
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE
-from flask_hsmx_cluster.sharing import api, ledger, manager, record
+from flask_hsmx_cluster.sharing import api, ledger, manager, measuring, record
 from flask_hsmx_cluster.sharing.measuring import Measurer
+from flask_hsmx_cluster.sharing.peer_api import Parts
 
 from .migrating import GUEST, SCOPE, Form, form, quarantine
 from .sharing_pair import Agent, SharingPair
@@ -174,6 +175,48 @@ def test_exchange_during_a_comparison_leaves_the_pair_ready(begin: Begin, monkey
     assert not list(pair.a.sharing.proofs())
 
 
+def test_comparison_that_takes_too_long_is_a_question(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
+    measure = Measurer.measure
+
+    def measure_slowly(self: Measurer, parts: Parts, is_thorough: bool = False) -> dict[str, Amount]:
+        if is_thorough:
+            raise RequestRefused("The rows are still being counted.")
+        return measure(self, parts)
+
+    monkeypatch.setattr(measuring, "MAX_QUICKLY_DIGESTED_ROWS", 0)
+    monkeypatch.setattr(Measurer, "measure", measure_slowly)
+    pair = begin()
+    fill(pair.a, "hotel")
+    fill(pair.b, "other")
+    pair.install(AFTER)
+    pair.a.sharing.choose_data(api.ChooseData())
+    pair.settle()
+    assert read(pair.b) == ["hotel"] * 4
+
+
+def test_table_of_a_pattern_that_the_spare_lacks_is_not_kept_local_in_silence(begin: Begin) -> None:
+    pair = begin()
+    pair.a.sql("CREATE TABLE bill_2027 (id int PRIMARY KEY); INSERT INTO bill_2027 VALUES (1)")
+    for agent in (pair.b, pair.a):
+        agent.restart(replace(BEFORE, patterns=(TableScope("public", "bill_*", "shared"),)))
+    pair.a.sharing.settle()
+    assert "bill_2027" in pair.gateways.settle()
+    pair.b.sql("CREATE TABLE bill_2027 (id int PRIMARY KEY)")
+    pair.b.gateway.install(pair.b.gateway.scope)  # as the agent does when the replicator has seen the table
+    pair.settle()
+    assert pair.b.sql("TABLE bill_2027") == [(1,)]
+
+
+def test_alarm_names_what_stays_local_while_an_older_peer_declares_it_too(begin: Begin) -> None:
+    pair = begin()
+    pair.a.go_back(BEFORE)
+    pair.b.restart(AFTER)
+    pair.b.sharing.settle()
+    assert pair.b.list_alarms() == {}
+    pair.a.go_back(AFTER)
+    assert "guest, plate, port, radius" in pair.b.list_alarms()["kept_local"]
+
+
 def test_missing_model_erases_no_record_and_seeds_were_never_local(begin: Begin) -> None:
     pair = begin()
     pair.install(AFTER)
@@ -283,6 +326,21 @@ def test_question_opens_only_after_its_delay_and_a_declaration_answers_it(
     assert list_undecided(pair.b) == {"public.job": True}
     pair.install(with_table(BEFORE, "job"))
     assert (pair.b.sql("TABLE job"), pair.a.list_alarms()) == ([(1,)], {})
+
+
+def test_replacement_gateway_asks_about_a_table_that_was_new_and_empty_when_it_joined(begin: Begin) -> None:
+    pair = begin()
+    run_on_both(pair, "CREATE TABLE job (id int PRIMARY KEY)")
+    pair.settle()
+    (pair.b.state_dir / record.FILE_NAME).unlink()
+    pair.b.is_paired = False
+    pair.b.restart()
+    pair.b.is_paired = True
+    pair.settle()
+    pair.move_role()
+    pair.b.sql("INSERT INTO job VALUES (1); INSERT INTO radius VALUES ('there at forming')")
+    pair.settle()
+    assert list_undecided(pair.a) == {"public.job": True}
 
 
 def test_upgrade_keeps_the_former_guesses_and_names_those_with_rows_once(begin: Begin) -> None:
