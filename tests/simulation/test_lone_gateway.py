@@ -81,7 +81,9 @@ def test_spare_that_returns_waits_for_the_lease_of_an_agent_that_never_starts(lo
 
 def test_first_heartbeat_of_the_spare_shortens_the_lease(lone: RestartableWorld) -> None:
     lone.power_on("b")
-    lone.run(0.02)
+    core, since = lone.core("a"), lone.now
+    while core.peer_lost and lone.now < since + 1:  # a new agent is believed once it has answered a challenge
+        lone.run(0.001)
     assert lone.machines["a"].leased_for_s == lone.timing.lease_s
 
 
