@@ -42,10 +42,10 @@ def leave_callers_unit() -> None:
 
 
 def _run_in_scope(name: str, state: str) -> int:
-    theirs, ours = os.pipe()
+    theirs, descriptor = os.pipe()
     caller = {"arguments": [sys.executable, *sys.orig_argv[1:]], "pipe": theirs, "unit": name, "state": state}
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    with open(ours, "wb") as pipe:
+    with open(descriptor, "wb") as pipe:
         child = subprocess.Popen(
             [*_IN_SCOPE, sys.executable, "-IS", "-c", _START],
             stdout=stdout.get_stream(),

@@ -171,7 +171,7 @@ def test_pages_that_form_a_cluster_list_what_is_local_by_its_name(
         "licence",
         "license_plates",
         f"{portal}/<b>.key",
-        f"{portal}/certificates",
+        f"{portal}/certificates/gift.pem",
     ]
 
 

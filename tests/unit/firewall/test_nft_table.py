@@ -99,7 +99,7 @@ def test_nft_failure_raises_an_alarm_and_is_retried(table: NftTable, kernel: Ker
     kernel.refuses = "nft is not installed."
     assert table.apply(SERVICES, [PEER]) == "waits: nft is not installed."
     assert not table.is_applied
-    ((key, severity, text, remedy, _subject),) = table.alarms()
+    ((key, severity, text, remedy, *_),) = table.alarms()
     assert (key, severity, remedy) == ("firewall_table", "warning", "Mend it.")
     assert "nft is not installed." in text
     kernel.refuses = ""

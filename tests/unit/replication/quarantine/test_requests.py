@@ -359,7 +359,7 @@ def test_waiting_changes_of_the_peer_are_counted_and_raise_an_alarm(pair: Pair) 
     assert manager.alarms() == []
     manager.poll_peer()
     assert [(entry["name"], entry["waiting"]) for entry in manager.waiting_counts()] == [("gw-a", 0), ("gw-b", 2)]
-    ((_kind, severity, text, remedy, subject),) = manager.alarms()
+    ((_kind, severity, text, remedy, subject, *_),) = manager.alarms()
     assert severity == "warning"
     assert text.startswith("Changes in quarantine on gw-b: 2.")
     assert remedy
