@@ -172,7 +172,7 @@ def test_printed_command_reproduces_the_failed_seed(
 
 def test_random_runs_use_every_fault_kind_and_invariant_names_are_unique() -> None:
     for arbiter, missing in (("none", NEEDS_ARBITER), ("either", set())):
-        cases = [Case.from_seed(seed, MINUTES, 100, arbiter).with_drawn_faults() for seed in SEEDS]
+        cases = [Case.from_seed(seed, MINUTES, 100, arbiter).with_drawn_faults() for seed in range(400)]
         assert {fault.kind for case in cases for fault in case.faults or ()} == KINDS.keys() - missing
     assert len(set(NAMES)) == len(INVARIANTS)
     assert all(invariant.promise and invariant.bound for invariant in INVARIANTS)
