@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -13,9 +14,11 @@ from flask_hsmx_cluster.replication.inventory_api import LARGE_OBJECTS, Amount
 from flask_hsmx_cluster.replication.rules import rule_why
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE
+from flask_hsmx_cluster.replication.streams import synced_tables
 from flask_hsmx_cluster.sharing import api, ledger, manager, measuring, record
 from flask_hsmx_cluster.sharing.measuring import Measurer
 from flask_hsmx_cluster.sharing.peer_api import Parts
+from tests.support.waiting import wait_until
 
 from .migrating import GUEST, SCOPE, Form, form, quarantine
 from .sharing_pair import Agent, SharingPair
@@ -215,6 +218,27 @@ def test_alarm_names_what_stays_local_while_an_older_peer_declares_it_too(begin:
     assert pair.b.list_alarms() == {}
     pair.a.go_back(AFTER)
     assert "guest, plate, port, radius" in pair.b.list_alarms()["kept_local"]
+
+
+def test_column_that_is_compared_during_a_rejoin_is_still_copied(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
+    pair = begin()
+    pair.a.sql("UPDATE guest SET seen = 'hotel'")
+    for agent in (pair.b, pair.a):
+        agent.restart(Scope((AFTER.tables[0], *BEFORE.tables[1:])))
+    pair.a.sharing.settle()
+    spare, record_synced = pair.b.gateway, synced_tables.record_synced_tables
+
+    def check_meanwhile(*arguments: Any) -> None:
+        record_synced(*arguments)
+        spare.ask("check", passive=True)
+        wait_until(lambda: not spare.replicator.checking.under_way())
+
+    with monkeypatch.context() as patch:
+        patch.setattr(synced_tables, "record_synced_tables", check_meanwhile)
+        spare.ask("follow", fork=pair.a.gateway.fork())  # as each new agent does
+        wait_until(lambda: not spare.replicator.follower.task.under_way())
+    pair.settle()
+    assert read(pair.b) == ["hotel"]
 
 
 def test_missing_model_erases_no_record_and_seeds_were_never_local(begin: Begin) -> None:

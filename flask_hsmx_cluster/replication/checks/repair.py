@@ -23,7 +23,7 @@ from ...errors import RequestRefused
 from ..api import RepairSummary
 from ..postgres.catalog import SchemaMismatch, SharedTable, read_shared_tables
 from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
-from ..postgres.names import PUBLICATIONS
+from ..postgres.names import PUBLICATIONS, REJOIN_LOCK
 from ..postgres.row_sql import Key
 from ..resync import keeping
 from ..resync.verify import ComparedDatabases, TableComparison, VerifyResult, plan_table_comparisons
@@ -90,13 +90,15 @@ def repair_redefined_tables(replicas: ComparedDatabases) -> list[str]:
     for redefined in list_redefined_tables(replicas):
         table = redefined.comparison.table
         result = redefined.comparison.run(lambda _rows: None)
-        # A running resync would discard the marked keys. The next check compares again.
-        if result.problem or not _is_replicating_from_peer(replicas.passive):
-            break
-        if result.differing:
-            has_every_key = table.key and not result.incomplete
-            _mark_rows_for_resync(replicas.passive, table, result.differing if has_every_key else None)
-            repaired.append(Sentence("Different after a migration, and copied again: %(table)s", table=table.name))
+        with replicas.passive.transaction():
+            # A running resync would discard the marked keys. The next check compares again.
+            if result.problem or not _is_replicating_from_peer(replicas.passive):
+                break
+            if result.differing:
+                has_every_key = table.key and not result.incomplete
+                _mark_rows_for_resync(replicas.passive, table, result.differing if has_every_key else None)
+                text = Sentence("Different after a migration, and copied again: %(table)s", table=table.name)
+                repaired.append(text)
         for connection, oid, versions in redefined.records:
             connection.execute(_FORGET_REDEFINED, (oid, versions))
     return repaired
@@ -141,6 +143,10 @@ def wait_for_resync(passive: Connection) -> None:
 
 
 def _is_replicating_from_peer(passive: Connection) -> bool:
+    """In a transaction, True also keeps a rejoin from beginning until the commit."""
+    # The rejoin of a new agent leaves the subscriptions enabled, so only its lock shows it.
+    if not fetch_first_value(passive, "SELECT pg_try_advisory_xact_lock_shared(%s)", REJOIN_LOCK):
+        return False
     # The order matters: a resync disables its subscription before it deletes the keys.
     if fetch_first_value(passive, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)"):
         return False

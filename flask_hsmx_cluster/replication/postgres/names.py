@@ -33,3 +33,5 @@ AGENT_ROLE = "hsmx_cluster_agent"
 PEER_ROLE = "hsmx_cluster_peer"
 #: The role that owns the subscriptions, so apply workers run with its privileges.
 APPLY_ROLE = "hsmx_cluster_apply"
+#: The advisory lock that a rejoin holds. At its end, it discards all rows that are marked for a resync.
+REJOIN_LOCK = 0x48534D58_52

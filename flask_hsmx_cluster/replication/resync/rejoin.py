@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
 from typing import Final
 
 import psycopg
@@ -34,7 +35,7 @@ from ..postgres.catalog import (
     read_shared_tables,
 )
 from ..postgres.connections import Gateways, fetch_first_value, translate_errors
-from ..postgres.names import PUBLICATIONS
+from ..postgres.names import PUBLICATIONS, REJOIN_LOCK
 from ..scope.scope import Scope
 from ..storage import local_data, migration_state
 from ..storage.quarantine_store import Slot, Source
@@ -79,7 +80,12 @@ def rejoin(
     :raises MalformedMessage: a slot's content cannot be read.
     """
     with translate_errors(Sentence("The resync failed")):
-        return _Rejoin(gateways, scope, fork, progress, most_applied, timeout_s, stalled).run()
+        gateways.own.execute("SELECT pg_advisory_lock(%s)", (REJOIN_LOCK,))
+        try:
+            return _Rejoin(gateways, scope, fork, progress, most_applied, timeout_s, stalled).run()
+        finally:
+            with suppress(psycopg.Error):  # a lost session has lost the lock too
+                gateways.own.execute("SELECT pg_advisory_unlock(%s)", (REJOIN_LOCK,))
 
 
 class _Rejoin:
