@@ -26,6 +26,8 @@ COMMIT_S = 0.005
 #: A fault explains an outage that begins this long after its repair, and a move this long after it.
 OUTAGE_AFTERMATH_S = 1.0
 MOVE_AFTERMATH_S = 10.0
+#: A switch that starts gives the two gateways their carriers within this time, so the role waits that long.
+SWITCH_S = 5.0
 #: One fault, or one guest, must not cause more than a trial and a return in this time.
 SWING_S = 600.0
 
@@ -114,7 +116,10 @@ def _list_bars(outage: Outage, stopping: list[Blow]) -> Iterator[tuple[str, Span
     facts = [blow for blow in stopping if blow.harm.moves != "trial"]
     cuts_all_off = any("browse" in blow.harm.stops and Trait.ONE_NETWORK not in blow.traits for blow in facts)
     for blow in (blow for blow in outage.blows if blow.strikes(outage.able)):
-        if blow.harm is MISLEADING and not facts:
+        same = (each for each in stopping if each.kind == blow.kind and not each.strikes(outage.able))
+        if blow.kind in ("pull_lan", "pull_wan") and any(each.span.overlaps(blow.span) for each in same):
+            yield "a carrier that both have lacked waits for the switch", Span(blow.end, blow.end + SWITCH_S)
+        elif blow.harm is MISLEADING and not facts:
             yield "the passive gateway fails the same test", blow.span
         elif Trait.MAINTENANCE in blow.traits and not cuts_all_off:
             yield f"maintenance does not yield to {'a partial fault' if facts else 'traffic'}", blow.span
