@@ -273,7 +273,7 @@ def test_role_returns_from_a_dead_guest_port() -> None:
 def test_rollback_is_not_rolled_back_when_both_guest_ports_are_dead() -> None:
     world, _ = form_hotel()
     world.fail_over("a")
-    world.run(0.25)  # until A has reached the virtual IP at B
+    world.run(0.25)  # until B has announced the virtual IP
     world.lan_up["a"] = world.lan_up["b"] = False
     world.run(40)
     assert len(world.terms) == 4, world.log

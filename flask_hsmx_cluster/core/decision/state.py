@@ -82,6 +82,14 @@ class GatewayState:
         recent = self.peer_at is not None and self.now - self.peer_at <= self.plan.timing.path_down_s
         return recent and not self.peer_lost
 
+    def needs_answer_on(self, name: str) -> bool:
+        """Return whether only an answer to a probe shows that the virtual IP is still reachable on a port.
+
+        A port that receives nothing still sends ARP requests and announcements. So beside the peer's heartbeats, only
+        the first such frame after a change of role counts: it shows that the addresses have arrived.
+        """
+        return self.is_peer_shown_as_reachable() and (self.ports[name].answered_at or -NEVER) >= self.since
+
     def has_data_link(self) -> bool:
         """Return whether the peer is heard on the sync link or the backup link."""
         since = self.now - self.plan.timing.path_down_s

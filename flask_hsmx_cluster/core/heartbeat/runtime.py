@@ -241,8 +241,8 @@ class NodeRuntime:
             if isinstance(frame, AddressClaim):
                 if frame.address in self.references:
                     self._reference_at = now
-                if frame.is_unasked and frame.mac in peers and self.core.is_peer_shown_as_reachable():
-                    continue  # a port that receives nothing sends these too, and heartbeats say who has the addresses
+                if frame.is_unasked and frame.mac in peers and self.core.needs_answer_on(port.name):
+                    continue
                 probed = frame.address in port.addresses
                 if probed or (frame.address in port.shared and frame.mac not in peers):
                     last = self._seen.get((port.name, frame.mac), float("-inf"))
