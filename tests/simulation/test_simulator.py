@@ -98,9 +98,17 @@ def broken_address_release(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("broken_address_release")
-def test_simulator_detects_a_broken_core_and_reduces_the_failing_run_to_one_fault(tmp_path: Path) -> None:
-    case = next(case for case in (Case.from_seed(seed, 3.0, 100) for seed in range(1, 30)) if run(case).violations)
-    shrunk = shrink(case)
+def test_simulator_detects_a_broken_core_and_reduces_the_failing_run_to_one_fault(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert any(run(Case.from_seed(seed, 3.0, 100)).violations for seed in range(1, 30))
+    monkeypatch.setattr(SimulatedLease, "remove", lambda _self, _copies: None)  # so that every failover shows it
+    harmless = (
+        Fault(1.0, "cut", "a", 2.0, which="sync"),
+        Fault(2.0, "kill", "b", 1.0),
+        Fault(3.0, "wall_step", how=3.0),
+    )
+    shrunk = shrink(Case(1, 1.0, data=False, services=False, faults=(*harmless, Fault(15.0, "fail_over"))))
     assert shrunk is not None
     small, name = shrunk
     assert name in ("two_holders", "two_after_parting")

@@ -28,6 +28,7 @@ OUTAGE_AFTERMATH_S = 1.0
 MOVE_AFTERMATH_S = 10.0
 #: A switch that starts gives the two gateways their carriers within this time, so the role waits that long.
 SWITCH_S = 5.0
+_CABLES = {"pull_lan": {"lan"}, "pull_wan": {"wan"}, "pull_all": {"lan", "wan"}}
 #: One fault, or one guest, must not cause more than a trial and a return in this time.
 SWING_S = 600.0
 
@@ -116,8 +117,7 @@ def _list_bars(outage: Outage, stopping: list[Blow]) -> Iterator[tuple[str, Span
     facts = [blow for blow in stopping if blow.harm.moves != "trial"]
     cuts_all_off = any("browse" in blow.harm.stops and Trait.ONE_NETWORK not in blow.traits for blow in facts)
     for blow in (blow for blow in outage.blows if blow.strikes(outage.able)):
-        same = (each for each in stopping if each.kind == blow.kind and not each.strikes(outage.able))
-        if blow.kind in ("pull_lan", "pull_wan") and any(each.span.overlaps(blow.span) for each in same):
+        if any(_take_same_carrier(blow, each) for each in stopping if not each.strikes(outage.able)):
             yield "a carrier that both have lacked waits for the switch", Span(blow.end, blow.end + SWITCH_S)
         elif blow.harm is MISLEADING and not facts:
             yield "the passive gateway fails the same test", blow.span
@@ -126,6 +126,10 @@ def _list_bars(outage: Outage, stopping: list[Blow]) -> Iterator[tuple[str, Span
         elif Trait.MAINTENANCE in blow.traits:
             for at in (fact.start for fact in facts if fact.harm is DEATH):
                 yield "maintenance yields late to a death", Span(at, at + DEATH_IN_MAINTENANCE_S - DEATH_S)
+
+
+def _take_same_carrier(one: Blow, other: Blow) -> bool:
+    return bool(_CABLES.get(one.kind, set()) & _CABLES.get(other.kind, set())) and one.span.overlaps(other.span)
 
 
 def _list_causes(record: Record, move: Move) -> list[Blow]:
