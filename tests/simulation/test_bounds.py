@@ -245,8 +245,13 @@ def test_outage_after_each_fault_stays_within_its_worst_case_time(
     for seed in SEEDS if moment == "early" else [FAULTS.index((fault, make, leases))]:
         world = create_settled_pair(heartbeats, seed, data, moment)
         make(world)
+        terms = len(world.terms)
         world.run(leases * world.timing.lease_s)
-        assert world.none_longest <= find_longest_outage_s(documented, site, make) + 0.001, (documented, world.log[-6:])
+        longest_s = find_longest_outage_s(documented, site, make)
+        if fault is Fault.HEALED and data and len(world.terms) == terms + 1:  # the role has gone to the newer data
+            assert not world.replication.acknowledged.keys() - world.machines[active(world)[0]].database.rows
+            longest_s = bound(Fault.RETURN, site).none_s
+        assert world.none_longest <= longest_s + 0.001, (documented, world.log[-6:])
         assert world.both <= documented.two_s + 0.001, (documented, world.log[-6:])
         may_return = make in (reboot_as_the_wait_for_a_stall_ends, start_agent_as_its_lease_ends)
         expected = None if may_return else MOVED.get(fault, "b")

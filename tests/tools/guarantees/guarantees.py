@@ -27,7 +27,8 @@ their time, so the [measured times](../measurements.md) are usually much shorter
 """
 
 NOTES = """\
-The time for a gateway that comes back is that of a failback. One that stays passive causes no outage.
+The time for a gateway that comes back is that of a failback. One that stays passive causes no outage. After a
+split-brain, the role goes back if only the other gateway has accepted writes. That takes the time of a failback too.
 
 A failover on request, maintenance and a failback wait up to 1 s for the last writes. If the passive gateway freezes
 just then, writes, services and PPPoE pause for that second, and the failover is refused. A reboot and a forced failover
