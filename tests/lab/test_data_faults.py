@@ -69,7 +69,7 @@ def test_the_pair_recovers_when_postgresql_is_killed_on_the_active_gateway(lab: 
         active.postgres_in_place().start()
         wait_until(lambda: synchronous(lab.other(active)))
     nothing_lost(writers, lab)
-    assert "database" not in alarms(active)
+    wait_until(lambda: "database" not in alarms(active))  # alarms are updated once a second
 
 
 @pytest.mark.thorough
