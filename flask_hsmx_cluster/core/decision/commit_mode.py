@@ -67,7 +67,8 @@ class CommitMode:
         waits = self._may_wait and self._requested_mode is not False and self.arbiter.is_role_secure()
         if waits and self.state.peer_at is not None:
             silent_at = NEVER if self._is_peer_restarting() else self.state.peer_at + self._silence_timeout_s()
-            return min(max(min(silent_at, self._follow_by), self._put_off_until or -NEVER), self._acknowledge_by)
+            due_at = min(silent_at, self._follow_by)
+            return min(max(due_at, self._put_off_until or due_at), self._acknowledge_by)
         return NEVER
 
     def _silence_timeout_s(self) -> float:
