@@ -20,6 +20,8 @@ from sqlalchemy.exc import ArgumentError
 
 from .arbiter import config as arbiter_config
 from .arbiter.config import ArbiterConfig, parse_endpoint
+from .core import config_paths
+from .core.config_paths import DEFAULT_STATE_DIR, build_config_error, read_path, read_socket_path, read_text
 from .core.i18n.translations import LANGUAGES
 from .core.settings.addressing import PORT_NAME
 from .dhcp.config import declare_client
@@ -32,11 +34,8 @@ MOST_ENDPOINTS = arbiter_config.MAX_ENDPOINTS
 #: The firmware's version, or a callable that returns it.
 FirmwareVersion = str | Callable[[], str]
 
-#: Longest path that the kernel takes for a Unix socket, in bytes.
-_SOCKET_PATH_MAX = 107
 
 _LOG_LEVELS = ("DEBUG", "INFO", "WARNING", "ERROR")
-DEFAULT_STATE_DIR = "/var/lib/hsmx-cluster"
 _PREFIX = "HSMX_CLUSTER_"
 #: Variables that the agent sets for its child processes. An app may copy its environment into its configuration.
 _AGENT_VARIABLES = {_PREFIX + name for name in ("STEP", "ROLE", "REASON", "TERM", "RUNS_FOR", "HOOKS_FD", "CONFIG_FD")}
@@ -50,9 +49,9 @@ class ConfigVars:
     """Names of all configuration keys. The comment above a key is its row in the manual's reference."""
 
     #: Directory of this gateway's settings, keys and events. Default ``/var/lib/hsmx-cluster``.
-    STATE_DIR = "HSMX_CLUSTER_STATE_DIR"
+    STATE_DIR = config_paths.STATE_DIR
     #: The agent's control socket, at most 107 bytes long. Default ``agent.sock`` in the state directory.
-    CONTROL_SOCKET = "HSMX_CLUSTER_CONTROL_SOCKET"
+    CONTROL_SOCKET = config_paths.CONTROL_SOCKET
     #: Version of the firmware: a text, or a callable that returns one. Required without ``firmware_version=``.
     FIRMWARE_VERSION = "HSMX_CLUSTER_FIRMWARE_VERSION"
     #: Display name of this gateway. Default: the host name.
@@ -190,13 +189,13 @@ class Config:
         """
         _warn_of_unknown_keys(values)
         values = {**{key: os.environ[key] for key in _KEYS if os.environ.get(key)}, **values}
-        state_dir = _read_path(values, ConfigVars.STATE_DIR, DEFAULT_STATE_DIR)
+        state_dir = read_path(values, ConfigVars.STATE_DIR, DEFAULT_STATE_DIR)
         http_port = _read_network_port(values, ConfigVars.HTTP_PORT, 80)
         dhcp_uplink = _read_formatted_text(values, ConfigVars.DHCP_UPLINK)
         dhcp_client = [declare_client(state_dir, dhcp_uplink)] if dhcp_uplink else []
         return cls(
             state_dir=state_dir,
-            control_socket=_read_socket_path(values, state_dir),
+            control_socket=read_socket_path(values, state_dir),
             firmware_version=_read_firmware(values, firmware_version),
             node_name=_read_display_text(values, ConfigVars.NODE_NAME, socket.gethostname()),
             http_port=http_port,
@@ -210,10 +209,10 @@ class Config:
             hooks=tuple(_read_declaration_list(values, ConfigVars.HOOKS, parse_hook)),
             guest_checks=tuple(_read_declaration_list(values, ConfigVars.GUEST_CHECKS, parse_guest_check)),
             url_prefix=_read_url_prefix(values, register_blueprint),
-            base_template=_read_text(values, ConfigVars.BASE_TEMPLATE, "hsmx_cluster/base.html"),
+            base_template=read_text(values, ConfigVars.BASE_TEMPLATE, "hsmx_cluster/base.html"),
             network_settings_url=_read_formatted_text(values, ConfigVars.NETWORK_SETTINGS_URL),
             firewall_url=_read_formatted_text(values, ConfigVars.FIREWALL_URL),
-            pppd=_read_path(values, ConfigVars.PPPD, "/usr/sbin/pppd"),
+            pppd=read_path(values, ConfigVars.PPPD, "/usr/sbin/pppd"),
             own_addresses=_read_choice(values, ConfigVars.OWN_ADDRESSES, "agent", "host"),
             local_interfaces=_read_choice(values, ConfigVars.LOCAL_INTERFACES, "wan", "lan"),
             metrics_token=_read_metrics_token(values),
@@ -236,7 +235,7 @@ class Config:
         except ClusterError:
             raise
         except Exception as error:  # the host's function may raise anything
-            raise _build_config_error(
+            raise build_config_error(
                 ConfigVars.FIRMWARE_VERSION,
                 f"cannot be had: {type(error).__name__}: {error!s:.200}.",
                 "The agent's user must be able to read it, too.",
@@ -266,54 +265,18 @@ def _strip_prefix(key: str) -> str | None:
     return None
 
 
-def _build_config_error(key: str, problem: str, remedy: str) -> ConfigError:
-    return ConfigError(f"{key} {problem}", remedy)
-
-
-def _read_text(values: Mapping[str, Any], key: str, default: str) -> str:
-    value = values.get(key)
-    if value is None or value == "":
-        return default
-    if not isinstance(value, str | Path):
-        raise _build_config_error(key, f"must be a text, not {value!r:.60}.", "Quote it.")
-    return str(value)
-
-
 def _read_display_text(values: Mapping[str, Any], key: str, default: str) -> str:
-    text = _read_text(values, key, default)
+    text = read_text(values, key, default)
     if len(text) > 64 or not text.isprintable():
-        raise _build_config_error(key, "must be printable and at most 64 characters long.", "Choose a shorter name.")
+        raise build_config_error(key, "must be printable and at most 64 characters long.", "Choose a shorter name.")
     return text
-
-
-def _read_path(values: Mapping[str, Any], key: str, default: str) -> Path:
-    path = Path(_read_text(values, key, default))
-    if not path.root or not str(path).isprintable():
-        raise _build_config_error(
-            key,
-            f"must be an absolute path of printable characters, not {str(path)!r:.60}.",
-            "The web app and the agent may be started in different directories.",
-        )
-    return path
-
-
-def _read_socket_path(values: Mapping[str, Any], state_dir: Path) -> Path:
-    key = ConfigVars.CONTROL_SOCKET
-    path = _read_path(values, key, str(state_dir / "agent.sock"))
-    if len(bytes(path)) > _SOCKET_PATH_MAX:
-        raise _build_config_error(
-            key,
-            f"is longer than the {_SOCKET_PATH_MAX} bytes that a Unix socket's path may have.",
-            f"Set it, or {ConfigVars.STATE_DIR} which it comes from, to a shorter path.",
-        )
-    return path
 
 
 def _read_firmware(values: Mapping[str, Any], given: FirmwareVersion | None) -> FirmwareVersion:
     key = ConfigVars.FIRMWARE_VERSION
     version = values.get(key) if given is None else given
     if version is None or version == "":
-        raise _build_config_error(
+        raise build_config_error(
             key, "is not set.", "State the firmware's version: gateways compare it before they pair."
         )
     return version if callable(version) else _validate_firmware(version)
@@ -321,7 +284,7 @@ def _read_firmware(values: Mapping[str, Any], given: FirmwareVersion | None) -> 
 
 def _validate_firmware(version: object) -> str:
     if not isinstance(version, str) or not 0 < len(version) <= 64 or not version.isprintable():
-        raise _build_config_error(
+        raise build_config_error(
             ConfigVars.FIRMWARE_VERSION,
             f"must be a text of 1 to 64 characters, not {version!r:.60}.",
             "For example '5.2.03'.",
@@ -332,7 +295,7 @@ def _validate_firmware(version: object) -> str:
 def _check_integer(key: str, value: object, lowest: int, highest: int) -> int:
     number = int(value) if isinstance(value, str) and re.fullmatch("[0-9]{1,10}", value.strip(), re.ASCII) else value
     if not isinstance(number, int) or isinstance(number, bool) or not lowest <= number <= highest:
-        raise _build_config_error(
+        raise build_config_error(
             key, f"must be a whole number from {lowest} to {highest}, not {value!r:.60}.", "Correct it."
         )
     return number
@@ -350,7 +313,7 @@ def _read_bool(values: Mapping[str, Any], key: str, default: bool) -> bool:
     if word in ("true", "false"):
         return bool(word == "true")
     if not isinstance(word, bool):
-        raise _build_config_error(key, f"must be True or False, not {value!r:.60}.", "Correct it.")
+        raise build_config_error(key, f"must be True or False, not {value!r:.60}.", "Correct it.")
     return word
 
 
@@ -368,7 +331,7 @@ def _read_list(values: Mapping[str, Any], key: str) -> object:
     try:
         return json.loads(given)
     except (ValueError, RecursionError):
-        raise _build_config_error(
+        raise build_config_error(
             key, f"is not valid JSON: {given!r:.60}.", "Put texts in double quotes, and close the list."
         ) from None
 
@@ -379,7 +342,7 @@ def _read_conntrack(values: Mapping[str, Any]) -> str:
     value = values.get(key)
     if value in (None, "", True, "on"):
         return "conntrackd"
-    return "" if value in (False, "off") else str(_read_path(values, key, ""))
+    return "" if value in (False, "off") else str(read_path(values, key, ""))
 
 
 def _parse_host(text: str) -> str:
@@ -411,12 +374,12 @@ _FORMATS: dict[str, tuple[Callable[[str], object], str, str]] = {
 
 
 def _read_formatted_text(values: Mapping[str, Any], key: str) -> str:
-    text = _read_text(values, key, "")
+    text = read_text(values, key, "")
     fits, form, example = _FORMATS[key]
     with suppress(ValueError):
         if not text or fits(text):
             return text
-    raise _build_config_error(key, f"must be {form}, not {text!r:.60}.", f"For example {example}.")
+    raise build_config_error(key, f"must be {form}, not {text!r:.60}.", f"For example {example}.")
 
 
 def _read_arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
@@ -427,12 +390,12 @@ def _read_arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
     if not endpoints:
         given_keys = [name for name in files if values.get(name)] + [ConfigVars.ARBITER_REQUIRED] * required
         if given_keys:
-            raise _build_config_error(
+            raise build_config_error(
                 given_keys[0], f"has no effect without {key}.", f"Set {key}, or remove {given_keys[0]}."
             )
         return None
     if not isinstance(endpoints, list | tuple) or len(endpoints) > MOST_ENDPOINTS:
-        raise _build_config_error(
+        raise build_config_error(
             key,
             f"must be a list of at most {MOST_ENDPOINTS}, not {values[key]!r:.60}.",
             "Name each member of etcd as https://ADDRESS:PORT.",
@@ -441,15 +404,15 @@ def _read_arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
         try:
             parse_endpoint(endpoint)
         except (ValueError, TypeError, AttributeError):
-            raise _build_config_error(
+            raise build_config_error(
                 key,
                 f"must be https://ADDRESS:PORT with a numeric address, not {endpoint!r:.60}.",
                 "For example https://192.0.2.7:2379.",
             ) from None
     for name in files:
         if not values.get(name):
-            raise _build_config_error(name, f"is not set, but {key} is.", "Give the path of its PEM file.")
-    ca, certificate, secret = (str(_read_path(values, name, "")) for name in files)
+            raise build_config_error(name, f"is not set, but {key} is.", "Give the path of its PEM file.")
+    ca, certificate, secret = (str(read_path(values, name, "")) for name in files)
     return ArbiterConfig(tuple(endpoints), ca, certificate, secret, required)
 
 
@@ -459,7 +422,7 @@ def _read_uids(values: Mapping[str, Any]) -> tuple[int, ...]:
     if isinstance(given, int):
         given = [given]
     if not isinstance(given, Iterable):
-        raise _build_config_error(key, f"must be a list of user ids, not {given!r:.60}.", "For example [33].")
+        raise build_config_error(key, f"must be a list of user ids, not {given!r:.60}.", "For example [33].")
     given = (*given, *os.environ.get(WEB_UID_VARIABLE, "").split())
     return tuple(dict.fromkeys(_check_integer(key, uid, 0, 2**32 - 2) for uid in given))
 
@@ -472,7 +435,7 @@ def _read_database_url(values: Mapping[str, Any]) -> str | None:
         parsed_url = make_url(url)
     except (ArgumentError, ValueError, TypeError):
         # The error does not quote the URL, which holds a password.
-        raise _build_config_error(
+        raise build_config_error(
             ConfigVars.DATABASE_URL,
             "is not an SQLAlchemy URL.",
             "For example postgresql+psycopg://user:password@/name.",
@@ -487,14 +450,14 @@ def _read_file_replication_config(values: Mapping[str, Any], state_dir: Path, ht
     try:
         check_tree_conflicts(trees)
     except ConfigError as error:
-        raise _build_config_error(ConfigVars.FILES, f"cannot be used: {error.message}", error.remedy) from None
+        raise build_config_error(ConfigVars.FILES, f"cannot be used: {error.message}", error.remedy) from None
     for tree in trees:
         # Resolve symbolic links, so that the real directory is checked.
         path = Path(tree.path).resolve()
         state = state_dir.resolve()
         if path == state or path in state.parents or state in path.parents:
             why = f"cannot be used: {tree.path} and {ConfigVars.STATE_DIR} ({state_dir}) lie in one another."
-            raise _build_config_error(
+            raise build_config_error(
                 ConfigVars.FILES, why, "The state directory holds keys, and is each gateway's own."
             )
     ports = {
@@ -503,14 +466,12 @@ def _read_file_replication_config(values: Mapping[str, Any], state_dir: Path, ht
     }
     for key, port in ports.items() if trees else ():
         if port == http_port:
-            raise _build_config_error(
-                key, f"is {port}, which is {ConfigVars.HTTP_PORT} too.", "Give each its own port."
-            )
+            raise build_config_error(key, f"is {port}, which is {ConfigVars.HTTP_PORT} too.", "Give each its own port.")
     if trees and len(set(ports.values())) < len(ports):
-        raise _build_config_error(
+        raise build_config_error(
             ConfigVars.RSYNC_PORT, f"is the same as {ConfigVars.SSH_PORT}.", "Give each its own port."
         )
-    host_key = _read_path(values, ConfigVars.SSH_HOST_KEY, "/etc/ssh/ssh_host_ed25519_key.pub")
+    host_key = read_path(values, ConfigVars.SSH_HOST_KEY, "/etc/ssh/ssh_host_ed25519_key.pub")
     every_s = _check_integer(ConfigVars.FILES_EVERY, values.get(ConfigVars.FILES_EVERY, 60), 5, 86400)
     return Files(trees, ports[ConfigVars.SSH_PORT], str(host_key), ports[ConfigVars.RSYNC_PORT], every_s)
 
@@ -522,36 +483,36 @@ def _read_declaration_list(values: Mapping[str, Any], key: str, read: Callable[[
     except (ValueError, RecursionError):
         entries = None
     if not isinstance(entries, list | tuple):
-        raise _build_config_error(
+        raise build_config_error(
             key, f"must be a list, not {given!r:.60}.", "Give a list of dictionaries, or its JSON."
         )
     for entry in entries:
         try:
             yield read(entry)
         except ConfigError as error:
-            raise _build_config_error(key, f"cannot be used: {error.message}", error.remedy) from None
+            raise build_config_error(key, f"cannot be used: {error.message}", error.remedy) from None
 
 
 def _read_url_prefix(values: Mapping[str, Any], register_blueprint: bool) -> str:
     key = ConfigVars.URL_PREFIX
-    prefix = _read_text(values, key, "/network/cluster")
+    prefix = read_text(values, key, "/network/cluster")
     if values.get(key) and not register_blueprint:
-        raise _build_config_error(
+        raise build_config_error(
             key,
             "has no effect with register_blueprint=False.",
             "Remove it and give url_prefix to app.register_blueprint(cluster.blueprint, ...).",
         )
     if re.fullmatch("(/[A-Za-z0-9._~-]+)+", prefix) is None:
-        raise _build_config_error(
+        raise build_config_error(
             key, f"must be words with a slash before each, not {prefix!r:.60}.", "For example /network/cluster."
         )
     return prefix
 
 
 def _read_choice(values: Mapping[str, Any], key: str, default: str, *others: str) -> str:
-    word = _read_text(values, key, default)
+    word = read_text(values, key, default)
     if word not in (default, *others):
-        raise _build_config_error(key, f"must not be {word!r:.60}.", f"Use {' or '.join((default, *others))}.")
+        raise build_config_error(key, f"must not be {word!r:.60}.", f"Use {' or '.join((default, *others))}.")
     return word
 
 
@@ -559,7 +520,7 @@ def _read_metrics_token(values: Mapping[str, Any]) -> str:
     key = ConfigVars.METRICS_TOKEN
     token = values.get(key) or ""
     if not isinstance(token, str) or (token and re.fullmatch(r"[A-Za-z0-9._~+/=-]{16,200}", token) is None):
-        raise _build_config_error(
+        raise build_config_error(
             key,
             "must be a text of 16 to 200 letters, digits and signs of base64.",
             "For example what `openssl rand -hex 16` prints.",
@@ -568,9 +529,9 @@ def _read_metrics_token(values: Mapping[str, Any]) -> str:
 
 
 def _read_log_level(values: Mapping[str, Any]) -> str:
-    level = _read_text(values, ConfigVars.LOG_LEVEL, "INFO").upper()
+    level = read_text(values, ConfigVars.LOG_LEVEL, "INFO").upper()
     if level not in _LOG_LEVELS:
-        raise _build_config_error(
+        raise build_config_error(
             ConfigVars.LOG_LEVEL, f"must not be {level!r:.60}.", f"Use one of {', '.join(_LOG_LEVELS)}."
         )
     return level

@@ -6,9 +6,10 @@ Each process loads one file of each feature that has it:
 - ``agent.py``, in the agent, has ``register(agent)``.
 - ``web.py``, in the web app, has ``register(blueprint)``.
 - ``rest.py``, in the web app, adds to the REST API what the declarations cannot say.
-- ``cli.py``, on the command line, declares commands.
 - ``participant.py``, in the services worker, follows the role.
 - ``titles.py``, in the web app and on the command line, gives its events a title.
+
+A command loads only the module that ``cli/catalog.py`` names for it.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ FEATURES = (
 )
 
 
-def load(part: Literal["api", "agent", "web", "rest", "cli", "participant", "titles"]) -> list[ModuleType]:
+def load(part: Literal["api", "agent", "web", "rest", "participant", "titles"]) -> list[ModuleType]:
     """Import the module of the given name from each feature that has one, and return the modules in feature order."""
     names = (f"{__package__}.{feature}.{part}" for feature in FEATURES)
     return [import_module(name) for name in names if find_spec(name)]

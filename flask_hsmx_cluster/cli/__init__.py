@@ -4,15 +4,21 @@ Each command prints text, or with ``--json`` the agent's answer as it is. An err
 the error output, or with ``--json`` also ``{"error": {...}}`` on the output; the exit code is then 1.
 """
 
-import os
+from importlib import import_module
+from typing import TYPE_CHECKING
 
-from .. import features
-from . import agent
-from .group import cluster
+from .catalog import announce_commands
 
-if hasattr(os, "fork"):  # Windows cannot load these, and cannot be a gateway
-    from . import install, setup, upgrade
+if TYPE_CHECKING:
+    from .app_group import cluster
 
-__all__ = ["agent", "cluster", "install", "setup", "upgrade"]
+__all__ = ["cluster"]
 
-features.load("cli")
+announce_commands()
+
+
+def __getattr__(name: str) -> object:
+    """Load ``cluster`` at its first use, because it imports Flask."""
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(".app_group", __name__), name)

@@ -6,9 +6,7 @@ import os
 import signal
 import socket
 import sys
-import time
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import NoReturn
@@ -21,29 +19,16 @@ from .. import extension
 from ..core.cli.app_use import needs_app
 from ..core.cli.base import (
     Command,
-    HelpSection,
-    Output,
-    echo,
-    group,
-    may_prompt,
-    send,
-    subcommand,
+    declare,
 )
-from ..core.decision.model import MAX_RESTART_S
-from ..core.health.status import Status
-from ..core.health.text import describe_role
-from ..core.i18n.formats import format_milliseconds
-from ..core.i18n.translate import gettext as _
 from ..core.linux import file_io
 from ..core.linux.interpreter import module_command
-from ..core.node.api import GetStatus, RepairResult, RepairStore, RestartAgent
-from ..core.rpc.request import get_arguments
-from ..errors import AgentUnavailable, ConfigError
+from ..errors import ConfigError
 from ..hooks import HookRunner, leave_threads_behind
 from ..host import scheduled_jobs
 from ..installation import host_app
+from ..installation.agent_paths import find_state_dir
 from ..services.config import RUNNER_FD
-from ..settings.cli_options import DurationType
 from ..startup import app_service
 from ..startup.config import LAST_GOOD, AppConfig, consume_config_from_previous_agent, read_saved_config
 from ..startup.loader import (
@@ -54,83 +39,15 @@ from ..startup.loader import (
     Launch,
     Loader,
     Report,
-    is_agent_waiting_for_app,
 )
 from ..upgrade.examiner import add_findings
-from .group import cluster
 
 #: The environment variable that holds the file descriptor from which the agent reads its configuration.
 CONFIG_FD = "HSMX_CLUSTER_CONFIG_FD"
 #: By default glibc keeps an arena per thread and retains freed memory, which costs the agent 1 MB.
 MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TOP_PAD_": "0", "MALLOC_TRIM_THRESHOLD_": "65536"}
-#: Polling interval for the new agent, and the extra time allowed for its first answer, in seconds.
-POLL_INTERVAL_S = 0.1
-FIRST_REPLY_TIMEOUT_S = 5.0
 #: Key of ``ScriptInfo.data`` for the environment as it was before the app was loaded.
 _ENVIRONMENT = "hsmx_cluster.environment"
-
-
-@needs_app("to read its configuration")
-@group("agent", HelpSection.INSTALL, order=10, invoke_without_command=True)
-@click.pass_context
-def agent_group(context: click.Context) -> None:
-    """Run, install or restart the agent.
-
-    Without a subcommand, this process becomes the agent.
-    """
-    if context.invoked_subcommand is None:
-        run_agent(context.ensure_object(ScriptInfo))
-
-
-@subcommand(agent_group)
-@click.option(
-    "--within-s",
-    type=DurationType("s"),
-    help="How long the other gateway waits before it takes over: "
-    "{minimum} to {maximum} (default: {default}).".format_map(get_arguments(RestartAgent)["within_s"].schema),
-)
-def _restart(within_s: int | None) -> Output:
-    """Restart the agent without a failover.
-
-    Use it after an upgrade, for example. The virtual IPs stay in place.
-    """
-    requested_at = time.monotonic()
-    timeout_s = send(RestartAgent() if within_s is None else RestartAgent(within_s=within_s))["within_s"]
-    status = _wait_for_new_agent(requested_at, timeout_s)
-    deadline = time.monotonic() + timeout_s
-    # Wait for the new agent, so that the next command is not interrupted by another restart.
-    while is_agent_waiting_for_app(status) and time.monotonic() < deadline:
-        status = _wait_for_new_agent(requested_at, MAX_RESTART_S)
-    if is_agent_waiting_for_app(status):
-        echo("The app is still loading. The agent restarts once more if its configuration has changed.", err=True)
-    took_s = time.monotonic() - requested_at
-    role = status["node"]["role"]
-    message = _(
-        "The agent is back after %(time)s. This gateway is %(role)s.",
-        time=format_milliseconds(took_s * 1000),
-        role=describe_role(role),
-    )
-    return Output({"took_s": round(took_s, 2), "role": role}, message)
-
-
-def _wait_for_new_agent(started_after: float, timeout_s: float) -> Status:
-    """Wait for an agent that started after the given monotonic time, and return its status.
-
-    :raises AgentUnavailable: no new agent answers in time.
-    """
-    deadline = time.monotonic() + timeout_s + FIRST_REPLY_TIMEOUT_S
-    while time.monotonic() < deadline:
-        time.sleep(POLL_INTERVAL_S)
-        max_age_s = time.monotonic() - started_after
-        with suppress(AgentUnavailable):
-            status = send(GetStatus())
-            if status["node"]["agent_up_s"] < max_age_s:
-                return status
-    raise AgentUnavailable(
-        f"The agent stopped and did not come back within {timeout_s:.0f} s.",
-        "The service manager must restart it: check `systemctl status hsmx-cluster-agent`. "
-        "If this gateway was active, the other gateway has taken over.",
-    )
 
 
 def build_hook_runner_command() -> tuple[str, ...]:
@@ -157,20 +74,21 @@ def make_state_dir(state_dir: Path) -> None:
 def prepare_process(info: ScriptInfo, args: Sequence[str]) -> bool:
     """Save the environment before the app changes it. Return whether the command decides itself when the app loads."""
     info.data[_ENVIRONMENT] = dict(os.environ)
-    if args == ["agent"] and (REPORT_FD in os.environ or os.path.exists(host_app.find_state_dir() / LAST_GOOD)):
+    if args == ["agent"] and (REPORT_FD in os.environ or os.path.exists(find_state_dir() / LAST_GOOD)):
         return True
     return args == ["load-app"] or (args in (["agent"], ["hooks"]) and app_service.is_configured())
 
 
-def run_agent(info: ScriptInfo) -> NoReturn:
+def run_agent(context: click.Context) -> NoReturn:
     """Replace this process by the agent, so that the firmware's web app is not in the agent's memory.
 
     If there is a last good configuration, a child process loads the app, and the agent does not wait long for it.
     """
+    info = context.ensure_object(ScriptInfo)
     environment = info.data.get(_ENVIRONMENT) or dict(os.environ)
     if descriptor := os.environ.pop(REPORT_FD, ""):
         add_findings(_load_app_and_build_report(info, environment), info).send(int(descriptor))
-    state_dir = host_app.find_state_dir()
+    state_dir = find_state_dir()
     config = consume_config_from_previous_agent(state_dir)
     failure = loader = None
     if config is None and (config := read_saved_config(state_dir)):
@@ -236,25 +154,9 @@ def _reset_signals() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
-@subcommand(agent_group)
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-def _repair(yes: bool) -> Output:
-    """Reset a damaged node store.
-
-    The damaged file is kept. This gateway is then no longer in a cluster and must join again.
-    """
-    if not yes and may_prompt():
-        echo(_("This gateway will forget its cluster, keys and events. The damaged file and the database are kept."))
-        click.confirm(_("Reset the node store?"), abort=True)
-    return Output(send(RepairStore()), _print_store_repair_result)
-
-
-def _print_store_repair_result(result: RepairResult) -> None:
-    echo(_("The damaged file is kept as %(path)s. The agent is restarting.", path=result["kept"]))
-    echo(_("Run `flask cluster replace` on the other gateway. Then join from here with the code that it prints."))
-
-
-@cluster.command("hooks", cls=Command, hidden=True, with_appcontext=False)
+@needs_app("to call its hooks")
+@declare
+@click.command("hooks", cls=Command, hidden=True)
 @pass_script_info
 def _hooks(info: ScriptInfo) -> None:
     """Call this app's hooks on the agent's request."""
@@ -266,7 +168,9 @@ def _hooks(info: ScriptInfo) -> None:
     _serve_hooks(info.load_app(), int(descriptor))
 
 
-@cluster.command("load-app", cls=Command, hidden=True, with_appcontext=False)
+@needs_app("to read its configuration")
+@declare
+@click.command("load-app", cls=Command, hidden=True)
 @pass_script_info
 def _load_app(info: ScriptInfo) -> None:
     """Load this app for the agent, as the web server's user."""

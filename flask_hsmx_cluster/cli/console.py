@@ -1,33 +1,45 @@
-"""``hsmx-cluster``: the commands of ``flask cluster`` that work without the app. It never loads the app."""
+"""``hsmx-cluster``: the commands of ``flask cluster`` that work without the app. It never loads the app.
+
+Most commands only ask the agent. They start without Flask and SQLAlchemy, which would take most of their time.
+"""
 
 from __future__ import annotations
 
 import os
-import shlex
 import sys
 from collections.abc import Sequence
 from functools import partial
 
-from flask import Flask
-from flask.cli import ScriptInfo
+from .. import features
+from ..core import declarations, garbage_collection
+from ..core.cli import connection
+from ..core.cli.app_use import APP_HANGS, needs_only_agent
+from ..core.rpc.client import ControlClient
+from ..installation.agent_paths import find_control_socket, find_state_dir
+from ..startup.config import read_saved_config
+from .group import ClusterGroup
 
-from ..core.cli.app_use import find_app_use
-from ..errors import ConfigError
-from ..installation import host_app
-from .group import cluster
+PROGRAM = "hsmx-cluster"
 
 
 def main(args: Sequence[str] | None = None) -> None:
     """Run a command and exit."""
+    is_own_process = args is None
     args = list(sys.argv[1:] if args is None else args)
     if args == ["agent"]:  # Show the help instead, because an agent started by this command could never find the app.
         args.append("--help")
-    info = ScriptInfo(create_app=partial(_create_app, tuple(args)), set_debug_flag=False)
-    cluster.main(args, "hsmx-cluster", obj=info)
+    if APP_HANGS in os.environ or not needs_only_agent(args):
+        from .app_group import run_in_substitute_app
+
+        return run_in_substitute_app(args, PROGRAM)
+    if is_own_process:
+        garbage_collection.collect_rarely()
+    declarations.defer(partial(features.load, "api"))
+    declarations.defer(partial(features.load, "titles"))
+    with connection.direct(_make_client):
+        ClusterGroup().main(args, PROGRAM)
 
 
-def _create_app(args: Sequence[str]) -> Flask:
-    if purpose := find_app_use(args).needed:
-        raise ConfigError(f"This command needs the app {purpose}.", f"Run it as: flask cluster {shlex.join(args)}")
-    hangs = os.environ.pop(host_app.APP_HANGS, "")
-    return host_app.make_substitute_app(host_app.TOO_SLOW if hangs else None)
+def _make_client() -> ControlClient:
+    state_dir = find_state_dir()
+    return ControlClient(find_control_socket(state_dir, read_saved_config(state_dir, to_run=False)))

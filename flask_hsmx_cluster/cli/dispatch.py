@@ -14,7 +14,7 @@ from ..entry_point import NAME, build_cluster_command
 from ..host import scheduled_jobs
 from ..installation import host_app
 from .agent import prepare_process
-from .group import cluster
+from .app_group import cluster
 
 
 def choose_command(context: click.Context, args: list[str]) -> click.Command:

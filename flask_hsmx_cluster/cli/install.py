@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING
 import click
 
 from .. import extension
-from ..core.cli.app_use import needs_app
+from ..core.cli.app_use import needs_app, reads_config
 from ..core.cli.base import (
-    HelpSection,
     Output,
     command,
     echo,
@@ -18,7 +17,7 @@ from ..core.cli.base import (
 )
 from ..core.i18n.translate import gettext as _
 from ..installation import host_app, machine
-from .agent import agent_group
+from .agent_group import agent_group
 
 if TYPE_CHECKING:
     from ..installation.checks import CheckResult
@@ -77,6 +76,7 @@ def _install(environment_files: tuple[str, ...], pppoe: bool) -> Output:
     return _report_changes(installer)
 
 
+@reads_config
 @subcommand(agent_group)
 @click.option(
     "--purge", is_flag=True, help="Also remove the agent's user, group and state directory. Archived files are kept."
@@ -92,7 +92,8 @@ def _uninstall(purge: bool, force: bool) -> Output:
     return _report_changes(installer)
 
 
-@command(HelpSection.INSTALL, order=20)
+@reads_config
+@command()
 def check() -> Output:
     """Check this machine's installation.
 

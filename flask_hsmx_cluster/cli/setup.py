@@ -15,7 +15,7 @@ from click.core import ParameterSource
 
 from .. import extension
 from ..core.cli.app_use import needs_app
-from ..core.cli.base import Command, HelpSection, Output, command, echo, print_finding, send, wants_json
+from ..core.cli.base import Command, Output, command, echo, print_finding, send, wants_json
 from ..core.i18n.formats import strip_prefix_length
 from ..core.settings.json_form import LinkEndJson, VirtualIPJson
 from ..errors import ChecksFailed, ClusterError, Finding, PairingFailed
@@ -49,7 +49,7 @@ class _SetupCommand(Command):
 
 
 @needs_app("to read its configuration")
-@command(HelpSection.MEMBERSHIP, order=5, cls=_SetupCommand)
+@command(cls=_SetupCommand)
 @click.option("--sync", type=LINK_END, help="Own address on the sync link: a direct cable, or a VLAN of its own.")
 @click.option("--backup", type=LINK_END, help="Own address on the backup link, a second cable.")
 @click.option(

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import click
 
-from ..core.cli.base import HelpSection, Output, command, echo, refuse_development_pair
+from ..core.cli.app_use import reads_config
+from ..core.cli.base import Output, command, echo, refuse_development_pair
 from ..core.linux.clock import wall_time
 from ..errors import ClusterError, ConfigError, cause_of
 from ..installation import host_app, machine, web_app
@@ -22,7 +23,8 @@ from ..upgrade.options import Options
 from ..upgrade.procedure import Upgrade
 
 
-@command(HelpSection.OPERATE, order=40)
+@reads_config
+@command()
 @click.option(
     "--migrate",
     metavar="COMMAND",

@@ -8,7 +8,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Annotated
 
-from .database_address import parse_database_url
 from .database_probe import DEFAULT_PORT
 from .values import OMIT_DEFAULT, JsonConfig, PortNumber, matches, one_of
 
@@ -85,6 +84,8 @@ class AgentConfig(JsonConfig):
     @property
     def database_port(self) -> int:
         """The TCP port of this gateway's PostgreSQL."""
+        from .database_address import parse_database_url  # imported late, because it loads SQLAlchemy
+
         with suppress(ValueError):
             return parse_database_url(self.database_url or "").port
         return DEFAULT_PORT

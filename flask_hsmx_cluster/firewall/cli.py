@@ -7,22 +7,21 @@ from functools import partial
 
 import click
 
-from ..core.cli import stdout
+from ..core.cli import connection, stdout
 from ..core.cli.app_use import needs_app, waits_for_app
 from ..core.cli.base import (
-    HelpSection,
     Output,
     echo,
     group,
     print_finding,
+    send,
     subcommand,
 )
 from . import text
-from .api import FirewallReport
-from .host_app import build_firewall_report
+from .api import FirewallReport, GetFirewall
 
 
-@group("firewall", HelpSection.CONFIGURE, order=40, short_help="Show and check firewall rules.")
+@group("firewall", short_help="Show and check firewall rules.")
 def firewall() -> None:
     """Show and check firewall rules."""
 
@@ -36,13 +35,21 @@ _peers_option = click.option(
 )
 
 
+def _fetch_report(peers: tuple[str, ...]) -> FirewallReport:
+    if connection.is_direct():
+        return send(GetFirewall(peers=list(peers)))
+    from .host_app import build_firewall_report  # imported late, because it needs the app
+
+    return build_firewall_report(peers)
+
+
 @waits_for_app
 @subcommand(firewall)
 @_peers_option
 @click.option("--format", "output_format", type=click.Choice(["table", "nft", "iptables"]), default="table")
 def _rules(peers: tuple[str, ...], output_format: str) -> Output:
     """Print the rules the other gateway needs."""
-    return Output(build_firewall_report(peers), partial(_print_rules, output_format))
+    return Output(_fetch_report(peers), partial(_print_rules, output_format))
 
 
 def _print_rules(output_format: str, report: FirewallReport) -> None:
@@ -65,7 +72,7 @@ def _check(peers: tuple[str, ...]) -> Output:
 
     Lists the rules that open the cluster's ports to more than the other gateway. Exits with 1 if there are any.
     """
-    report = build_firewall_report(peers)
+    report = _fetch_report(peers)
     summary = {"findings": report["findings"], "closes": report["closes"], "table": report["table"]}
     return Output(summary, lambda _summary: _print_findings(report), failed=bool(report["findings"]))
 

@@ -1,48 +1,33 @@
-"""``flask cluster events``, ``watch``, ``history``, ``incident``, ``graphs`` and ``support``."""
+"""``flask cluster events``, ``history``, ``incident`` and ``graphs``."""
 
 from __future__ import annotations
 
-import json
 import re
-import time
 from functools import partial
-from pathlib import Path
 from typing import Literal
 
 import click
-from flask.cli import with_appcontext
 
-from ..core.cli.app_use import needs_app
 from ..core.cli.base import (
-    Command,
-    HelpSection,
     Output,
-    add_to_help_section,
     command,
     echo,
-    print_json,
     send,
-    wants_json,
 )
 from ..core.cli.options import make_int_range
 from ..core.health.events import EventJson
 from ..core.i18n.translate import format_time
-from ..core.linux import file_io
 from ..core.node.api import EventList, EventQuery, ListEvents
-from ..core.web.state import get_app, state
-from ..errors import ClusterError, RequestRefused, cause_of
-from ..signals import send_event
-from . import api, support_file, text
+from ..errors import RequestRefused
+from . import api, text
 from .config import INCIDENT_ID, SPANS
 
-#: Polling interval for events, in seconds.
-WATCH_INTERVAL_S = 2.0
 _span_option = click.option(
     "--span", type=click.Choice(list(SPANS)), default="day", show_default=True, help="The time span that ends now."
 )
 
 
-@command(HelpSection.STATE, order=20)
+@command()
 @click.option("--limit", type=make_int_range(EventQuery, "limit"), default=20, show_default=True)
 @click.option("--before", type=int, help="Only events older than this id.")
 def events(limit: int, before: int | None) -> Output:
@@ -62,30 +47,7 @@ def _print_event(event: EventJson, style: Literal["seconds", "clock"], sign: str
         echo(f"{'':{indent}}- {line}")
 
 
-@needs_app("to call its receivers")
-@add_to_help_section(HelpSection.STATE, order=30)
-@click.command("watch", cls=Command, short_help="Print events as they happen.")
-@click.option("--after", type=click.IntRange(min=0), help="Start after this event. Default: only new events.")
-@click.option("--once", is_flag=True, help="Print the position to continue from, and exit.")
-@with_appcontext
-def watch(after: int | None, once: bool) -> None:
-    """Print events as they happen, and send the host's signals for them. Runs until it is stopped."""
-    while True:
-        try:
-            new_events, after = state().event_feed.read(after)
-        except ClusterError:  # The agent is restarting, or is waiting until its store is repaired.
-            if once:
-                raise
-        else:
-            for event in new_events:
-                echo(f"{event['at']} {text.describe_event_kind(event['kind'])}: {event['text']}")
-                send_event(get_app(), event)
-        if once:
-            return echo(str(after))
-        time.sleep(WATCH_INTERVAL_S)
-
-
-@command(HelpSection.STATE, order=40)
+@command()
 @_span_option
 @click.option("--limit", type=make_int_range(api.GetHistory, "limit"), default=20, show_default=True)
 @click.option("--before", type=make_int_range(api.GetHistory, "before"), help="Continue an earlier list.")
@@ -116,7 +78,7 @@ def _print_history(span: str, history: api.History) -> None:
         echo(f"! {history['problem']}")
 
 
-@command(HelpSection.STATE, order=50)
+@command()
 @click.argument("link", metavar="[ID]", default="")
 def incident(link: str) -> Output:
     """Show an incident of both gateways.
@@ -143,7 +105,7 @@ def _print_incident(incident: api.IncidentDetails) -> None:
         echo(f"! {incident['problem']}")
 
 
-@command(HelpSection.STATE, order=60)
+@command()
 @_span_option
 def graphs(span: str) -> Output:
     """Show round trip, loss, lag and kept changes.
@@ -157,38 +119,3 @@ def _print_graphs(graphs: api.Graphs) -> None:
     for name, (title, _hint) in text.list_metrics().items():
         figures = text.summarize_metric(name, graphs["series"][name], graphs.get("peaks_at", {}).get(name))
         echo(f"{title}: {', '.join(f'{label.lower()} {value}' for label, value in figures) or 'no values'}")
-
-
-@command(HelpSection.STATE, order=90)
-@click.option(
-    "--output",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="The file to write. By default it is named after the time.",
-)
-def support(output: Path | None) -> Output:
-    """Write one file for support.
-
-    It has status, events, settings without secrets, log and versions of both gateways. With --json and without
-    --output it is printed instead. If the agent is down, it has the error, versions and the journal.
-    """
-    if output is not None and output.exists() and not output.is_file():
-        raise RequestRefused(f"{output} is not a regular file.", "Name a file, or print the content with --json.")
-    content = support_file.collect()
-    if wants_json() and output is None:
-        return Output(content, print_json)
-    path = output or Path(support_file.file_name())
-    try:
-        file_io.write(path, json.dumps(content, indent=1))
-    except OSError as error:
-        raise RequestRefused(
-            f"{path} cannot be written: {cause_of(error)}.", "Name another place with --output."
-        ) from None
-    return Output(
-        {"file": str(path), "missing": content["missing"]}, lambda _reply: _print_support_file_summary(path, content)
-    )
-
-
-def _print_support_file_summary(path: Path, content: api.SupportFile) -> None:
-    echo(f"Wrote {path}.")
-    for missing in content["missing"]:
-        echo(f"  Missing from {missing['gateway']}: {missing['part']}. {missing['why']}")

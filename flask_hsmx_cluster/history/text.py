@@ -7,7 +7,7 @@ from datetime import datetime
 from ..core.health.alarm_kinds import LINK_KINDS, identify
 from ..core.health.events import EventJson, ProbedOutage
 from ..core.health.text import describe_link
-from ..core.health.titles import EVENT_TITLES
+from ..core.health.titles import find_event_title
 from ..core.health.verdict import HEADLINES
 from ..core.i18n.formats import format_duration, format_estimate, format_milliseconds, format_size
 from ..core.i18n.sentence import Sentence
@@ -258,7 +258,8 @@ def describe_event_kind(kind: str) -> str:
     """Return the title of an event kind. For an unknown kind, derive the title from its key."""
     if kind.startswith("alarm_"):
         return _("Alarm: %(what)s", what=_describe_alarm(kind.removeprefix("alarm_")))
-    return _(EVENT_TITLES[kind]) if kind in EVENT_TITLES else kind.replace("_", " ").strip().capitalize() or _("Event")
+    title = find_event_title(kind)
+    return _(title) if title else kind.replace("_", " ").strip().capitalize() or _("Event")
 
 
 def _describe_alarm(key: str) -> str:

@@ -22,10 +22,10 @@ from sqlalchemy import Engine, event
 from sqlalchemy.engine import ExceptionContext
 
 from .. import extension
-from ..config import DEFAULT_STATE_DIR, ConfigVars
+from ..config import ConfigVars
 from ..core.agent_config import AgentConfig
 from ..core.cli import stdout
-from ..core.cli.app_use import find_app_use
+from ..core.cli.app_use import APP_HANGS, find_app_use
 from ..core.cli.base import AS_APP_KEY, COMMANDS
 from ..core.database_address import parse_database_url
 from ..core.health.status import Status
@@ -41,6 +41,7 @@ from ..startup.config import LAST_GOOD, AppConfig, read_saved_config
 from ..startup.loader import APP_TIMEOUT_S, REFUSED_WRITE_REMEDY, Failure
 from ..web.read_only import MESSAGE_PREFIX, is_refused_write
 from . import environment_file, unit, web_app
+from .agent_paths import find_control_socket, find_state_dir
 from .app_process import AppProcess, ChildExit
 from .app_proxy import Answers, make_proxy_app
 from .footprint import Footprint, find_package
@@ -48,8 +49,6 @@ from .web_app import WebApp
 
 #: How long a command that is marked with ``waits_for_app`` waits, in seconds. Web servers give up on an app sooner.
 SLOW_APP_TIMEOUT_S = 90.0
-#: This variable is set when ``flask cluster`` re-executes as ``hsmx-cluster`` because the app hangs.
-APP_HANGS = "HSMX_APP_HANGS"
 TOO_SLOW = Failure(f"it takes more than {APP_TIMEOUT_S:.0f} s")
 MAX_CAUSE_LENGTH = 300
 #: The key in ``app.extensions`` under which a substitute app stores the real app's failure.
@@ -78,15 +77,6 @@ class AppNotLoaded(ConfigError):
         message = f"The app cannot be loaded: {failure.cause}."
         super().__init__(message, _GUARD_REMEDY if failure.refused_write else remedy)
         self.failure = failure
-
-
-def find_state_dir() -> Path:
-    """Return the state directory without asking the app: from the environment, from the unit, or the default."""
-    if configured := os.environ.get(ConfigVars.STATE_DIR):
-        return Path(configured)
-    with suppress(OSError):
-        return Path(unit.read_state_dir(unit.read_file(unit.INSTALLED)) or DEFAULT_STATE_DIR)
-    return Path(DEFAULT_STATE_DIR)
 
 
 def load(load_app: Callable[[], Flask]) -> Flask:
@@ -182,7 +172,8 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
     info = context.ensure_object(ScriptInfo)
     state_dir = find_state_dir()
     has_agent = any(os.path.exists(state_dir / name) for name in (LAST_GOOD, "agent.sock"))
-    optional = has_agent and not find_app_use(args).needed
+    use = find_app_use(args)  # This imports the command, before the app's directory could hide a module from it.
+    optional = has_agent and not use.needed
     try:
         is_own = is_own_command(args)
         web = _choose_circumstances(context, args) if is_own else _choose_for_unknown_command(context, args)
@@ -415,9 +406,7 @@ def make_substitute_app(failure: Failure | None) -> Flask:
     app.config.update(
         {
             ConfigVars.STATE_DIR: state_dir,
-            ConfigVars.CONTROL_SOCKET: saved.agent.control_socket
-            if saved
-            else os.environ.get(ConfigVars.CONTROL_SOCKET),
+            ConfigVars.CONTROL_SOCKET: find_control_socket(state_dir, saved),
             ConfigVars.FIRMWARE_VERSION: saved.agent.firmware_version if saved else "unknown",
             ConfigVars.URL_PREFIX: "",
         }

@@ -10,7 +10,6 @@ import click
 
 from ..core.cli import stdout
 from ..core.cli.base import (
-    HelpSection,
     Output,
     command,
     echo,
@@ -35,7 +34,7 @@ from ..settings.cli_saving import (
 from . import api, text
 
 
-@command(HelpSection.MEMBERSHIP, order=20)
+@command()
 @click.option(
     "--virtual-ip",
     "virtual_ips",
@@ -140,7 +139,7 @@ def group_addresses_by_kind(
     return {kind: end for kind, end in ends.items() if end}
 
 
-@command(HelpSection.MEMBERSHIP, order=30)
+@command()
 def pairing_code() -> Output:
     """Print a new pairing code."""
     return Output(send(api.CreatePairingCode()), _print_code)
@@ -155,7 +154,7 @@ def _print_code(reply: api.PairingCode | api.ReplaceResult, address: str = "ADDR
     echo(f"On the other gateway: flask cluster join {address} --sync ADDRESS/PREFIX@PORT")
 
 
-@command(HelpSection.MEMBERSHIP, order=40)
+@command()
 @click.argument("address", type=PEER_ADDRESS)
 @click.argument("code", default="-")
 @add_link_options
@@ -213,7 +212,7 @@ def print_preview(preview: api.JoinPreview) -> bool:
     return True
 
 
-@command(HelpSection.MEMBERSHIP, order=60)
+@command()
 @click.option(
     "--force",
     is_flag=True,
@@ -234,7 +233,7 @@ def leave(force: bool, yes: bool) -> Output:
     return Output(reply, text.describe_completed_leave(status, reply["peer_informed"]))
 
 
-@command(HelpSection.MEMBERSHIP, order=50)
+@command()
 @yes_option
 def replace(yes: bool) -> Output:
     """Replace a gateway that is gone for good.
@@ -254,7 +253,7 @@ def _print_replaced(result: api.ReplaceResult) -> None:
     _print_code(result)
 
 
-@command(HelpSection.MEMBERSHIP, order=10)
+@command()
 def preflight() -> Output:
     """Check this gateway without changing it."""
     report = send(RunPreflight(settings=send(GetSettings())["settings"]))

@@ -10,7 +10,6 @@ import click
 
 from ..core.cli.app_use import waits_for_app
 from ..core.cli.base import (
-    HelpSection,
     Output,
     echo,
     group,
@@ -48,7 +47,7 @@ T = TypeVar("T")
 _CONTINUATION_INDENT = " " * 9
 
 
-@group("network", HelpSection.CONFIGURE, order=20)
+@group("network")
 def network() -> None:
     """Manage networks, IP aliases and routes.
 

@@ -9,7 +9,6 @@ import click
 from ..core.cli.app_use import waits_for_app
 from ..core.cli.base import (
     Function,
-    HelpSection,
     Output,
     echo,
     group,
@@ -24,10 +23,10 @@ from ..settings.cli_options import confirm_option
 from ..settings.cli_saving import list_entries, save_named_entry, save_settings_change
 from .api import STATUS, SendTestMessage, TargetStatus
 from .parsing import normalise_target
-from .web import TARGETS, check_target, describe_state, describe_test
+from .targets import TARGETS, check_target, describe_state, describe_test
 
 
-@group("notify", HelpSection.CONFIGURE, order=50, short_help="Manage notification targets.")
+@group("notify", short_help="Manage notification targets.")
 def notify_group() -> None:
     """Manage notification targets.
 

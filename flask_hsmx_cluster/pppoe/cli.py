@@ -9,7 +9,6 @@ import click
 from ..core.cli.app_use import waits_for_app
 from ..core.cli.base import (
     Function,
-    HelpSection,
     Output,
     group,
     send,
@@ -21,10 +20,10 @@ from ..core.values import Json, read
 from ..settings.cli_options import confirm_option
 from ..settings.cli_saving import list_entries, save_named_entry, save_settings_change
 from .api import STATUS, ConnectionStatus, SetConnection
-from .web import CONNECTIONS, describe_unknown_state
+from .connections import CONNECTIONS, describe_unknown_state
 
 
-@group("pppoe", HelpSection.CONFIGURE, order=30, short_help="Manage PPPoE connections.")
+@group("pppoe", short_help="Manage PPPoE connections.")
 def pppoe_group() -> None:
     """Manage PPPoE connections.
 

@@ -1,4 +1,4 @@
-"""The page *PPPoE connections*, its form, and the texts that it shares with the command line."""
+"""The page *PPPoE connections* and its form."""
 
 from __future__ import annotations
 
@@ -22,19 +22,11 @@ from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, ports, require_valid_form, send, show_message
 from ..errors import Finding
 from ..settings.entries import SettingsEntryForm, SettingsEntryPage
-from ..settings.fields import NamedEntryListEditor
 from ..settings.form_fields import PortField, SecretField, build_number_field
 from ..settings.forms import BaseRevisionForm
 from .api import STATUS, SetConnection
+from .connections import CONNECTIONS, describe_unknown_state
 
-CONNECTIONS = NamedEntryListEditor[PppoeConnectionJson](
-    config.KEY,
-    config.MAX_CONNECTIONS,
-    rows=lambda settings: settings.get("pppoe", []),
-    with_rows=lambda settings, rows: {**settings, "pppoe": rows},
-    missing=lambda name: _("There is no PPPoE connection %(name)s.", name=name),
-    taken=lambda name: _("A connection named %(name)s already exists.", name=name),
-)
 _trim_text = make_trim_filter(config.MAX_TEXT_LENGTH + 1)
 
 
@@ -121,10 +113,6 @@ def command_pppoe(name: str, wish: str) -> PageResponse:
     else:
         show_message(_("%(name)s is disconnected until you connect it or a failover occurs.", name=name))
     return PPPoEPage.redirect_to_list()
-
-
-def describe_unknown_state() -> str:
-    return _("Status not known yet")
 
 
 def _choose_status_symbol_and_style(state: str) -> tuple[str, str]:

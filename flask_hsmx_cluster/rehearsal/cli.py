@@ -8,7 +8,6 @@ import time
 import click
 
 from ..core.cli.base import (
-    HelpSection,
     Output,
     echo,
     group,
@@ -24,7 +23,7 @@ from .window import DAYS, TIME_OF_DAY, normalise_time, normalise_zone
 POLL_INTERVAL_S = 0.5
 
 
-@group("rehearsal", HelpSection.OPERATE, order=40, short_help="Rehearse a failover and measure it.")
+@group("rehearsal", short_help="Rehearse a failover and measure it.")
 def rehearsal() -> None:
     """Fail over on purpose, measure the outage that guests see, check the services and compare the data."""
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import click
 
 from ..core.cli.base import (
-    HelpSection,
     Output,
     echo,
     group,
@@ -16,7 +15,7 @@ from . import api, text
 from .steps import KINDS, Kind
 
 
-@group("renewal", HelpSection.OPERATE, order=50, short_help="Renew certificates and upgrade gateways.")
+@group("renewal", short_help="Renew certificates and upgrade gateways.")
 def renewal() -> None:
     """Renew certificates and upgrade gateways.
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from ..core.cli.base import (
-    HelpSection,
     Output,
     command,
     echo,
@@ -14,7 +13,7 @@ from ..core.node.api import GetStatus
 from . import api, text
 
 
-@command(HelpSection.STATE, order=70)
+@command()
 def services() -> Output:
     """Show services, hooks and checks."""
     status = send(GetStatus())

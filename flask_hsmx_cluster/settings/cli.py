@@ -7,14 +7,12 @@ from functools import partial
 from typing import IO, Literal, get_args
 
 import click
-from flask.cli import AppGroup
 
 from ..core.cli.base import (
     Command,
-    HelpSection,
     Output,
-    add_to_help_section,
     echo,
+    group,
     json_option,
     may_prompt,
     prints_output,
@@ -22,6 +20,7 @@ from ..core.cli.base import (
     subcommand,
     wants_json,
 )
+from ..core.cli.lazy_group import LazyGroup
 from ..core.cli.options import make_int_range, yes_option
 from ..core.rpc.request import get_arguments
 from ..core.settings.json_form import AdvancedSettingsJson, LinkJson, SettingsJson
@@ -42,14 +41,11 @@ from .cli_saving import (
 )
 
 
-class _CommandGroup(Command, AppGroup):
+class _CommandGroup(Command, LazyGroup):
     """A command that also has subcommands."""
 
 
-@add_to_help_section(HelpSection.CONFIGURE, order=10)
-@click.group(
-    "settings", cls=_CommandGroup, invoke_without_command=True, short_help="Show, change or restore the settings."
-)
+@group("settings", cls=_CommandGroup, invoke_without_command=True, short_help="Show, change or restore the settings.")
 @click.option(
     "--set",
     "edits",

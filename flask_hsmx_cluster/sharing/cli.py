@@ -6,13 +6,13 @@ from collections.abc import Collection, Sequence
 
 import click
 
-from ..core.cli.base import HelpSection, Output, command, send
+from ..core.cli.base import Output, command, send
 from ..errors import ConfigError
 from ..replication.inventory_api import LARGE_OBJECTS
 from . import api
 
 
-@command(HelpSection.DATA, order=35)
+@command()
 @click.option("--from", "gateway", default="", metavar="GATEWAY", help="Whose data counts. Default: this gateway's.")
 @click.option("--keep-local", is_flag=True, help="Keep the named tables local.")
 @click.argument("names", nargs=-1)

@@ -1,26 +1,13 @@
-"""The status as a Nagios plugin reports it: one line, and an exit status from 0 to 3."""
+"""Judges the status as a Nagios plugin does."""
 
 from __future__ import annotations
 
-import sys
-from enum import IntEnum
-from typing import NoReturn
-
-from ..core.cli.base import echo
 from ..core.health import alarms
 from ..core.health.idle_ports import list_proofs_for_guests
 from ..core.health.status import Status
 from ..core.health.verdict import OUTAGES, get_verdict
 from . import text as status_text
-
-
-class Level(IntEnum):
-    """The exit codes of a Nagios plugin."""
-
-    OK = 0
-    WARNING = 1
-    CRITICAL = 2
-    UNKNOWN = 3
+from .nagios_output import Level
 
 
 def evaluate_status(status: Status) -> tuple[Level, str]:
@@ -46,10 +33,3 @@ def evaluate_status(status: Status) -> tuple[Level, str]:
 def _is_planned(status: Status) -> bool:
     node, peer = status["node"], status["peer"]
     return node["maintenance_left_s"] is not None or bool(peer and peer["maintenance"])
-
-
-def print_and_exit(level: Level, text: str) -> NoReturn:
-    """Print the Nagios status line, and exit with the level's code."""
-    line = " ".join(text.replace("|", "/").split())  # Nagios treats text after "|" as performance data
-    echo(f"CLUSTER {level.name} - {line}")
-    sys.exit(int(level))

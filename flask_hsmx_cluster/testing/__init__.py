@@ -51,9 +51,9 @@ def get_pair(app: Flask) -> SimulatedPair | None:
 
 def _find_agent(app: Flask) -> Path | None:
     """Return a file which shows that this machine has an agent, also one that does not run now."""
-    from ..installation import host_app, unit
+    from ..installation import agent_paths, unit
 
-    state_dirs, paths = [host_app.find_state_dir()], [unit.INSTALLED]
+    state_dirs, paths = [agent_paths.find_state_dir()], [unit.INSTALLED]
     if state := app.extensions.get(EXTENSION_KEY):
         state_dirs.append(state.config.state_dir)
         paths.append(state.config.control_socket)

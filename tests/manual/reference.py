@@ -15,9 +15,9 @@ import click
 import flask_hsmx_cluster
 from flask_hsmx_cluster import ClusterError, HSMXCluster, features, models, testing
 from flask_hsmx_cluster.cli import cluster
+from flask_hsmx_cluster.cli.catalog import SECTIONS
 from flask_hsmx_cluster.config import ConfigVars
 from flask_hsmx_cluster.core.cli.app_use import MARKS
-from flask_hsmx_cluster.core.cli.base import HELP_POSITIONS, HelpSection
 from flask_hsmx_cluster.core.health.alarm_kinds import KINDS
 from flask_hsmx_cluster.core.settings import interfaces, model, networks, notify, pppoe
 from flask_hsmx_cluster.core.store import store
@@ -199,21 +199,14 @@ def render_command(path: str, command: click.Command, explained: dict[tuple[str,
 
 def render_commands() -> str:
     overview, sections, explained, needing, waiting = [], [], {}, [], []
-    for section in HelpSection:
-        names = [name for name, place in HELP_POSITIONS.items() if place[0] is section]
-        names.sort(key=lambda name: (HELP_POSITIONS[name][1], name))
-        found = [
-            each
-            for name in names
-            if not cluster.commands[name].hidden
-            for each in walk_commands(cluster.commands[name], name)
-        ]
+    for title, entries in SECTIONS.items():
+        found = [each for entry in entries for each in walk_commands(cluster.commands[entry.name], entry.name)]
         links = {command: f"[{path}](#{anchor(path)})" for path, command in found}
         uses = {link: MARKS[command] for command, link in links.items() if command in MARKS}
         needing += [[link, use.needed] for link, use in uses.items() if use.needed]
         waiting += [link for link, use in uses.items() if use.is_awaited]
-        overview.append([section.value, ", ".join(links.values())])
-        sections += [f"## {section.value}", *(render_command(*each, explained) for each in found)]
+        overview.append([title, ", ".join(links.values())])
+        sections += [f"## {title}", *(render_command(*each, explained) for each in found)]
     return render_page(
         "# Commands",
         """Run `flask cluster COMMAND` on a gateway, as root or as a user who is in `HSMX_CLUSTER_ALLOWED_UIDS` and the

@@ -1,4 +1,4 @@
-"""The guide's example of a feature works as written: one folder, and one line in the list of features."""
+"""The guide's example of a feature works as written: one folder, listed among the features and the commands."""
 
 import json
 import shutil
@@ -46,6 +46,8 @@ def test_the_example_feature_has_its_command_rest_path_status_and_alarm(tmp_path
             (package / path).write_text(block.text)
     (package / "ups" / "__init__.py").touch()
     insert(package / "features.py", '    "ups",\n', before='    "status",\n')
+    (entry,) = (span for span in spans(prose(PACKAGE / "README.md")) if span.startswith('Entry("ups"'))
+    insert(package / "cli/catalog.py", f"{entry}, ", before='Entry("rehearsal"')
     (place,) = (span for span in spans(prose(PACKAGE / "README.md")) if 'data-part="ups"' in span)
     insert(package / "status/templates/hsmx_cluster/_status.html", place, before='<div data-part="services">')
 

@@ -32,7 +32,8 @@ def get_process(module):
     # Both the sender and the receiver import these.
     if module in ("core.rpc.worker", "core.node.api") or module.endswith("__init__"):
         return None
-    return next((process for process, names in PROCESSES.items() if names & set(module.split("."))), None)
+    parts = ["cli" if part.startswith("cli_") else part for part in module.split(".")]
+    return next((process for process, names in PROCESSES.items() if names & set(parts)), None)
 
 
 @pytest.mark.parametrize(

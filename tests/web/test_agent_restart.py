@@ -9,7 +9,7 @@ import pytest
 from click.testing import Result
 from flask import Flask
 
-from flask_hsmx_cluster.cli import agent as cli
+from flask_hsmx_cluster.cli import agent_group as cli
 from flask_hsmx_cluster.core.node.api import RestartAgent
 from flask_hsmx_cluster.core.values import Json
 from flask_hsmx_cluster.errors import AgentUnavailable

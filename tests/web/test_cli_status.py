@@ -7,7 +7,7 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster.cli import cluster
-from flask_hsmx_cluster.core.cli import base
+from flask_hsmx_cluster.cli.catalog import SECTIONS
 
 from .real_agent import RealAgent
 
@@ -75,7 +75,7 @@ def test_output_is_coloured_only_on_a_terminal(
 
 
 def test_help_lists_each_command_in_a_section(app: Flask, monkeypatch: pytest.MonkeyPatch) -> None:
-    sectioned = list(base.HELP_POSITIONS)
+    sectioned = [entry.name for entries in SECTIONS.values() for entry in entries]
     assert sorted(sectioned) == sorted(name for name, command in cluster.commands.items() if not command.hidden)
     monkeypatch.setitem(cluster.commands, "nodes", click.Command("nodes", help="The host's."))
     printed = app.test_cli_runner().invoke(args=["cluster", "--help"]).output

@@ -12,7 +12,7 @@ from flask import Flask
 from flask.testing import FlaskClient
 
 from flask_hsmx_cluster.core.settings.notify import Target
-from flask_hsmx_cluster.notify.web import describe_state
+from flask_hsmx_cluster.notify.targets import describe_state
 
 from .conftest import PREFIX, fetch_revision
 from .examples import GOOD

@@ -16,41 +16,27 @@ import os
 import sys
 from collections.abc import Callable
 from dataclasses import is_dataclass
-from enum import Enum
 from functools import partial, wraps
 from typing import Any, TypeVar
 
 import click
-from flask.cli import AppGroup, with_appcontext
 
 from ...errors import ChecksFailed, ClusterError, Finding, FindingJson, RequestRefused
 from ..i18n.formats import escape_controls
 from ..logs import logs_to_journal
 from ..rpc.request import VERBS, ControlRequest, Reply
 from ..values import write
-from ..web.state import is_development_pair, state
-from . import stdout
+from . import connection, stdout
+from .lazy_group import LazyCommands, LazyGroup
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 ClickCommand = TypeVar("ClickCommand", bound=click.Command)
 
 
-class HelpSection(Enum):
-    """The sections of ``--help``, in their order."""
-
-    STATE = "Show the state"
-    OPERATE = "Operate"
-    CONFIGURE = "Configure"
-    DATA = "Data and files"
-    MEMBERSHIP = "Form the cluster"
-    INSTALL = "Install"
-
-
 #: The key in ``ScriptInfo.data`` for a context in which a command has the web server's user and variables.
 AS_APP_KEY = "hsmx_cluster.as_app"
-#: The commands of ``flask cluster`` by name, and the place of each in ``--help``. Each command registers itself here.
-COMMANDS: dict[str, click.Command] = {}
-HELP_POSITIONS: dict[str, tuple[HelpSection, int]] = {}
+#: The commands of ``flask cluster`` by name.
+COMMANDS = LazyCommands("cluster")
 #: The key in ``Context.meta`` of a function that returns the ``WebApp``: how the web server runs the app.
 WEB_APP = "hsmx_cluster.web_app"
 
@@ -91,36 +77,31 @@ class Command(click.Command):
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 
 
-def command(section: HelpSection, order: int, cls: type[Command] = Command) -> Callable[[CommandFunction], Command]:
-    """Declare a function as a command of ``flask cluster``, at a position in a section of ``--help``."""
-    return lambda function: add_to_help_section(section, order)(_make_command(function, cls))
+def command(cls: type[Command] = Command) -> Callable[[CommandFunction], Command]:
+    """Declare a function as a command of ``flask cluster``. It also needs its line in ``cli/catalog.py``."""
+    return lambda function: declare(_make_command(function, cls))
 
 
-def subcommand(parent: click.Group) -> Callable[[CommandFunction], Command]:
-    """Declare a function as a command of a group."""
+def subcommand(parent: LazyGroup) -> Callable[[CommandFunction], Command]:
+    """Declare a function as a command of a group. Outside the group's module, it needs a line in ``cli/catalog.py``."""
 
-    def declare(function: CommandFunction) -> Command:
+    def add(function: CommandFunction) -> Command:
         declared = _make_command(function, Command)
-        parent.add_command(declared)
+        parent.commands.declare(declared)
         return declared
 
-    return declare
+    return add
 
 
-def group(name: str, section: HelpSection, order: int, **options: Any) -> Callable[[CommandFunction], AppGroup]:
+def group(name: str, cls: type[LazyGroup] = LazyGroup, **options: Any) -> Callable[[Callable[..., Any]], LazyGroup]:
     """Declare a function as a group of commands. The options are Click's."""
-    return lambda function: add_to_help_section(section, order)(click.group(name, cls=AppGroup, **options)(function))
+    return lambda function: declare(click.group(name, cls=cls, **options)(function))
 
 
-def add_to_help_section(section: HelpSection, order: int) -> Callable[[ClickCommand], ClickCommand]:
+def declare(declared: ClickCommand) -> ClickCommand:
     """Add a command that was made with Click's own decorators to ``flask cluster``."""
-
-    def register(declared: ClickCommand) -> ClickCommand:
-        COMMANDS[str(declared.name)] = declared
-        HELP_POSITIONS[str(declared.name)] = (section, order)
-        return declared
-
-    return register
+    COMMANDS.declare(declared)
+    return declared
 
 
 def _make_command(function: CommandFunction, cls: type[Command]) -> Command:
@@ -131,7 +112,7 @@ def _make_command(function: CommandFunction, cls: type[Command]) -> Command:
 
 
 def prints_output(function: CommandFunction) -> Callable[..., None]:
-    """Run a command's function in the app's context, and print what it returns."""
+    """Run a command's function, in the app's context if there is an app, and print what it returns."""
 
     @wraps(function)
     def run(as_json: bool, **arguments: object) -> None:
@@ -145,7 +126,7 @@ def prints_output(function: CommandFunction) -> Callable[..., None]:
         if output.failed:
             sys.exit(1)
 
-    return with_appcontext(run)
+    return connection.with_appcontext(run)
 
 
 def wants_json() -> bool:
@@ -162,12 +143,12 @@ def send(request: ControlRequest[Reply]) -> Reply:
     """Send a request to this gateway's agent, and return its reply."""
     if VERBS[request.wire_name].changes and not getattr(request, "dry_run", False):
         refuse_development_pair()
-    return state().send(request)
+    return connection.send(request)
 
 
 def refuse_development_pair() -> None:
     """Raise under ``simulate()``, where a script would take the command's success for that of a real pair."""
-    if is_development_pair():
+    if connection.is_development_pair():
         raise RequestRefused(
             "The pair is simulated, and ends with this command. No real gateway was asked.",
             "Use the development server's pages. For a real pair, switch the app's debug mode off.",

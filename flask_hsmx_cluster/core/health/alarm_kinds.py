@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
+from .. import declarations
 from ..i18n.sentence import Sentence
 
 #: An alarm about the other gateway has this prefix before the key that it has there.
@@ -57,6 +58,7 @@ def declare_alarms(topic: str, *kinds: AlarmKind) -> None:
 
 def identify(key: str) -> AlarmId:
     """Read an alarm's key. Messages and events carry only the key, and may come from a version with other kinds."""
+    declarations.complete()
     own = key.removeprefix(PEER_PREFIX)
     head = own[:64]  # no kind has a longer name, and the key may come from the peer
     while own not in KINDS and (head := head.rpartition("_")[0]):

@@ -1,5 +1,6 @@
 """The titles under which the history lists events. A feature adds its own in its ``titles.py``."""
 
+from .. import declarations
 from ..i18n.sentence import Sentence
 
 #: The title of each kind of event.
@@ -50,3 +51,8 @@ EVENT_TITLES = {
     "store_repaired": Sentence("Node store reset"),
     "sysctl_restored": Sentence("Kernel settings restored"),
 }
+
+
+def find_event_title(kind: str) -> Sentence | None:
+    declarations.complete()
+    return EVENT_TITLES.get(kind)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from .. import declarations
 from ..i18n.sentence import Sentence
 
 #: All topics by name. Each topic registers itself here.
@@ -27,3 +28,8 @@ class Topic:
         self.view = view
         self.query = query or {}
         TOPICS[name] = self
+
+
+def get_topic(name: str) -> Topic:
+    declarations.complete()
+    return TOPICS[name]

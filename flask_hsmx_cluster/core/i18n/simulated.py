@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from flask import current_app, has_request_context
-
+from ..flask_context import find_request, get_app
 from .sentence import Sentence
 
 _TIMES = ("ms", "seconds")
@@ -27,7 +26,7 @@ MEASURING = (
 
 def is_simulated() -> bool:
     """Return whether the present request is answered by a gateway of a simulated pair."""
-    state = current_app.extensions.get("hsmx_cluster") if has_request_context() else None
+    state = None if find_request() is None else get_app().extensions.get("hsmx_cluster")
     return state is not None and state.client.is_simulated is True
 
 

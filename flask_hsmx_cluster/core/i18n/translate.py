@@ -7,9 +7,9 @@ from datetime import UTC, datetime, tzinfo
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from flask import current_app, has_request_context, request
 from markupsafe import Markup, escape
 
+from ..flask_context import find_request, get_app
 from .simulated import is_simulated, leave_out_measured_times
 from .translations import LANGUAGES
 from .translations.catalog import Style, Translator
@@ -91,18 +91,19 @@ TEMPLATE_NAMES: dict[str, Any] = {
 
 def has_flask_babel() -> bool:
     """Return whether the app uses Flask-Babel. Its forks take the same key in ``extensions``."""
-    classes = type(current_app.extensions.get("babel")).__mro__
+    classes = type(get_app().extensions.get("babel")).__mro__
     return any(each.__module__.partition(".")[0] == "flask_babel" for each in classes)
 
 
 def _get_translator() -> Translator:
-    if not has_request_context() or (request.endpoint or "").rpartition(".")[2].startswith("api_"):
+    request = find_request()
+    if request is None or (request.endpoint or "").rpartition(".")[2].startswith("api_"):
         return Translator()
     if has_flask_babel():
         from flask_babel import get_domain, get_locale
 
         return Translator(str(get_locale() or "en"), get_domain().get_translations)
-    state = current_app.extensions.get("hsmx_cluster")
+    state = get_app().extensions.get("hsmx_cluster")
     return Translator(state.config.language if state else "en")
 
 
@@ -111,7 +112,8 @@ def _get_time_zone() -> tzinfo | None:
 
     None means that the gateway's zone applies.
     """
-    if not has_request_context():
+    request = find_request()
+    if request is None:
         return None
     if name := request.cookies.get(ZONE_COOKIE, "")[:64]:
         with suppress(KeyError, ValueError, OSError):

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from flask import request, url_for
 
 from ..health.status import Status
-from ..health.topics import TOPICS, Topic
+from ..health.topics import Topic, get_topic
 from ..i18n.sentence import Sentence
 from ..i18n.translate import gettext as _
 
@@ -70,7 +70,7 @@ def register_help_page_query(topic: Topic, function: TopicQuery) -> None:
 
 def build_help_page_url(name: str, status: Status) -> str:
     """Return the URL of the page that helps with an alarm or with a suggested next step."""
-    topic = TOPICS[name]
+    topic = get_topic(name)
     return _build_url(topic.view, _TOPIC_QUERIES[name](status) if name in _TOPIC_QUERIES else topic.query)
 
 

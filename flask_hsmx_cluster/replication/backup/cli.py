@@ -11,7 +11,7 @@ from contextvars import copy_context
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING
 
 import click
 from flask.cli import ScriptInfo
@@ -31,17 +31,6 @@ from ..storage.migration_config import RENEW_INTERVAL_S
 if TYPE_CHECKING:
     from .login import Login
     from .report import Report
-
-
-class IdOrFile(click.IntRange):
-    """A number within a range, or else the name of a file. A number that names a file stays a text."""
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        try:
-            int(value)
-        except ValueError:
-            return value
-        return value if os.path.exists(str(value)) else super().convert(value, param, ctx)
 
 
 @needs_app("to log in to the database as the app does")

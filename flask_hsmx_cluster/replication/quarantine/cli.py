@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Mapping
 from dataclasses import replace
@@ -11,7 +12,7 @@ import click
 
 from ...core.cli import stdout
 from ...core.cli.app_use import needs_app, waits_for_app
-from ...core.cli.base import Function, HelpSection, Output, command, echo, send, subcommand, wants_json
+from ...core.cli.base import Function, Output, command, echo, send, subcommand, wants_json
 from ...core.cli.options import make_int_range
 from ...core.i18n.translate import format_time
 from ...core.linux.clock import boot_time_s
@@ -20,7 +21,6 @@ from ...core.values import Json
 from ...errors import ClusterError, DataConflict, RequestRefused
 from ...settings.api import GetSettings
 from ..api import STATUS, ComparisonResult, RepairSummary
-from ..backup.cli import IdOrFile, restore_file
 from ..checks.verdict import get_overall_verdict, get_table_verdict
 from ..cli import database
 from ..storage.quarantine_filter import ROW_STATES, Filter
@@ -46,7 +46,7 @@ class _BulkOptions(TypedDict):
     yes: bool
 
 
-@command(HelpSection.DATA, order=40)
+@command()
 @click.option("--repair", is_flag=True, help="Replace the passive gateway's differing rows. They go to quarantine.")
 def verify(repair: bool) -> Output:
     """Compare the data of both gateways.
@@ -246,6 +246,17 @@ def _names_file(params: Mapping[str, Any]) -> bool:
     return any(isinstance(each, str) for each in params["row_ids"] or ())
 
 
+class IdOrFile(click.IntRange):
+    """A number within a range, or else the name of a file. A number that names a file stays a text."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            int(value)
+        except ValueError:
+            return value
+        return value if os.path.exists(str(value)) else super().convert(value, param, ctx)
+
+
 @needs_app("to restore a file, for which it reads the app's declarations", when=_names_file)
 @subcommand(database)
 @click.argument("row_ids", type=IdOrFile(_CHANGE_ID.min, _CHANGE_ID.max), nargs=-1, metavar="FILE | ID...")
@@ -261,6 +272,8 @@ def restore(row_ids: tuple[int | str, ...], local: bool, name: str, **options: U
     """
     match row_ids:
         case [str() as file] if not name and not _has_filter(options) and (local or not _is_change(file)):
+            from ..backup.cli import restore_file  # imported late, because it needs the app
+
             return restore_file(file, local, options["yes"])
     ids = tuple(_CHANGE_ID(row_id) for row_id in row_ids if str(row_id).isdecimal())
     if local or len(ids) < len(row_ids):

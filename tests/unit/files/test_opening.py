@@ -15,7 +15,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.files import opening
-from flask_hsmx_cluster.files.cli import find_tree
+from flask_hsmx_cluster.files.cli_open import find_tree
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.disk import acl
 from flask_hsmx_cluster.files.opening import Opening

@@ -11,7 +11,7 @@ import pytest
 
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.installation import unit
-from flask_hsmx_cluster.installation.host_app import find_state_dir
+from flask_hsmx_cluster.installation.agent_paths import find_state_dir
 from flask_hsmx_cluster.startup.config import (
     LAST_GOOD,
     NEXT,
