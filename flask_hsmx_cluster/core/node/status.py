@@ -180,6 +180,8 @@ class StatusReporter(AgentPart, Manager):
         if any(alarm["since_s"] < OUTLIVE_DELAY_S for alarm in own):  # the peer may know the cause
             self._readiness.await_recent_report(snapshot["peer"])
         keys = {alarm["key"] for alarm in own}  # only this gateway's alarms: the peer sends its own notifications
+        if any(manager.is_migrating() for manager in self._managers):  # the peer has yet to find that it cannot follow
+            keys -= {alarm["key"] for alarm in own if alarm["key"] == "degraded" and alarm["since_s"] < OUTLIVE_DELAY_S}
         alarms = self._list_pair_alarms(own, snapshot)
         return {
             "node": snapshot["node"],
