@@ -114,6 +114,15 @@ class Advice:
         state = f"The gateways differ: this one runs {own}, and {self.peer} serves {served}. No role was moved."
         return Outcome(" ".join([state, *left, choice]), changed)
 
+    def for_other_code(self, release: Release, is_ahead: bool, changed: bool, left: Sequence[str]) -> Outcome:
+        state = (
+            f"{'This gateway' if is_ahead else self.peer} has other code than before, under the same version "
+            f"{release}. Give each release its own firmware_version. No role was moved."
+        )
+        step = f"Run `hsmx-cluster failover`, and then this on {self.peer}: {self.options.format()}"
+        behind = "This gateway still has the former code, so repeat the command with that release."
+        return Outcome(" ".join([state, *left, step if is_ahead else behind]), changed)
+
     # -- the command does not begin -----------------------------------------------------------------------------
 
     def refuse_active(self, own: Release, may_be_second: bool, has_spare: bool) -> Stop:

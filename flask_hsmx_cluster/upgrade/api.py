@@ -7,6 +7,7 @@ from typing import TypedDict
 
 from ..core.rpc.request import ControlRequest, PeerRequest
 from ..replication.migration.api import Model
+from .fingerprint import Fingerprints
 from .release import Release
 
 #: The ids of processes, by the name of their systemd unit.
@@ -19,11 +20,14 @@ class Running:
 
     :param revision: the Alembic revision of its database; None if no database is shared, or it does not answer.
     :param outdated: the app's processes that are older than the last installation.
+    :param keeps_record: whether its agent records what the pair shares. That of version 0.11 does not.
     """
 
     release: Release
     revision: str | None = None
     outdated: Units = field(default_factory=dict)
+    fingerprints: Fingerprints = field(default_factory=Fingerprints)
+    keeps_record: bool = False
 
     @property
     def state(self) -> tuple[str, str, str | None]:
@@ -41,10 +45,11 @@ class PeerGetRunning(PeerRequest[Running], name="running_release", timeout_s=10.
     """Ask which release the other gateway's agent runs."""
 
 
-class ReportOutdated(ControlRequest[None], name="outdated_units", changes=True):
-    """Tell the agent which processes are older than the installation, so that the other gateway can ask for them."""
+class ReportTurn(ControlRequest[None], name="upgrade_turn", changes=True):
+    """Tell the agent what a turn has left, so that a later one can ask for it, also on the other gateway."""
 
-    units: Units
+    outdated: Units
+    fingerprints: Fingerprints
 
 
 class Missing(TypedDict):
@@ -61,10 +66,13 @@ class FindMissing(ControlRequest[Missing], name="missing_columns", timeout_s=20)
 class FrontPage(TypedDict):
     status: int | None  #: None unless the app itself has answered
     is_app_up: bool
+    is_pending: bool  #: the app is still working on the page
 
 
 class AskFrontPage(ControlRequest[FrontPage], name="front_page", timeout_s=20, slow=True):
     """Ask this gateway's web app for its front page."""
+
+    resumes: bool = False  # wait for the pending answer instead
 
 
 class AnnounceUpgrade(ControlRequest[None], name="announce_upgrade", changes=True):

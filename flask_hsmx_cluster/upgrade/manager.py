@@ -2,21 +2,41 @@
 
 from __future__ import annotations
 
+import threading
 from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
 
+from ..core.linux import file_io
+from ..core.linux.clock import boot_time_s, machine_boot_id
 from ..core.node.agent import Agent
+from ..core.node.api import RequireFrontPageRequest
 from ..core.node.app_probe import Probe, probe_web_app
 from ..core.node.part import AgentPart
 from ..core.rpc.dispatch import handles
-from ..core.values import write
-from ..errors import ClusterError
+from ..core.values import JsonConfig, write
+from ..errors import ClusterError, ConfigError, RequestRefused, cause_of
 from ..installation.processes import select_running
 from ..replication.migration.worker_api import FindMisfits, ReadRevision
 from ..replication.process import ReplicatorProcess
 from ..sharing.manager import SharingManager
 from ..version import __version__
-from . import api, front_page
+from . import api
+from .fingerprint import Fingerprints
+from .front_page import NO_APP, PageRequest
 from .release import Release
+
+#: For this many seconds after the command has asked, the app may fetch its front page.
+_PAGE_REQUEST_S = 10.0
+
+
+@dataclass(frozen=True)
+class _LastTurn(JsonConfig):
+    """What the command has reported. The ids of processes hold only until the next boot."""
+
+    boot_id: str = ""
+    outdated: api.Units = field(default_factory=dict)
+    fingerprints: Fingerprints = field(default_factory=Fingerprints)
 
 
 class UpgradeHandlers(AgentPart):
@@ -26,7 +46,10 @@ class UpgradeHandlers(AgentPart):
         super().__init__(agent)
         self._worker = agent.find(ReplicatorProcess)
         self._sharing = agent.get(SharingManager)
-        self._outdated: api.Units = {}
+        self._last_turn_file = Path(self._config.state_dir, "last-upgrade.json")
+        self._page_lock = threading.Lock()
+        self._page_request: PageRequest | None = None
+        self._page_asked_at = float("-inf")
         self.probe: Probe = probe_web_app
 
     @handles(api.GetRunning)
@@ -39,20 +62,48 @@ class UpgradeHandlers(AgentPart):
         if self._worker and self._worker.shared:
             with suppress(ClusterError):
                 revision = self._worker.send(ReadRevision())["revision"]
-        return api.Running(
-            Release.from_config(write(self._config), __version__), revision, select_running(self._outdated)
-        )
+        turn = _LastTurn()
+        with suppress(OSError, ConfigError):
+            turn = _LastTurn.from_json(self._last_turn_file.read_bytes())
+        outdated = select_running(turn.outdated) if turn.boot_id == machine_boot_id() else {}
+        release = Release.from_config(write(self._config), __version__)
+        return api.Running(release, revision, outdated, turn.fingerprints, keeps_record=True)
 
-    @handles(api.ReportOutdated)
-    def note_outdated(self, request: api.ReportOutdated) -> None:
-        self._outdated = request.units
+    @handles(api.ReportTurn)
+    def note_turn(self, request: api.ReportTurn) -> None:
+        turn = _LastTurn(machine_boot_id(), request.outdated, request.fingerprints)
+        try:
+            file_io.write(self._last_turn_file, turn.to_json())
+        except OSError as error:
+            raise RequestRefused(f"{self._last_turn_file} cannot be written: {cause_of(error)}.") from None
 
     @handles(api.AskFrontPage)
-    def ask_front_page(self) -> api.FrontPage:
+    def ask_front_page(self, request: api.AskFrontPage) -> api.FrontPage:
+        with self._page_lock:
+            if not (request.resumes and self._page_request):
+                self._end_page_request()
+                self._page_request = self._build_page_request()
+            self._page_asked_at = boot_time_s()
+            page = self._page_request.await_answer() if self._page_request else NO_APP
+            if not page["is_pending"]:
+                self._end_page_request()
+            return page
+
+    def _build_page_request(self) -> PageRequest | None:
         """The app need not listen on every link."""
-        port, routes = self._config.http_port, self._rpc.peer().routes
-        address = next((each.local for each in routes if self.probe(each.local, port, self._config.peer_path)), "")
-        return {"status": front_page.fetch_status(address, port) if address else None, "is_app_up": bool(address)}
+        port, path = self._config.http_port, self._config.peer_path
+        addresses = [route.local for route in self._rpc.peer().routes] if self._cluster.peer() else ["127.0.0.1"]
+        return next((PageRequest(each, port, path) for each in addresses if self.probe(each, port, path)), None)
+
+    def _end_page_request(self) -> None:
+        if self._page_request:
+            self._page_request.close()
+        self._page_request = None
+
+    @handles(RequireFrontPageRequest)
+    def require_page_request(self) -> None:
+        if not self._page_request or boot_time_s() - self._page_asked_at > _PAGE_REQUEST_S:
+            raise RequestRefused("No upgrade has asked for the front page.")
 
     @handles(api.FindMissing)
     def find_missing(self, request: api.FindMissing) -> api.Missing:

@@ -70,11 +70,6 @@ class Release:
     def versions(self) -> tuple[str, str]:
         return self.firmware, self.extension
 
-    @property
-    def keeps_record(self) -> bool:
-        """Whether its agent records what the pair shares, and so can be asked about it."""
-        return not self.extension.startswith("0.11.")
-
     def can_publish(self, models: Iterable[Model], successor: Release) -> bool:
         """Return whether this release's agent can publish the tables once they fit its successor's models."""
         present = {(model.schema, model.table): set(model.columns) for model in models}

@@ -37,6 +37,7 @@ class Progress(JsonConfig):
     :param asked: the names of the data about which the command has asked whose counts.
     :param leads: whether the operator has answered that it is this gateway's.
     :param older: the app's processes that ran when the installer ended.
+    :param former_code: the fingerprint of the code before the first installer, and ``code`` that after the last.
     """
 
     former: Running
@@ -47,6 +48,8 @@ class Progress(JsonConfig):
     asked: tuple[str, ...] = ()
     leads: bool = False
     older: Units = field(default_factory=dict)
+    former_code: str = ""
+    code: str = ""
 
 
 def get_log_path() -> Path:

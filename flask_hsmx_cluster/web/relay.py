@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -25,7 +26,15 @@ from flask import (
 )
 from flask.blueprints import BlueprintSetupState
 
-from ..core.node.api import APP_HEADER, ELECTION_QUERY, RelayedMessage, RelayPeerMessage
+from ..core.node.api import (
+    APP_HEADER,
+    ELECTION_QUERY,
+    FRONT_PAGE_HEADER,
+    FRONT_PAGE_QUERY,
+    RelayedMessage,
+    RelayPeerMessage,
+    RequireFrontPageRequest,
+)
 from ..core.rpc.client import MAX_MESSAGE
 from ..core.rpc.request import ControlRequest
 from ..core.web import host_compatibility
@@ -37,6 +46,7 @@ from ..files.config import Files
 from ..files.private_files import share_private_files
 from ..host.scheduled_jobs import report_watched_locks
 from ..membership.api import RelayPairingMessage
+from . import front_page
 from .session_keys import report_session_keys
 
 _CONTENT_TYPE = "application/octet-stream"
@@ -60,7 +70,7 @@ def _connect_signals(setup: BlueprintSetupState) -> None:
 
 
 def _mark_own_answer(_app: Flask, response: Any, **_extra: Any) -> Any:
-    if is_peer_request() or APP_HEADER in request.headers:  # an upgrade asks for the front page with it
+    if is_peer_request():
         response.headers[APP_HEADER] = "1"
     return response
 
@@ -112,10 +122,8 @@ def peer() -> Response:
 
 def _relay_request_body_to_agent(make_request: Callable[[str], ControlRequest[RelayedMessage]]) -> Response:
     request.environ[_RELAYED] = True
-    if request.method == "HEAD":  # an agent asks whether the app is alive
-        if ELECTION_QUERY in request.args:
-            report_watched_locks(state().client)
-        return _make_empty_response(200)
+    if request.method == "HEAD":
+        return _answer_probe()
     if request.mimetype != _CONTENT_TYPE:
         return _make_empty_response(415)
     if (request.content_length or 0) > MAX_MESSAGE:
@@ -138,6 +146,18 @@ def _relay_request_body_to_agent(make_request: Callable[[str], ControlRequest[Re
         return _make_empty_response(get_http_status(error))
     except (KeyError, TypeError, binascii.Error):
         return _make_empty_response(502)
+
+
+def _answer_probe() -> Response:
+    """Tell an agent that the app is alive."""
+    response = _make_empty_response(200)
+    if ELECTION_QUERY in request.args:
+        report_watched_locks(state().client)
+    if FRONT_PAGE_QUERY in request.args:
+        with suppress(ClusterError):
+            state().send(RequireFrontPageRequest())
+            response.headers[FRONT_PAGE_HEADER] = str(front_page.fetch_status(get_app()))
+    return response
 
 
 def _make_empty_response(code: int) -> Response:

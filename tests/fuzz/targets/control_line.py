@@ -44,7 +44,6 @@ _SAMPLES: dict[str, Any] = {
     "in_place": False,
     "on_peer": True,
     "leads": False,
-    "units": {"billing.service": [1]},
     "is_fresh": True,
     "gateway": "B",
     "names": ["public.plate"],
@@ -88,6 +87,9 @@ _SAMPLES: dict[str, Any] = {
     "zone": "UTC",
     "why": "The data is behind.",
     "remedy": "Try again.",
+    "resumes": True,
+    "outdated": {"billing.service": [7]},
+    "fingerprints": {"own": "b", "common": "a", "followed": ""},
 }
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.core.cli import waiting
-from flask_hsmx_cluster.core.node.api import FailOver, GetStatus, SetMaintenance
+from flask_hsmx_cluster.core.node.api import FailOver, GetStatus, RestartAgent, SetMaintenance
 from flask_hsmx_cluster.errors import AgentUnavailable, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.installation import machine
 from flask_hsmx_cluster.installation.web_app import WebApp
@@ -27,10 +27,11 @@ from flask_hsmx_cluster.upgrade.api import (
     AskFrontPage,
     FindMissing,
     GetRunning,
-    ReportOutdated,
+    ReportTurn,
     Running,
     Units,
 )
+from flask_hsmx_cluster.upgrade.fingerprint import Fingerprints
 from flask_hsmx_cluster.upgrade.installed_app import Examination
 from flask_hsmx_cluster.upgrade.options import Options
 from flask_hsmx_cluster.upgrade.release import Release
@@ -45,7 +46,7 @@ class Killed(BaseException):
 @dataclass
 class Gateway:
     """:param faults: what happens at a step instead of it, once.
-    :param pages: the status of the front page by the firmware's version, if it is not 200.
+    :param pages: the status of the front page by the firmware's version, if it is not 200. It hangs for 0.
     :param differs: whether the gateways differ in the data that :data:`.SHARING` shares.
     :param workers: the app's further processes.
     """
@@ -70,6 +71,8 @@ class Gateway:
     undecided: tuple[str, ...] = ()
     workers: Units = field(default_factory=dict)
     outdated: Units = field(default_factory=dict)
+    code: str = "first"
+    fingerprints: Fingerprints = field(default_factory=Fingerprints)
     units: str = "first"
     outcome: Outcome | None = None
     models: tuple[Model, ...] = ()
@@ -77,10 +80,10 @@ class Gateway:
     steps: list[str] = field(default_factory=list)
     faults: dict[str, Callable[[], object] | BaseException] = field(default_factory=dict)
 
-    def upgrade(self, release: Release, head: str = "one", **options: Any) -> str:
+    def upgrade(self, release: Release, head: str = "one", code: str = "", **options: Any) -> str:
         """Run the command, and return its last line."""
         self.steps.clear()
-        self._wheel = release, head
+        self._wheel = release, head, code or self.code
         clock = count(1)
         for module, name, value in (
             (machine, "UPGRADE_DIRECTORY", self.root),
@@ -91,6 +94,7 @@ class Gateway:
             (procedure, "Migration", self._make_migration),
             (procedure, "list_app_services", lambda: dict(self.workers)),
             (procedure, "select_running", self._select_running),
+            (procedure, "take_fingerprint", lambda _directory: self.code),
             (procedure, "_read_units", lambda: self.units),
             (procedure, "POLL_INTERVAL_S", 0),
             (procedure, "boot_time_s", lambda: next(clock)),
@@ -147,9 +151,9 @@ class Gateway:
         step = next((each for each in ("agent install", "agent restart") if each in text), text)
         self._do("install" if program[0] == "install" else step)
         if program[0] == "install":
-            self.installed, self.head = self._wheel
+            self.installed, self.head, self.code = self._wheel
         if step == "agent restart":
-            self.running, self.outdated = self.installed, {}
+            self.running = self.installed
         if step == "systemctl restart firmware":
             self.served = self.installed
         if program[:2] == ("systemctl", "restart"):
@@ -178,12 +182,16 @@ class Gateway:
 
     # -- the agent
 
+    @property
+    def _keeps_record(self) -> bool:
+        return self.running.extension != "0.11.0"
+
     def _answer(self, request: object) -> Any:
         self._meet_fault("request")
         if not self.has_agent:
             raise AgentUnavailable("The agent does not answer.")
-        is_new = isinstance(request, AskFrontPage | ReportOutdated) or ".sharing." in type(request).__module__
-        if is_new and not self.running.keeps_record:
+        is_new = isinstance(request, AskFrontPage | ReportTurn) or ".sharing." in type(request).__module__
+        if is_new and not self._keeps_record:
             raise RequestRefused("The agent does not know this request.")
         match request:
             case GetStatus():
@@ -191,12 +199,15 @@ class Gateway:
             case GetRunning(on_peer=on_peer):
                 if (gateway := self.peer if on_peer else self) is None or gateway.role == "unknown":
                     raise PeerUnavailable("The other gateway does not answer.")
-                return Running(gateway.running, gateway.revision, gateway._select_running(gateway.outdated))
-            case ReportOutdated(units=units):
-                self.outdated = units
+                outdated = gateway._select_running(gateway.outdated)
+                return Running(gateway.running, gateway.revision, outdated, gateway.fingerprints, gateway._keeps_record)
+            case ReportTurn():
+                self.outdated, self.fingerprints = request.outdated, request.fingerprints
+            case RestartAgent():
+                self._run(["agent", "restart"])
             case AskFrontPage():
                 status = self.pages.get(self.served.firmware, 200)
-                return {"status": status, "is_app_up": status is not None}
+                return {"status": status or None, "is_app_up": status is not None, "is_pending": status == 0}
             case ListDataAtStake():
                 is_listed = self.role == "active" or self.differs
                 return {"data": self._list_differences(self.installed) if is_listed else []}
@@ -243,6 +254,7 @@ class Gateway:
         return {
             "name": self.name,
             "role": self.role,
+            "agent_up_s": 0,
             "firmware": self.running.firmware,
             "version": self.running.extension,
             "maintenance": bool(self.maintenance_s),

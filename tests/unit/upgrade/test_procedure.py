@@ -142,6 +142,31 @@ def test_a_release_that_nothing_tells_apart_names_the_failover(first: Gateway, s
     assert_upgraded(second, first, FORMER)
 
 
+@pytest.mark.parametrize("there", ["second", "second, with other settings"])
+def test_other_code_under_the_former_version_is_not_done_until_both_have_it(
+    first: Gateway, second: Gateway, there: str
+) -> None:
+    def run(gateway: Gateway, code: str) -> tuple[bool, bool]:
+        gateway.upgrade(FORMER, code=code)
+        assert (gateway.role, gateway.outcome is not None) == ("passive", True)
+        return gateway.outcome.changed, gateway.outcome.done
+
+    assert [run(first, "second") for _repeat in range(2)] == [(True, False), (False, False)]
+    assert all(text in first.outcome.next for text in ("its own firmware_version", "`hsmx-cluster failover`"))
+    first.take_over()
+    assert run(second, "first") == (False, False)
+    assert [run(second, there) for _repeat in range(2)] == [(True, True), (False, True)]
+    second.take_over()
+    assert [run(first, code) for code in ("second", "third", "second")] == [(False, True), (True, False), (True, True)]
+
+
+def test_gateways_with_different_files_are_done_with_one_release(first: Gateway, second: Gateway) -> None:
+    second.code = "first, with other settings"
+    first.upgrade(PLAIN, code="second")
+    for _repeat in range(2):
+        assert "protected" in second.upgrade(PLAIN, code="second, with other settings")
+
+
 def test_a_gateway_without_a_peer_just_installs(first: Gateway) -> None:
     first.peer, first.role = None, "standalone"
     assert "complete" in first.upgrade(SHARING, "two", **MIGRATE)
@@ -184,6 +209,24 @@ def test_a_migrated_release_whose_front_page_fails_names_its_case(first: Gateway
     stop = first.stops(PLAIN, "two", **MIGRATE)
     assert (first.role, "status 503" in stop.message, advice.STRANDED in stop.message) == ("passive", True, True)
     assert "--in-place" in stop.remedy
+
+
+def test_a_release_whose_front_page_hangs_gets_no_guests(first: Gateway) -> None:
+    first.pages = {"2.0": 0}
+    stop = first.stops(PLAIN)
+    assert (first.role, "has not answered" in stop.message, "regardless" in stop.message) == ("passive", True, True)
+
+
+def test_a_front_page_that_has_hung_before_is_not_awaited(first: Gateway) -> None:
+    first.pages = {"1.0": 0, "2.0": 0}
+    assert "This gateway serves" in first.upgrade(PLAIN)
+
+
+def test_a_serving_gateway_names_a_front_page_that_fails(first: Gateway, second: Gateway) -> None:
+    first.pages = second.pages = {"2.0": 500}
+    assert "status 500" in second.upgrade(PLAIN, in_place=True)
+    first.peer, first.role = None, "standalone"
+    assert "not finished. The release's front page answers with status 500" in first.upgrade(PLAIN)
 
 
 def test_a_front_page_that_has_failed_before_stops_nothing(first: Gateway) -> None:
