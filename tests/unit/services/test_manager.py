@@ -10,6 +10,7 @@ import pytest
 from flask_hsmx_cluster.core.rpc.worker_process import WorkerDown
 from flask_hsmx_cluster.errors import NetworkError
 from flask_hsmx_cluster.services import manager
+from flask_hsmx_cluster.services.planner import ConntrackPeer
 from tests.unit.gateways import World
 
 from .fakes import create_manager
@@ -43,6 +44,15 @@ def test_periodic_jobs_run_rarely_when_no_service_or_hook_is_configured(
     services, _worker = create_manager(world, conntrack=program)
     services.set_up(notify_heartbeat=False)
     assert [period_s() for period_s, _work in services.periodic_jobs().values()] == periods_s
+
+
+def test_only_a_change_of_the_conntrack_peer_is_applied_at_once(world: World) -> None:
+    services, worker = create_manager(world, conntrack="true")
+    services.on_plan_change = lambda: services.set_up(notify_heartbeat=False)
+    services.set_conntrack_peer(ConntrackPeer())
+    assert worker.requests == []
+    services.set_conntrack_peer(ConntrackPeer(protocol=6))
+    assert worker.requests == ["configure"]
 
 
 def test_services_status_is_none_when_no_service_or_hook_is_configured(world: World) -> None:
