@@ -180,8 +180,9 @@ class StatusReporter(AgentPart, Manager):
         if any(alarm["since_s"] < OUTLIVE_DELAY_S for alarm in own):  # the peer may know the cause
             self._readiness.await_recent_report(snapshot["peer"])
         keys = {alarm["key"] for alarm in own}  # only this gateway's alarms: the peer sends its own notifications
-        if any(manager.is_migrating() for manager in self._managers):  # the peer has yet to find that it cannot follow
-            keys -= {alarm["key"] for alarm in own if alarm["key"] == "degraded" and alarm["since_s"] < OUTLIVE_DELAY_S}
+        is_new = any(alarm["key"] == "degraded" and alarm["since_s"] < OUTLIVE_DELAY_S for alarm in own)
+        if is_new and self._is_cause_awaited("degraded"):
+            keys.remove("degraded")
         alarms = self._list_pair_alarms(own, snapshot)
         return {
             "node": snapshot["node"],
@@ -191,6 +192,10 @@ class StatusReporter(AgentPart, Manager):
             "has_critical_alarm": any(alarm["severity"] == "critical" for alarm in alarms),
             "unresolved": self._journal.list_unresolved(boot_time_s()),
         }
+
+    def _is_cause_awaited(self, key: str) -> bool:
+        """After a migration, the peer needs some seconds to report that it cannot follow."""
+        return not self._notification_filter.has_selected(key) and any(each.is_migrating() for each in self._managers)
 
     def _take_snapshot(self) -> Snapshot:
         """Return the heartbeat loop's current state, completed with the values that only the agent knows."""

@@ -169,6 +169,19 @@ def test_notifier_gets_only_the_root_cause_alarm(world, monkeypatch):
     assert [entry["key"] for entry in world.a.agent.status.get_summary()["alarms"]] == ["peer"]
 
 
+@pytest.mark.parametrize(
+    ("since_s", "was_notified", "expected"),
+    [(1.0, False, []), (OUTLIVE_DELAY_S, False, ["degraded"]), (1.0, True, ["degraded"])],
+)
+def test_degraded_mode_awaits_its_cause_during_a_migration(world, monkeypatch, since_s, was_notified, expected):
+    status = world.a.agent.status
+    monkeypatch.setattr(status, "list_own_alarms", lambda _snapshot: [alarm("degraded", since_s=since_s)])
+    if was_notified:
+        status.get_summary()
+    monkeypatch.setattr(world.a.agent.managers[0], "is_migrating", lambda: True)
+    assert [entry["key"] for entry in status.get_summary()["alarms"]] == expected
+
+
 def test_unreachable_peer_counts_as_in_maintenance_until_its_maintenance_period_ends(world, monkeypatch):
     monkeypatch.setattr(peer_maintenance, "boot_time_s", lambda: 0.0)
     world.b.service.maintenance(on=True, duration_s=600)
