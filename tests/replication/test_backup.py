@@ -13,7 +13,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -27,7 +27,7 @@ from flask import Flask
 
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.backup import archive
+from flask_hsmx_cluster.replication.backup import archive, rows
 from flask_hsmx_cluster.replication.backup import restore as restoring
 from flask_hsmx_cluster.replication.backup.archive import write_backup
 from flask_hsmx_cluster.replication.backup.login import Login
@@ -213,6 +213,14 @@ def make_command(url: str) -> Callable[..., Result]:
     )
 
 
+@pytest.fixture(params=["small tables", "large tables"])
+def any_size(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The rows of large tables are matched before the lock."""
+    if request.param == "large tables":
+        monkeypatch.setattr(rows, "MIN_MATCHED_BYTES", 0)
+
+
+@pytest.mark.usefixtures("any_size")
 @pytest.mark.parametrize("source", ["a", "b"])
 def test_restore_brings_shared_rows_back_on_both_gateways_and_leaves_local_data_alone(
     gateways: TwoGateways, file: Path, source: str
@@ -242,6 +250,33 @@ def test_restore_brings_shared_rows_back_on_both_gateways_and_leaves_local_data_
     assert a.execute("INSERT INTO voucher (code) VALUES ('next') RETURNING id") == [(4,)]
     a.execute("DELETE FROM voucher WHERE id = 4")
     assert restore(a, file).written == {}
+
+
+def test_restore_undoes_the_writes_between_matching_and_locking(
+    gateways: TwoGateways, file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rows, "MIN_MATCHED_BYTES", 0)
+    a, b = gateways.a, gateways.b
+    back_up(a, file)
+    shared = read(a), read(b)
+    a.execute("UPDATE log SET voucher = NULL WHERE id = 1; UPDATE link SET peer_ip = '10.0.0.8'")
+
+    @contextmanager
+    def write_meanwhile() -> Iterator[None]:
+        older.commit()
+        a.execute("VACUUM (INDEX_CLEANUP on, TRUNCATE off) note")
+        a.execute("INSERT INTO note VALUES (1, 'in the place of the matched row')")
+        a.execute(f"{CHANGES}; UPDATE link SET (own_ip, peer_ip) = ('10.0.0.1', '10.0.0.2')")
+        a.execute("UPDATE log SET day = 2 WHERE id = 2")
+        yield
+
+    with a.server.connect(autocommit=False) as older, closing(Login(get_url(a.server))) as login:
+        older.execute("DELETE FROM ONLY note")  # VACUUM can free only what a transaction before the restore deletes
+        written = restoring.restore_backup(login, file, SCOPE, while_locking=write_meanwhile).written
+    gateways.settle(a, b)
+
+    assert (read(a), read(b)) == shared
+    assert "link" not in written
 
 
 @pytest.mark.parametrize("version", list(read_releases())[3:])  # 0.4.0 is the first with the command
@@ -403,6 +438,7 @@ def test_partitions_need_not_be_named_in_a_complete_dump(gateways: TwoGateways, 
     assert "later: the backup lacks this partition" in note
 
 
+@pytest.mark.usefixtures("any_size")
 def test_dump_of_unknown_origin_leaves_the_mirrored_columns_of_existing_rows(gateways: TwoGateways, file: Path) -> None:
     a = gateways.a
     a.execute("INSERT INTO link VALUES ('pms', '10.1.0.1', '10.1.0.2')")
@@ -497,6 +533,7 @@ def test_root_restores_as_the_owner_and_runs_none_of_the_hosts_code_as_superuser
     wait_until(lambda: not a.execute("SELECT 1 FROM pg_proc WHERE proname ^@ 'hsmx_restore'"))
 
 
+@pytest.mark.usefixtures("any_size")
 def test_ordinary_role_writes_the_tables_that_only_a_superuser_could(gateways: TwoGateways, file: Path) -> None:
     a, b = gateways.a, gateways.b
     back_up(a, file)

@@ -1,9 +1,9 @@
 """Restores a backup on the active gateway in one transaction, which replicates like any of the app's own.
 
-The backup's rows are first loaded into temporary tables, while the app goes on. Then the real tables are locked and
-compared with them, and only the rows that differ are written. The host's triggers, rules and foreign keys are suspended
-meanwhile: the backup has their results already, and they could change unreplicated rows. The foreign keys are checked
-when they are added again.
+The backup's rows are first loaded into temporary tables and matched with the real ones, while the app goes on. Then the
+real tables are locked, the remaining rows are compared, and only those that differ are written. The host's triggers,
+rules and foreign keys are suspended meanwhile: the backup has their results already, and they could change unreplicated
+rows. The foreign keys are checked when they are added again.
 """
 
 from __future__ import annotations
@@ -93,19 +93,22 @@ def restore_backup(
             staging.load()
         restored = staging.list_restorable_tables(is_whole=origin is not None)
         skipped = skip_orphaned_bulk_rows(owners, restored)
+        differences, notes = _match(owners, restored, origin or staging.origin, member, local)
         transaction.enter_context(while_locking())
         _lock(owners, restored)
-        differences, notes = _compare(owners, restored, origin or staging.origin, member, local)
+        for difference in differences:
+            difference.compare()
+        differences = [difference for difference in differences if difference.size]
         _advance_sequences(owners, restored, staging.script.last_numbers)
         dangling = _write(owners, differences)
     written = {str(difference.table): difference.size for difference in differences}
     return Report(written, skipped, dangling, staging.notes + notes)
 
 
-def _compare(
+def _match(
     owners: Owners, tables: Sequence[SharedTable], origin: Member | None, member: Member, local: bool
 ) -> tuple[list[Difference], list[str]]:
-    """Return the differences to write, and sentences about the mirrored columns that stay."""
+    """Return each table's difference from the backup, and sentences about the mirrored columns that stay."""
     swapped = origin is not None and origin.is_opposite(member)
     is_side_known = swapped or local or (origin is not None and origin.is_same_side(member))
     differences, notes = [], []
@@ -117,8 +120,7 @@ def _compare(
                 "either gateway. Check them in rows that came back. With this gateway's own dump, --local "
                 "restores them and the local data."
             )
-        if (difference := Difference(owners, table, swapped, kept)).size:
-            differences.append(difference)
+        differences.append(Difference(owners, table, swapped, kept))
     return differences, notes
 
 

@@ -1,6 +1,9 @@
 """The write step of a restore: makes a table equal to the backup's rows (:mod:`.staging`) with few writes.
 
 A row whose key remains is updated in place, so it keeps its local columns on both gateways.
+
+The app waits while the tables are locked. So the rows of a large table that are identical to the backup's are found
+beforehand. PostgreSQL never alters a version of a row, so under the lock it suffices to see that the version remains.
 """
 
 from __future__ import annotations
@@ -11,20 +14,44 @@ from typing import Final
 from psycopg import errors, sql
 
 from ..postgres.catalog import SharedTable
+from ..postgres.connections import fetch_first_value
 from ..postgres.row_sql import build_row_text_sql, join_identifiers, join_with_commas
 from .owners import Owners
 from .staging import get_staging_table
 
+#: A smaller table is compared only under the lock, because that is as fast as the additional statements.
+MIN_MATCHED_BYTES: Final = 200_000
+
+_SIZE: Final = "SELECT pg_table_size(%s::text::regclass)"
+#: Stores for each of the backup's rows the version of an identical row, if there is one. A later row may get the same
+#: place, but not the same writer. Nothing can move the rows, because this statement's lock lasts until the commit.
+_MATCH: Final = """
+CREATE TABLE {matched} AS
+SELECT present.part, present.place, present.writer, staged.place AS source
+FROM ({staged}) AS staged LEFT JOIN ({present}) AS present USING (content, copy);
+ANALYZE {matched}
+"""
+#: Stores the rows of either side that had no match, or have lost it since.
+_LIST_UNMATCHED: Final = """
+CREATE TABLE {unmatched} AS
+SELECT present.part, present.place, matched.source
+FROM (SELECT tableoid AS part, ctid AS place, xmin AS writer FROM {only} WHERE ({rows})) AS present
+FULL JOIN (SELECT * FROM {matched} WHERE place IS NOT NULL) AS matched USING (part, place, writer)
+WHERE present.place IS NULL OR matched.source IS NULL
+UNION ALL SELECT NULL, NULL, source FROM {matched} WHERE place IS NULL;
+ANALYZE {unmatched}
+"""
 #: Pairs the rows by key, and stores the ctids of those that differ. Without a key, identical rows are numbered.
 _COMPARE: Final = """
 CREATE TABLE {differing} AS
 SELECT present.part, present.place, staged.place AS source FROM ({present}) AS present FULL JOIN ({staged}) AS staged
 USING (key, copy) WHERE present.content IS DISTINCT FROM staged.content
 """
+#: ``OFFSET 0`` keeps PostgreSQL from computing the digests of rows that are not chosen.
 _SIDE: Final = """
-SELECT tableoid AS part, ctid AS place, sha256(textsend({key})) AS key, {copy} AS copy,
+SELECT tableoid AS part, ctid AS place, xmin AS writer, sha256(textsend({key})) AS key, {copy} AS copy,
     sha256(textsend({row})) AS content
-FROM {table} WHERE ({rows})
+FROM {table} WHERE ({rows}) AND {chosen} OFFSET 0
 """
 _DELETE: Final = """
 DELETE FROM {only} AS t USING {differing} AS d WHERE t.tableoid = d.part AND t.ctid = d.place AND d.source IS NULL
@@ -48,7 +75,7 @@ SELECT {values} FROM {differing} AS d JOIN {staging} AS s ON s.ctid = d.source W
 
 
 class Difference:
-    """The rows in which a locked table differs from the backup.
+    """The rows in which a table differs from the backup. Create it before the table is locked.
 
     :param swapped: whether the backup is from the other gateway, which stores mirrored columns the other way round.
     :param kept: the shared columns that only new rows get from the backup.
@@ -61,13 +88,25 @@ class Difference:
         self._compared = [name for name in table.columns if name not in kept]
         self._sources = {name: table.swapped(name) if swapped else name for name in table.columns}
         self._differing = sql.Identifier("pg_temp", f"hsmx_differing_{table.oid}")
-        comparison = sql.SQL(_COMPARE).format(
-            differing=self._differing,
-            present=self._select_digests(table.only, self._compared),
-            staged=self._select_digests(get_staging_table(table), (self._sources[name] for name in self._compared)),
-        )
-        #: The number of rows to insert, update or delete.
-        self.size = owners.write(table.oid, comparison)
+        self._matched = sql.Identifier("pg_temp", f"hsmx_matched_{table.oid}")
+        self._unmatched = sql.Identifier("pg_temp", f"hsmx_unmatched_{table.oid}")
+        #: The number of rows to insert, update or delete. :meth:`compare` sets it.
+        self.size = 0
+        staged_bytes = fetch_first_value(owners.connection, _SIZE, get_staging_table(table).as_string())
+        self._is_matched = staged_bytes >= MIN_MATCHED_BYTES
+        if self._is_matched:
+            self._execute(_MATCH, **self._select_sides())
+
+    def compare(self) -> None:
+        """Find the differing rows. The table must be locked."""
+        if self._is_matched:
+            self._execute(_LIST_UNMATCHED)
+            sides = self._select_sides(
+                "(tableoid, ctid) IN (SELECT part, place FROM {})", "ctid IN (SELECT source FROM {})"
+            )
+        else:
+            sides = self._select_sides()
+        self.size = self._execute(_COMPARE, **sides)
 
     def write(self) -> None:
         """Write the differing rows. New rows get the defaults of the local columns."""
@@ -81,24 +120,41 @@ class Difference:
                 self._execute(_REINSERT)  # rows have exchanged unique values, or a column cannot be updated
         self._execute(_INSERT)
 
-    def _select_digests(self, table: sql.Composable, columns: Iterable[str]) -> sql.Composed:
+    def _select_sides(self, present: str = "true", staged: str = "true") -> dict[str, sql.Composed]:
+        """Return the queries for the digests of the table's rows and of the backup's rows that meet a condition."""
+        sources = [self._sources[name] for name in self._compared]
+        return {
+            "present": self._select_digests(self.table.only, self._compared, present),
+            "staged": self._select_digests(get_staging_table(self.table), sources, staged),
+        }
+
+    def _select_digests(self, table: sql.Composable, columns: Iterable[str], chosen: str) -> sql.Composed:
         row = build_row_text_sql([sql.Identifier(name) for name in columns])
         key = build_row_text_sql([sql.Identifier(name) for name in self.table.key]) if self.table.key else row
         copy = "1" if self.table.key else "row_number() OVER (PARTITION BY sha256(textsend({})))"
         return sql.SQL(_SIDE).format(
-            key=key, copy=sql.SQL(copy).format(row), row=row, table=table, rows=sql.SQL(self.table.rows or "true")
+            key=key,
+            copy=sql.SQL(copy).format(row),
+            row=row,
+            table=table,
+            rows=sql.SQL(self.table.rows or "true"),
+            chosen=sql.SQL(chosen).format(self._unmatched),
         )
 
-    def _execute(self, statement: str) -> None:
+    def _execute(self, statement: str, **more: sql.Composable) -> int:
         table = self.table
         values = {name: sql.Identifier("s", source) for name, source in self._sources.items()}
         changing = [name for name in self._compared if name not in table.key]
         kept = [sql.SQL("(gone.former).{}").format(sql.Identifier(name)) for name in self._kept]
-        self._owners.write(
+        return self._owners.write(
             table.oid,
             sql.SQL(statement).format(
+                **more,
                 table=table.identifier,
                 only=table.only,
+                rows=sql.SQL(table.rows or "true"),
+                matched=self._matched,
+                unmatched=self._unmatched,
                 differing=self._differing,
                 staging=get_staging_table(table),
                 columns=join_identifiers(table.columns),
