@@ -115,10 +115,10 @@ def test_alias_import_names_each_invalid_line(app: Flask, paired: RealAgent) -> 
 
 def test_alias_import_refuses_a_binary_file(app: Flask, paired: RealAgent, tmp_path: Path) -> None:
     file = tmp_path / "list"
-    file.write_bytes(b"10.0.0.9 caf\xe9\n")
+    file.write_bytes(b"PK\x03\x04\x14\0\0\0\x08\0xl/workbook.xml\xe9")
     result = run(app, "import-aliases", str(file), "--port", "lan0")
     assert result.exit_code == 1
-    assert "as text in UTF-8" in result.output
+    assert "The file is not text" in result.output
     assert paired.settings.get("aliases") is None
 
 

@@ -207,9 +207,25 @@ def test_stray_quotation_mark_in_an_alias_list_does_not_silently_drop_rows() -> 
         read('ip,note\n10.0.0.7,"mail\n10.0.0.8,19"')
 
 
-def test_windows_file_encodings_are_decoded() -> None:
-    for encoding in ("utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"):
-        assert read(alias_import.decode_file("10.0.0.7\tCafé\r\n".encode(encoding))) == "10.0.0.7/32 lan0 Café"
+@pytest.mark.parametrize("note", ["Küche", "Café", "° C", "ë", "Hôtel – été", "€ 5 „Kasse“"])
+@pytest.mark.parametrize(
+    ("mark", "encoding"),
+    [("", "utf-8"), ("\ufeff", "utf-8"), ("\ufeff", "utf-16-le"), ("\ufeff", "utf-16-be"), ("", "cp1252")],
+)
+def test_alias_file_reads_the_same_in_each_encoding(mark: str, encoding: str, note: str) -> None:
+    data = f"{mark}IP;Note;;\r\n10.0.0.7;{note};;\r\n".encode(encoding)
+    assert read(alias_import.decode_file(data)) == f"10.0.0.7/32 lan0 {note}"
+
+
+@pytest.mark.parametrize("note", ["Кухня", "厨房", "Łódź", "→ ★"])
+def test_alias_file_in_utf8_keeps_any_script(note: str) -> None:
+    assert read(alias_import.decode_file(f"10.0.0.7;{note}".encode())) == f"10.0.0.7/32 lan0 {note}"
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "cp850"])
+def test_alias_file_in_an_unknown_encoding_is_refused(encoding: str) -> None:
+    with pytest.raises(RequestRefused, match="encoding is unknown"):
+        alias_import.decode_file("10.0.0.7;Küche\r\n".encode(encoding))
 
 
 def test_garbled_alias_lists_raise_only_validation_errors() -> None:
