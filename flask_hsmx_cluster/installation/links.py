@@ -14,7 +14,7 @@ from ..core.linux.nftables import ToolFailed
 from ..core.settings.json_form import LinkEndJson
 from ..core.values import Address, Interface
 from ..errors import Finding, RequestRefused
-from ..interfaces.other_managers import find_other_network_managers
+from ..interfaces.other_managers.detection import find_other_network_managers
 from .unit import read_file, write_file
 
 #: The root of the file system.

@@ -7,7 +7,8 @@ from ..core.i18n.sentence import join_sentences
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
-from .other_managers import check_forwarding, check_other_network_managers, describe_manager, find_managers_for_settings
+from .checks import check_forwarding, check_other_network_managers, describe_manager
+from .other_managers.detection import find_managers_for_settings
 
 #: Intervals of this module's periodic jobs, in seconds.
 RESTORE_INTERVAL_S = 5.0

@@ -11,7 +11,8 @@ from ..core.settings.revisions import RevisionState
 from ..errors import ClusterError, Finding
 from ..files.preflight import check_files
 from ..firewall.manager import FirewallManager
-from ..interfaces.other_managers import check_other_network_managers, find_managers_for_settings
+from ..interfaces.checks import check_other_network_managers
+from ..interfaces.other_managers.detection import find_managers_for_settings
 from ..network.manager import NetworksManager
 from ..replication.manager import ReplicationManager
 from ..settings import address_conflicts, checks, rules

@@ -15,7 +15,7 @@ from sqlalchemy import Column, Integer, MetaData, Table
 from flask_hsmx_cluster.core.store.store import FILE_NAME, NodeStore
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.installation import checks, file_access, links, processes, setup
-from flask_hsmx_cluster.interfaces.other_managers import OtherNetworkManager
+from flask_hsmx_cluster.interfaces.other_managers.detection import OtherNetworkManager
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from tests.web.examples import set_join_preview
 from tests.web.real_agent import create_cluster, form_pair

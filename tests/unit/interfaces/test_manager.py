@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from flask_hsmx_cluster.core.settings.model import from_dict
 from flask_hsmx_cluster.interfaces import manager
-from flask_hsmx_cluster.interfaces.other_managers import OtherNetworkManager
+from flask_hsmx_cluster.interfaces.other_managers.detection import OtherNetworkManager
 from tests.unit.gateways import make_single_node_settings
 
 

@@ -10,15 +10,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from flask_hsmx_cluster.core.settings.model import from_dict
-from flask_hsmx_cluster.interfaces import other_managers
-from flask_hsmx_cluster.interfaces.other_managers import (
-    MAX_BYTES,
-    MAX_SEARCHED,
-    OtherNetworkManager,
-    check_forwarding,
-    check_other_network_managers,
-    find_other_network_managers,
-)
+from flask_hsmx_cluster.interfaces import checks
+from flask_hsmx_cluster.interfaces.checks import check_forwarding, check_other_network_managers
+from flask_hsmx_cluster.interfaces.other_managers.config_files import MAX_BYTES, MAX_SEARCHED
+from flask_hsmx_cluster.interfaces.other_managers.detection import OtherNetworkManager, find_other_network_managers
 from tests.unit.gateways import make_single_node_settings
 
 PORTS = {"lan0": 3, "lan1": 4}
@@ -222,7 +217,7 @@ def test_port_that_sends_router_advertisements_without_ip_forwarding_is_reported
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     forwards = {"lan0": False, "lan1": True, "lan2": None}
-    monkeypatch.setattr(other_managers, "forwards", lambda name, version: forwards[name])
+    monkeypatch.setattr(checks, "forwards", lambda name, version: forwards[name])
     rows = [{"address": f"fd00:0:0:{at}::1/64", "port": f"lan{at}", "advertise": "slaac"} for at in range(3)]
     findings = list(check_forwarding(from_dict(make_single_node_settings(networks=rows))))
     assert [(finding.key, finding.text.split()[0], finding.blocking) for finding in findings] == [

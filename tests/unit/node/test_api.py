@@ -20,7 +20,7 @@ from flask_hsmx_cluster.core.rpc.envelope import MessageRefusalReason
 from flask_hsmx_cluster.core.store.sqlite import StoreError
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.interfaces.other_managers import OtherNetworkManager
+from flask_hsmx_cluster.interfaces.other_managers.detection import OtherNetworkManager
 from flask_hsmx_cluster.membership import preflight
 from flask_hsmx_cluster.settings.sync import SettingsSync
 from tests.unit.gateways import (

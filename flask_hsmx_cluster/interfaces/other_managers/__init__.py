@@ -1,0 +1,1 @@
+"""Other programs that configure the ports: systemd-networkd, NetworkManager, netplan and ifupdown."""
