@@ -242,7 +242,8 @@ def render_alarms() -> str:
         render_table(["key", "meaning", "fix"], alarms),
         "## Findings",
         """A finding says why an action is refused or risky, and how to mend that. These are the keys, for scripts.
-        Findings about the database also appear as alarms.""",
+        A running pair repeats most checks of the database, and shows their findings as alarms. `table_unknown` and
+        `database_large_objects` never become one: `flask cluster preflight` reports them at any time.""",
         render_table(["about", "keys"], [[about, ", ".join(sorted(keys))] for about, keys in sorted(findings.items())]),
     )
 

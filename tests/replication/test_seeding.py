@@ -11,6 +11,7 @@ from sqlalchemy.orm import Session
 
 from flask_hsmx_cluster import may_write
 from flask_hsmx_cluster.replication.failover import write_fence
+from tests.manual.pages import run_recipe
 
 from .conftest import Pair
 from .gateway_database import NODE_IDS, GatewayDatabase
@@ -149,3 +150,13 @@ def test_may_write_is_true_only_while_the_gateway_holds_the_write_lease(passive:
     assert may_write(outside)
     for each in (engine, outside):
         each.dispose()
+
+
+def test_the_manuals_guard_without_sqlalchemy_works_in_and_outside_a_cluster(
+    passive: GatewayDatabase, pair: Pair
+) -> None:
+    guard = run_recipe("to_regprocedure")["may_write"]
+    with connect_as_host(passive) as inside, pair.b.connect() as outside:
+        assert (guard(inside), guard(outside)) == (False, True)
+        passive.promote(1)
+        assert guard(inside) is True
