@@ -23,9 +23,9 @@ def read_releases() -> dict[str, str]:
     return dict(re.findall(r"^\| ([0-9.]+) \| `([0-9a-f]{7,40})` \|", MANUAL.read_text(), re.MULTILINE))
 
 
-def list_released_commits() -> list[str]:
-    """Return the commits of the released versions."""
-    return list(read_releases().values())
+def read_last_release() -> str:
+    """Return the version from which a pair is upgraded."""
+    return list(read_releases())[-1]
 
 
 def extract_release(commit: str, target: Path) -> Path:
@@ -41,6 +41,12 @@ def extract_release(commit: str, target: Path) -> Path:
     target.mkdir()
     subprocess.run(["tar", "-x", "-C", str(target)], input=archive.stdout, check=True)
     return target
+
+
+def extract_last_release(parent: Path) -> Path:
+    """Extract the last release into a new directory that is named for its version."""
+    version = read_last_release()
+    return extract_release(read_releases()[version], parent / version)
 
 
 class Installation:

@@ -1,66 +1,80 @@
-"""The messages that released versions exchanged in the lab fit today's declarations, and are written back alike.
+"""The messages that the last release exchanged in the lab fit today's declarations, and are written back alike.
 
 ``python -m tests.compatibility.recorder`` has recorded them.
 """
 
+from __future__ import annotations
+
 import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.core import values
-from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest
-from tests.compatibility.releases import MESSAGES, get_version, list_files
-from tests.support.declarations import list_request_classes
+from sample_app.lab.privileges import REPOSITORY
 
-#: The sender adds this key to a rehearsal's logbook, and the receiver turns it into translatable texts.
+from .installation import extract_last_release, read_last_release
+from .messages import Message, get_name, write_back
+from .releases import read_messages
+
+RECORDED = read_messages()
+#: The sender adds this key to a message that has texts, and the receiver turns it into translatable ones.
 TRANSLATION_KEYS = "sentences"
-CHANNELS = {"control": ControlRequest, "peer": PeerRequest}
-#: Only version 0.7.0 offers single files after the fetch. These fields are accepted, and ignored.
-IGNORED = {"files_state": {"late"}, "pull": {"late_since_ns"}, "late": {"versions", "fetches", "search_since_ns"}}
+#: The fields that the last release sends and this version ignores, such as ``"peer uplink": {"reply.fit"}``.
+IGNORED: dict[str, set[str]] = {}
 
 
-def read_recorded_messages():
-    for path in list_files(MESSAGES):
-        for line in path.read_text().splitlines():
-            message = json.loads(line)
-            yield pytest.param(message, id=f"{get_version(path)} {message['channel']} {message['verb']}")
+def list_lost_fields(recorded: Any, written: Any, path: str = "") -> Iterator[str]:
+    """Yield the path of each recorded value that is missing or changed. A dataclass also writes its newer fields."""
+    if isinstance(recorded, dict) and isinstance(written, dict):
+        for key in recorded.keys() - {TRANSLATION_KEYS}:
+            inner = f"{path}.{key}".removeprefix(".")
+            yield from list_lost_fields(recorded[key], written[key], inner) if key in written else [inner]
+    elif isinstance(recorded, list) and isinstance(written, list) and len(recorded) == len(written):
+        for items in zip(recorded, written, strict=True):
+            yield from list_lost_fields(*items, f"{path}[]")
+    elif recorded != written:
+        yield f"{path} (changed)"
 
 
-def find_declaration(message):
-    """A worker's channel is named for its feature. Several workers know a request of the same name."""
-    channel = message["channel"]
-    candidates = {
-        declaration.__module__.split(".")[1]: declaration
-        for declaration in list_request_classes(CHANNELS.get(channel, WorkerRequest))
-        if declaration.wire_name == message["verb"]
-    }
-    if len(candidates) == 1:
-        return candidates.popitem()[1]
-    return candidates.get(channel) or candidates["core"]
+@pytest.mark.parametrize("name", sorted({*map(get_name, RECORDED), *IGNORED}))
+def test_message_of_the_last_release_loses_only_the_ignored_fields(name: str) -> None:
+    lost: set[str] = set()
+    for message in RECORDED:
+        if get_name(message) == name:
+            written = write_back(message)
+            assert written["arguments"].keys() <= message["arguments"].keys()
+            lost.update(list_lost_fields(message, written))
+    assert lost == IGNORED.get(name, set())
 
 
-def contains(written, recorded):
-    """Return whether JSON data has all that was recorded. A dataclass also writes the fields that are newer."""
-    if isinstance(recorded, dict):
-        return all(
-            key in written and contains(written[key], value)
-            for key, value in recorded.items()
-            if key != TRANSLATION_KEYS
-        )
-    if isinstance(recorded, list):
-        return len(written) == len(recorded) and all(map(contains, written, recorded))
-    return written == recorded
+def test_the_last_release_accepts_what_this_version_writes_back(tmp_path: Path) -> None:
+    """So it requires none of the ignored fields. A field is no longer required in one release, and goes in the next."""
+    without_required_field = {"channel": "peer", "verb": "maintenance", "arguments": {}, "reply": {}}
+    refused = subprocess.check_output(
+        [sys.executable, "-m", "tests.compatibility.messages"],
+        input=json.dumps([*map(write_back, RECORDED), without_required_field]),
+        cwd=extract_last_release(tmp_path),
+        env={**os.environ, "PYTHONPATH": str(REPOSITORY)},
+        text=True,
+    )
+    assert refused.splitlines() == [
+        f"{read_last_release()} refuses peer maintenance: maintenance needs the argument left_s."
+    ]
 
 
-def select_used_fields(message, part):
-    return {key: value for key, value in message[part].items() if key not in IGNORED.get(message["verb"], ())}
-
-
-@pytest.mark.parametrize("message", list(read_recorded_messages()))
-def test_message_of_a_released_version_round_trips_unchanged(message):
-    request = find_declaration(message).from_json(message["arguments"])
-    arguments = select_used_fields(message, "arguments")
-    assert contains(request.to_json(), arguments)
-    assert request.to_json().keys() == arguments.keys()
-    if message["channel"] == "peer":
-        assert contains(values.write(request.read_reply(message["reply"])) or {}, select_used_fields(message, "reply"))
+@pytest.mark.parametrize(
+    "written, lost",
+    [
+        ({"reply": {"ports": [{"up": True, "newer": 1}]}}, []),
+        ({"reply": {"ports": [{}]}}, ["reply.ports[].up"]),
+        ({"reply": {"ports": [{"up": False}]}}, ["reply.ports[].up (changed)"]),
+        ({"reply": {"ports": []}}, ["reply.ports (changed)"]),
+    ],
+)
+def test_a_changed_field_does_not_pass_for_an_ignored_one(written: Message, lost: list[str]) -> None:
+    assert list(list_lost_fields({"reply": {"ports": [{"up": True}]}}, written)) == lost

@@ -1,4 +1,4 @@
-"""Nothing that was released is gone or has changed: public names, and bytes that two versions compute alike."""
+"""Nothing of the last release is gone or has changed: public names, and bytes that two versions compute alike."""
 
 from __future__ import annotations
 
@@ -7,15 +7,17 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionRefused
 
-from .releases import INTERFACES, get_version, list_files, read_interfaces, read_released_names
+from .releases import read_interfaces
 from .surface import KEY, describe_public_interface, make_example_settings
 
+RELEASED = read_interfaces()
+#: The last release's entries that are gone on purpose, each with the reason why no site misses it.
+WITHDRAWN: dict[str, str] = {}
 #: Interface entries whose value is English prose. They must exist, but may be reworded.
 PROSE = {"flask_hsmx_cluster.errors.Replaced(message)", "flask_hsmx_cluster.errors.Replaced(remedy)", "webhook.text"}
 #: The explanation in a rule for a table is prose, too.
@@ -35,36 +37,32 @@ def is_compatible(name: str, before: str, now: str | None) -> bool:
         return re.split("['\"]", now)[0] == re.split("['\"]", before)[0]  # an argument keeps its position
     if now is not None and name.startswith("REST ") and before == "any":
         return True  # a schema may become more specific
+    if now is not None and re.fullmatch("settings .+ protocol", name):
+        return f"protocol {now}" in RELEASED  # the last release must be able to take these settings
     before = WHY.sub("why", before)
     now = now and WHY.sub("why", now)
     return now in (before, before.removesuffix(" required")) or str(now).startswith(f"{before} = ")
 
 
-@pytest.mark.parametrize("release", list_files(INTERFACES), ids=get_version)
-def test_the_released_interfaces_are_unchanged(release: Path, present: dict[str, str]) -> None:
+def test_the_released_interfaces_are_unchanged(present: dict[str, str]) -> None:
     lost = [
         f"{name}\n    was  {before[:300]}\n    now  {present.get(name, 'gone')[:300]}"
-        for name, before in read_interfaces(release).items()
-        if not is_compatible(name, before, present.get(name))
+        for name, before in RELEASED.items()
+        if name not in WITHDRAWN and not is_compatible(name, before, present.get(name))
     ]
-    assert not lost, f"Version {get_version(release)} promised this:\n" + "\n".join(lost)
+    assert not lost, "The last release promised this:\n" + "\n".join(lost)
+    assert WITHDRAWN.keys() <= RELEASED.keys() - present.keys()
 
 
-def test_an_older_version_reads_what_this_one_stores(present: dict[str, str]) -> None:
+def test_the_last_release_reads_what_this_one_stores(present: dict[str, str]) -> None:
     """A released table gets no new column. A setting needs none, and other data goes into an optional table."""
-    before = read_released_names()
-    tables = {name.partition(".")[0] for name in before if name.startswith("stored ")}
-    assert not [name for name in present if name.partition(".")[0] in tables and name not in before]
+    tables = {name.partition(".")[0] for name in RELEASED if name.startswith("stored ")}
+    assert not [name for name in present if name.partition(".")[0] in tables and name not in RELEASED]
 
 
 def test_settings_signed_by_a_release_stay_valid_and_unchanged() -> None:
-    """The test of the released interfaces checks that this version signs the settings identically."""
-    signed = [
-        json.loads(line)
-        for release in list_files(INTERFACES)
-        for name, line in read_interfaces(release).items()
-        if re.fullmatch("settings .+ signed", name)
-    ]
+    """Each release signs the examples as the one before it did, so the last record stands for all of them."""
+    signed = [json.loads(line) for name, line in RELEASED.items() if re.fullmatch("settings .+ signed", name)]
     assert len(signed) >= 3
     for revision_json in signed:
         revision = Revision.from_dict(revision_json)
@@ -109,6 +107,8 @@ def collect_values(value: object, values_by_field: dict[str, list[object]]) -> N
         ("flask cluster x --y", "text required", "text", True),
         ("flask cluster x --y", "text", "text required", False),
         ("settings digest", "ab", "ac", False),
+        ("settings plain protocol", "1", "2", True),
+        ("settings plain protocol", "1", "999", False),
         ("route /role", "role", None, False),
     ],
 )

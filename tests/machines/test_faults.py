@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.installation import extract_release, list_released_commits
+from tests.compatibility.installation import extract_last_release
 from tests.machines.observation import no_sale_lost
 from tests.machines.pair import Gateway, Pair
 from tests.support.waiting import within
@@ -99,7 +99,7 @@ def on_active(command: str) -> Fault:
 
 def back_a_version(pair: Pair) -> None:
     with tempfile.TemporaryDirectory() as directory:
-        former = extract_release(list_released_commits()[-1], Path(directory, "former"))
+        former = extract_last_release(Path(directory))
         pair.run_in_turn(pair.build_upgrade_command(pair.put_wheel(source=former)))
 
 

@@ -25,7 +25,7 @@ from flask_hsmx_cluster.settings.cli import apply_key_value_edit
 from flask_hsmx_cluster.settings.differences import list_differences
 from flask_hsmx_cluster.settings.forms import InterfaceForm, SettingsForm, build_form_data
 from flask_hsmx_cluster.version import PROTOCOL
-from tests.compatibility.releases import read_released_names
+from tests.compatibility.releases import read_interfaces
 from tests.compatibility.surface import KEY, OWN, PEER, WHEN, make_example_settings
 
 from .conftest import PREFIX
@@ -52,7 +52,7 @@ ENTRY_FORMS = {
 #: The form fields that are not named like their setting. A target's kind is chosen with its form.
 FIELD_NAMES = {"advanced.stale_wait_s": "stale_wait", "interfaces[].addresses": "mine", "notify[].kind": None}
 
-RELEASED_NAMES = read_released_names()
+RELEASED_NAMES = set(read_interfaces())
 RELEASED_PROTOCOL = max(int(name.split()[1]) for name in RELEASED_NAMES if name.startswith("protocol "))
 
 

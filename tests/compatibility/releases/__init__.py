@@ -1,12 +1,13 @@
 """The records of the releases, in a folder for each. :mod:`..recorder` writes them.
 
-The last release has all its interfaces and messages, so it needs no older folder for them. A stored file stands once,
-under the first release that wrote it.
+Only the last release has its interfaces and messages. A stored file stands once, under the first release that wrote it.
 """
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
+from typing import Any
 
 from packaging.version import Version
 
@@ -25,19 +26,23 @@ def list_files(name: str) -> list[Path]:
     return sorted(DIRECTORY.glob(f"*/{name}"), key=lambda path: Version(get_version(path)))
 
 
-def read_interfaces(path: Path) -> dict[str, str]:
-    """Return the entries of one release's file by their names."""
-    return dict(line.split("\t", 1) for line in path.read_text().splitlines())
+def read_interfaces() -> dict[str, str]:
+    """Return the entries of the last release's interfaces by their names."""
+    return dict(line.split("\t", 1) for line in list_files(INTERFACES)[-1].read_text().splitlines())
 
 
-def read_released_names() -> set[str]:
-    """Return the name of each entry that any release has."""
-    return {name for path in list_files(INTERFACES) for name in read_interfaces(path)}
+def read_messages() -> list[dict[str, Any]]:
+    """Return the last release's requests, each with its channel, verb and arguments, and a peer's reply."""
+    return [json.loads(line) for line in list_files(MESSAGES)[-1].read_text().splitlines()]
 
 
 def save(version: str, name: str, text: str) -> None:
-    """Store a release's file, unless it is stored data that an earlier release wrote alike."""
+    """Store a release's file. Interfaces and messages replace the former ones, and stored data is kept if it is new."""
+    earlier = [path for path in list_files(name) if Version(get_version(path)) < Version(version)]
+    if name in (INTERFACES, MESSAGES):
+        for path in earlier:
+            path.unlink()
+    elif text in map(Path.read_text, earlier):
+        return
     (DIRECTORY / version).mkdir(exist_ok=True)
-    earlier = [path.read_text() for path in list_files(name) if Version(get_version(path)) < Version(version)]
-    if name in (INTERFACES, MESSAGES) or text not in earlier:
-        (DIRECTORY / version / name).write_text(text)
+    (DIRECTORY / version / name).write_text(text)
