@@ -66,7 +66,7 @@ SELECT prrelid,
         ORDER BY indisreplident DESC LIMIT 1)::int2[]))
 FROM {_PUBLISHED}""".encode()
 _FOLLOWED: Final = b"SELECT here FROM hsmx_cluster.followed EXCEPT SELECT relation::oid FROM hsmx_cluster.unreplicated"
-# On an active gateway, version 0.11 leaves the entries there after the copy.
+# Only for 0.11: it lists what it begins to share. On an active gateway, it leaves the entries there after the copy.
 _UNCOPIED: Final = b"""
 SELECT relation::oid FROM hsmx_cluster.newly_shared WHERE hsmx_cluster.is_subscribed()
     AND relation NOT IN (SELECT here FROM hsmx_cluster.followed)"""

@@ -24,7 +24,7 @@ class HostTable:
     :param wanted: what the scope says of it, by name or by a pattern.
     :param sent: what is published of it.
     :param is_followed: it was in sync with the peer's table, perhaps under a former name.
-    :param is_uncopied: version 0.11 had begun to share it, and had not copied it.
+    :param is_uncopied: Only for 0.11: it had begun to share it, and had not copied it.
     :param is_recent: it was created after the cluster's schema.
     :param is_independent: it could be replicated, and neither inherits from a table nor belongs to Alembic.
     :param refers_to_shared: it has a foreign key to a published table.
@@ -126,7 +126,7 @@ class MeasureTables(WorkerRequest[Amounts], name="measure_tables"):
 
 
 class ListNewlyShared(WorkerRequest[dict[str, list[str]]], name="newly_shared"):
-    """An agent of version 0.11 asks this before a failover. It may start this version's replicator after an upgrade."""
+    """Only for 0.11: its agent asks this before a failover, and may start this version's replicator."""
 
 
 class KeepBeforeSharing(WorkerRequest[None], name="keep_before_sharing", timeout_s=60.0):

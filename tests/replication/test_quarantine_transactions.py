@@ -174,7 +174,7 @@ def test_reapplying_a_transaction_shows_each_conflicting_row_before_overwriting_
 def test_reapply_can_be_retried_without_conflict_after_a_lost_reply_or_an_expired_lease(split: Split) -> None:
     two, quarantine = split(["INSERT INTO charge VALUES (1, 1), (1, 1)", "INSERT INTO charge VALUES (2, 2)"], [])
     first, second, third = (row.id for row in two.a.quarantine())
-    for row_id in (first, first, second):  # the request form of version 0.2.0
+    for row_id in (first, first, second):
         assert quarantine.reapply_changes([row_id], wait_s=None) == {"made": [row_id], "unfit": []}
         quarantine.end_reapply()
     assert two.b.execute("SELECT count(*) FROM charge WHERE room = 1") == [(2,)]

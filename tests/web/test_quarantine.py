@@ -112,7 +112,7 @@ def test_changes_of_one_row_are_grouped_under_their_table(client: Any, with_data
     assert "Committed together with" in get_page(client, f"{PAGE}/row?id=208")
     get_page(client, f"{PAGE}?row=1")
     first, *_, last = [arguments for verb, arguments in with_database.calls if verb == "quarantine"]
-    assert (first["grouped"], last["row"], "grouped" in last) == (True, 1, False)
+    assert (first["grouped"], last["row"], last["grouped"]) == (True, 1, False)
 
 
 @pytest.mark.parametrize(

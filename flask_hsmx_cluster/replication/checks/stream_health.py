@@ -47,7 +47,7 @@ class StreamHealth:
         """Store the replicator's stream report, together with the gateways' roles at that time."""
         self._role = role
         self.report = report = reply.get("outgoing")
-        if report is None:  # a replicator of an earlier version sends no stream report
+        if report is None:  # the replicator has not reported on the streams
             return
         self._follows = reply["follows"] and not reply["following"]["under_way"]
         self._blockers = [stream["blocked_by"] for stream in reply["streams"] if stream["blocked_by"]]

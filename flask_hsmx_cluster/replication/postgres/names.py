@@ -27,7 +27,6 @@ REVERSAL = "hsmx_cluster turnaround"
 #: The name of a synchronous standby that never connects. A demotion sets it, so that no commit is acknowledged.
 NOBODY = "hsmx_cluster_nobody"
 #: Name of the trigger that records sequence positions with each write.
-#: The name starts like that of the write fence, so that version 0.1 removes this trigger too.
 SEQUENCE_TRIGGER = "hsmx_cluster_guard_sequences"
 AGENT_ROLE = "hsmx_cluster_agent"
 PEER_ROLE = "hsmx_cluster_peer"

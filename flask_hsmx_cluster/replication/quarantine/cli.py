@@ -84,7 +84,7 @@ def _answer_before_repair() -> str:
     try:
         while (obstacles := send(api.AnswerBeforeRepair()))["is_copying"] and boot_time_s() < deadline:
             time.sleep(POLL_INTERVAL_S)
-    except RequestRefused:  # the agent has version 0.11
+    except RequestRefused:  # Only for 0.11: its agent lacks the request
         return ""
     return obstacles["refusal"]
 

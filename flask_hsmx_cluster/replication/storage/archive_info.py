@@ -30,7 +30,7 @@ ArchiveReason = Literal["copied", "local", "too_many"]
 class OnlyArchivedTable(TypedDict):
     """A table whose former rows are only in the archive. ``copy`` is its archived copy, as in SQL.
 
-    ``peer_rows`` is counted only for the reason ``too_many``, which is the only one of version 0.11.
+    ``peer_rows`` is counted only for the reason ``too_many``, which is the only one that version 0.11 has stored.
     """
 
     table: str

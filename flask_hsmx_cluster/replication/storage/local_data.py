@@ -47,7 +47,7 @@ LEFT JOIN pg_attribute a ON (attrelid, a.attnum) = (c.oid, part.attnum) WHERE at
 _IS_PART: Final = "(relation::oid, attnum, row_filter) = (%s::oid, %s, %s)"
 _SET_ARCHIVED: Final = f"UPDATE hsmx_cluster.local_part SET archived = %s WHERE {_IS_PART}".encode()
 _FORGET: Final = f"DELETE FROM hsmx_cluster.local_part WHERE {_IS_PART}".encode()
-# Version 0.11 has no such table.
+# Only for 0.11: it has no such table.
 _MAY_FORGET: Final = "SELECT has_table_privilege(to_regclass('hsmx_cluster.local_part'), 'DELETE')"
 _RECORD_FORMER: Final = f"""
 INSERT INTO hsmx_cluster.former_column SELECT relation, attnum,
@@ -92,7 +92,7 @@ class LocalPart:
 @contextmanager
 def record_local_parts(own: Connection) -> Iterator[None]:
     """Record what the publications leave out, before and after the block recreates them."""
-    own.execute(_RECORD)  # version 0.11 has recorded nothing
+    own.execute(_RECORD)  # Only for 0.11: it has recorded nothing
     yield
     own.execute(_FORGET_OUTDATED)
     own.execute(_RECORD)

@@ -387,9 +387,6 @@ DECLARE
     present text := hsmx_cluster.revision();
     former text := current_setting('hsmx_cluster.revision', true);
 BEGIN
-    IF (SELECT prosrc !~ 'hsmx_cluster.asked' FROM pg_proc WHERE oid = 'hsmx_cluster.writable()'::regprocedure) THEN
-        RETURN NULL;  -- an older version is back, and does not tell what a step has done
-    END IF;
     IF TG_WHEN = 'BEFORE' OR former = present THEN
         PERFORM set_config('hsmx_cluster.revision', present, true);
         RETURN NULL;
