@@ -174,7 +174,7 @@ class Recorder(AgentPart):
     def copy_peer_page(self, node: str) -> bool:
         """Copy one page of the peer's rows, converting their times to this clock. Return whether all are copied.
 
-        :raises ClusterError: the other gateway does not answer, runs an older version, or its reply is malformed.
+        :raises ClusterError: the other gateway does not answer, or its reply is malformed.
         """
         after = self._archive.get_newest_ids(node)
         target = self._rpc.peer()

@@ -309,7 +309,7 @@ def _is_drained(moves: Sequence[EventHeader], bodies: Mapping[EventHeader, Archi
 
 def find_outage(moves: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> OutageJson | None:
     """Return the outage that a failover's events report; None if it was not measured."""
-    for kind in ("announced", "active"):  # version 0.1 reports only the time until its decision
+    for kind in ("announced", "active"):  # the events of version 0.1 have only the time until the decision
         for event in moves:
             if event.kind == kind and event in bodies and "gap_ms" in (facts := get_facts(bodies[event])):
                 return {

@@ -43,7 +43,7 @@ CONSEQUENCES = {
 }
 
 
-#: The administrator may extend these list settings, as the manual of 0.1 advised for serving files on rsync's port.
+#: The administrator may extend these list settings, for example to serve files on rsync's port.
 _RIGHTS = ("AmbientCapabilities", "CapabilityBoundingSet")
 
 

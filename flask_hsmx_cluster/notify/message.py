@@ -65,7 +65,7 @@ class Notice:
     :param at: when it happened, in ISO format.
     :param times: how often an alarm was raised since its last notice.
     :param id: a unique id of this notice, with which a receiver can detect duplicates.
-    :param user: who caused the event, if that is known. Version 0.1 does not send it.
+    :param user: who caused the event, if that is known. Version 0.1 did not store it.
     """
 
     kind: Annotated[str, one_of(*KINDS)]

@@ -1,7 +1,7 @@
 """Begins to share the uploads with restricted paths, such as ``room12/license.jpg``, once both gateways can.
 
-Version 0.11 never copies them, so each gateway may have some from its own terms. A plain pull would archive those of
-the passive gateway. So they are merged first, and until then both gateways leave them out of digests and pulls.
+Only for 0.11: it never copies them, so each gateway may have some from its own terms. A plain pull would archive those
+of the passive gateway. So they are merged first, and until then both gateways leave them out of digests and pulls.
 
 1. The passive gateway says with each comparison (:mod:`.comparer`) that it does not share them yet.
 2. The active gateway adds those that it lacks (:mod:`.fetcher`). It then shares them, and says so in its reply.

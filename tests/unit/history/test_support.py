@@ -47,7 +47,7 @@ def test_the_support_file_has_every_part_of_both_gateways(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("dead", [True, False])
-def test_the_support_file_lists_the_missing_parts_of_a_dead_or_older_peer(pair: Pair, dead: bool) -> None:
+def test_the_support_file_lists_the_missing_parts_of_a_dead_or_refusing_peer(pair: Pair, dead: bool) -> None:
     if dead:
         pair.dead.add("B")
     else:

@@ -266,7 +266,7 @@ def test_a_silent_modem_counts_against_the_gateway_once_the_client_has_had_its_t
     assert pair.b.verdict is CheckResult.FAILS_HERE
 
 
-def test_a_failure_that_an_older_peer_cannot_repeat_counts_with_an_unanswered_guest(pair):
+def test_a_failure_that_the_peer_refuses_to_repeat_counts_with_an_unanswered_guest(pair):
     def refuse(_request):
         raise UnknownRequest(NOT_UNDERSTOOD)
 
@@ -433,7 +433,7 @@ def test_a_kernel_that_cannot_inject_packets_leaves_the_path_untested(pair):
     assert pair.b.proof().state == "untested"
 
 
-def test_steps_that_once_passed_on_a_peer_of_version_0_3_do_not_count(pair):
+def test_steps_that_the_peer_reports_as_both_passed_and_failed_do_not_count(pair):
     path = {"key": "lan0 10.0.0.0/24", "active": ["forward", "local_nat", "nat"], "failed": ["nat"], "portal": True}
     pair.b.send = lambda request: request.read_reply({"revision": 1, "paths": [path]})
     pair.b.result = failing(Step.FORWARD, Step.NAT)
