@@ -74,7 +74,7 @@ class ArchivesManager(AgentPart, Manager):
             raise RequestRefused(Sentence("There is no such gateway in the cluster."), Sentence("Reload the list."))
         try:
             return self._rpc.send(request)
-        except UnknownRequest:
+        except UnknownRequest:  # Only for 0.11: it lacks the request
             raise RequestRefused(
                 Sentence("Its version cannot list archived files."), Sentence("Upgrade that gateway.")
             ) from None

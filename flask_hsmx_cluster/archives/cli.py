@@ -45,7 +45,7 @@ def _list(node: str) -> Output:
     problem = ""
     try:
         files = send(ListFileArchives(node=node))
-    except RequestRefused as error:  # an older version
+    except RequestRefused as error:  # Only for 0.11: it lacks the request
         problem = f"Archived files cannot be listed: {error.message}"
     try:
         tables = send(ListArchives(node=node))

@@ -53,7 +53,7 @@ class SharingManager(AgentPart, Manager):
     """Compares the data that is kept local, and handles the answers.
 
     :param fail_over: carries out an operator's failover.
-    :ivar peer: the other gateway's last report; None if it has sent none, as version 0.11 doesn't.
+    :ivar peer: the other gateway's last report; None if it has sent none.
     :ivar differences: the open questions.
     """
 
@@ -124,7 +124,7 @@ class SharingManager(AgentPart, Manager):
         report = self._report()
         try:
             self.peer = self._rpc.send(peer_api.ExchangeReports(report=report))
-        except UnknownRequest:
+        except UnknownRequest:  # Only for 0.11: it sends no report
             self.peer = None
         self._reported = report
         self._ledger.merge(self.peer)
@@ -382,7 +382,7 @@ class SharingManager(AgentPart, Manager):
             try:
                 parts = parts.merge(self._rpc.send(peer_api.Preview(scope=scope.to_json())))
                 compared = self._measurer.compare(parts)
-            except UnknownRequest:
+            except UnknownRequest:  # Only for 0.11: it cannot measure
                 compared = self._measurer.compare_with_unknown(parts)
             found = {name: amounts for name, amounts in compared.items() if _is_at_stake(name, parts, amounts)}
         own, peer = self._report(), self.peer or Report()
@@ -426,7 +426,7 @@ class SharingManager(AgentPart, Manager):
             )
             yield Alarm("kept_local", "critical", text, remedy)
         elif self._reported and not self.peer and self._ledger.kept.tables and self._ledger.has_peer_same_tables:
-            # The peer has version 0.11. If it declared other tables, ``scopes_differ`` would name them.
+            # Only for 0.11: the peer has that version. If it declared other tables, ``scopes_differ`` would name them.
             text = Sentence(
                 "The firmware shares data that was local: %(data)s. It stays local, because the version on %(peer)s "
                 "cannot compare it.",

@@ -58,7 +58,7 @@ class Measurer(AgentPart):
         return found
 
     def compare_with_unknown(self, parts: Parts) -> dict[str, Amounts]:
-        """Measure here only, because the peer has version 0.11."""
+        """Only for 0.11: measure here only, because the peer cannot."""
         return {name: Amounts(here, Amount(count=None)) for name, here in self.measure(parts).items()}
 
     def _measure_both(self, parts: Parts, is_thorough: bool) -> dict[str, Amounts]:

@@ -116,4 +116,4 @@ class NewlyShared(TypedDict):
 
 
 class ListNewlyShared(PeerRequest[NewlyShared], name="data_newly_shared", timeout_s=4.0, direct=True):
-    """An active gateway with version 0.11 asks this before a failover on request."""
+    """Only for 0.11: its active gateway asks this before a failover on request."""

@@ -73,7 +73,7 @@ class Record:
     :param undecided_at: when each new table with rows becomes a question.
     :param kept_under: for what is kept local, the gateway that was active when that began; "" once the role has moved.
     :param leads: a digest of the declarations for which an operator has said that this gateway's data counts.
-    :param left_behind: the tables that version 0.11 kept local by a guess, until the operator has been told.
+    :param left_behind: Only for 0.11: the tables that it kept local by a guess, until the operator has been told.
     :param has_told: either gateway has done that.
     """
 

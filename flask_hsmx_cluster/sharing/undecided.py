@@ -53,7 +53,7 @@ class UndecidedTables(AgentPart, Manager):
         return api.join_names(self._list_open()) or Sentence("OK")
 
     def _tell_of_former_guesses(self) -> None:
-        """Once after the upgrade from version 0.11, name the tables with rows that it has left behind."""
+        """Only for 0.11: once after the upgrade, name the tables with rows that it has left behind."""
         record, peer = self._ledger.record, self._sharing.peer
         if peer is None or record.has_told or self._cluster.role() != "active":
             return
