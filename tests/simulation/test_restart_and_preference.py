@@ -120,7 +120,6 @@ def test_single_fault_during_a_restart_causes_no_takeover(fault: str) -> None:
 
 
 def test_restart_is_refused_if_the_peer_does_not_confirm() -> None:
-    """A peer with an older version does not support graceful restarts."""
     world = form_cluster()
     world.machines["b"].frozen = True
     world._send_event(world.machines["a"], events.RestartRequested(RESTART_S))

@@ -298,8 +298,7 @@ def test_dead_trunk_leaves_the_role_where_half_of_the_recent_hosts_are(
     assert max_per_second([each.at for each in world.lan.questions if each.asker == "a"]) <= 33
 
 
-def test_answers_do_not_tell_an_older_peer_of_guests() -> None:
-    """Up to version 0.8, an active gateway hands over for that report without asking anybody."""
+def test_answers_are_not_reported_as_guests() -> None:
     world = form_at_night()
     world.isolated = True
     for _ in range(100):

@@ -17,7 +17,7 @@ from .state import GatewayState
 
 #: Minimum seconds between announcements on a port with an address conflict (hard case ``announcements``).
 CONFLICT_ANNOUNCE_INTERVAL_S = 10.0
-#: A peer of version 0.1 may use a new MAC for this many seconds before its heartbeats report that MAC.
+#: The peer may use a new MAC for this many seconds before its heartbeats report that MAC.
 MAC_SIGNING_TIMEOUT_S = 3.0
 #: Unknown MACs remembered per port; the number is limited, because a guest can forge any number.
 MAX_UNKNOWN_MACS = 8

@@ -542,7 +542,7 @@ class NodeRuntime:
         if last_sign > before:
             gap_ms = round(max(0.0, announced_at - last_sign) * 1000)
             expects_drain = self.services.can_drain and reasons.get_code(core.why) != reasons.FAULT
-            is_in_time = announced_at - last_sign < DRAIN_S / 2  # an older peer counts it from before the grant
+            is_in_time = announced_at - last_sign < DRAIN_S / 2
             self.writer.record(
                 "announced",
                 "info",

@@ -18,7 +18,7 @@ COMMAND = re.compile(rf"`(?P<code>[^`]+)`|(?:{_PROGRAM}|{_PATH_OR_VARIABLE})(?:{
 
 def render_commands_as_html(text: str) -> Markup:
     """Return a text as HTML, with what it has between backticks as code. Every command keeps its spaces."""
-    source = str(text)  # a template may pass a key that an older peer's reply lacks
+    source = str(text)  # a template may pass an optional key that a reply lacks
     as_html = Markup if isinstance(text, Markup) else escape
     html, end = Markup(), 0
     for match in COMMAND.finditer(source):

@@ -68,7 +68,7 @@ _CLUSTER_TABLES: tuple[type[m.Base], ...] = (
     m.DataStanding,
     m.Guide,
 )
-#: Stands for the time at which a gateway without its first copy was last in step. Earlier versions can read it too.
+#: Stands for the time at which a gateway without its first copy was last in step.
 _NEVER_IN_STEP = "never"
 
 

@@ -9,7 +9,6 @@ import pytest
 from flask_hsmx_cluster.core.heartbeat.interface import Standing
 from flask_hsmx_cluster.core.node.newest_data import NewestDataManager, Rows
 from flask_hsmx_cluster.core.node.peer import Recipient
-from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
 from flask_hsmx_cluster.errors import ClusterError
 
 ALONE = Standing(is_lossless=True, served_alone=True)
@@ -25,7 +24,6 @@ HANDS_OVER = {"sells": False, "keeps_role": False}
         (ALONE, Rows.SAME, ACCEPTS_WRITES, True, True),
         pytest.param(ALONE, Rows.SAME, WAITS, True, True, id="writes do not wait for files"),
         (ALONE, Rows.SAME, HANDS_OVER, False, True),
-        pytest.param(ALONE, Rows.SAME, UnknownRequest("intent"), False, True, id="an older peer hands over"),
         (ALONE, Rows.NEWER_IN_BULK, ACCEPTS_WRITES, True, True),
         (ALONE, Rows.NEWER_IN_BULK, WAITS, False, True),
         (ALONE, Rows.NEWER, WAITS, False, False),
