@@ -70,6 +70,7 @@ copy_begun = _signals.signal("copy-begun")
 copy_done = _signals.signal("copy-done")
 
 #: This gateway has caught up after an absence; ``evidence`` has the figures.
+#: It also comes when a passive agent starts, or an active gateway fetches rows.
 rejoined = _signals.signal("rejoined")
 
 #: Writes that never reached the other gateway went to quarantine.
