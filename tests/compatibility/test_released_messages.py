@@ -25,7 +25,7 @@ RECORDED = read_messages()
 #: The sender adds this key to a message that has texts, and the receiver turns it into translatable ones.
 TRANSLATION_KEYS = "sentences"
 #: The fields that the last release sends and this version ignores, such as ``"peer uplink": {"reply.fit"}``.
-IGNORED: dict[str, set[str]] = {}
+IGNORED: dict[str, set[str]] = {"peer uplink": {"arguments.report.paths[].fit", "reply.paths[].fit"}}
 
 
 def list_lost_fields(recorded: Any, written: Any, path: str = "") -> Iterator[str]:

@@ -93,7 +93,7 @@ def test_the_hosts_layout_sees_its_own_variables(make_app: Any, paired: RealAgen
 
 def test_the_hosts_templates_keep_its_names_and_overrides_keep_ours(make_app: Any, paired: RealAgent) -> None:
     hosts = "[{{ _('Log in') }} {{ words }} {{ settings_tab }}]"
-    ours = "({{ _('History') }} {{ words.bare('10.0.0.1/8') }} {{ settings_tab }})"
+    ours = "({{ _('History') }} {{ words.visible('10.0.0.1') }} {{ settings_tab }})"
     override = """{% extends "hsmx_cluster/_page.html" %}
     {% block head %}OURS{{ super() }}{% endblock %}{% block hsmx_content %}OURS{% endblock %}"""
     app = make_app_with_layout(

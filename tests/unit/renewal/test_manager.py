@@ -231,7 +231,7 @@ def test_upgrade_compatibility_check_uses_the_peers_current_protocol_version(
     object.__setattr__(world.b.config, "firmware_version", "5.4")
     assert a.renewal_look()["may_fail_over"]
     # Applies to the next report that is built.
-    monkeypatch.setattr("flask_hsmx_cluster.renewal.manager.MIN_PROTOCOL", 99)
+    monkeypatch.setattr("flask_hsmx_cluster.core.settings.model.MIN_PROTOCOL", 99)
     report = world.b.agent.get(RenewalManager).build_report()
     monkeypatch.undo()
     world.a.agent.get(RenewalManager)._store_peer_report(report, None)

@@ -74,7 +74,6 @@ class FakeReplicator:
                 self.marked += arguments["ids"]
         if verb == "make" and self.conflict is not None:
             raise self.conflict
-        after = arguments["after"] if verb == "quarantine_ids" else 0
         unmarked = [row_id for row_id in range(1, self.waiting + 1) if row_id not in self.marked]
         return {
             "look": {
@@ -103,7 +102,6 @@ class FakeReplicator:
                 "transactions": [] if arguments.get("position") else [(row_id, 1) for row_id in unmarked],
                 "position": ["end"],
             },
-            "quarantine_ids": {"ids": [row_id for row_id in unmarked if row_id > after]},
             "make_some": {
                 "made": arguments.get("ids", [])[:1],
                 "unfit": [{"id": entry, "kind": "unique", "text": "no"} for entry in arguments.get("ids", [])[1:]],
