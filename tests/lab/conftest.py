@@ -6,12 +6,14 @@ import json
 import os
 import shutil
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from sample_app.lab import Gateway, Lab, form
+from sample_app.machines import APP, Machines
 from tests.support.leftovers import busy_fixtures
 
 from .hotel import SharedHotel
@@ -47,6 +49,15 @@ def lab() -> Iterator[Lab]:
     """The usual pair, formed; modules that need another one have a fixture of that name."""
     with Lab(sync="switch", backup="switch") as lab:
         lab.start()
+        form(lab)
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def firmwares() -> Iterator[Lab]:
+    """Gateways with the sample firmware, which has a login."""
+    with Lab(sync="switch", backup="switch", app=APP) as lab, closing(Machines(lab)) as machines:
+        machines.start()
         form(lab)
         yield lab
 

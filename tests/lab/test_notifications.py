@@ -8,13 +8,11 @@ import email.policy
 import socket
 import socketserver
 from collections import Counter
-from collections.abc import Iterator
 
 import pytest
 
 from flask_hsmx_cluster.core.settings.notify import Target
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
-from sample_app.machines import APP, Machines
 from tests.support.waiting import wait_until
 from tests.unit.notify.servers import FakeMailServer, run_server
 
@@ -52,15 +50,6 @@ def test_failover_sends_exactly_one_notification_to_the_monitoring_server() -> N
     )
     assert happened["event", "active", survivor.node_name] == 1 == happened["raised", "peer", survivor.node_name]
     assert set(happened.values()) == {1} and all(monitor.signed), happened
-
-
-@pytest.fixture(scope="module")
-def firmwares() -> Iterator[Lab]:
-    """Gateways with the sample firmware, which has a login."""
-    with Lab(sync="switch", backup="switch", app=APP) as lab, contextlib.closing(Machines(lab)) as machines:
-        machines.start()
-        form(lab)
-        yield lab
 
 
 def set_target(gateway: Gateway, target: Target) -> None:

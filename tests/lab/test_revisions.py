@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import shutil
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from sample_app.lab import Gateway, Lab, form, wait_for_roles
-from sample_app.machines import APP, Machines
+from sample_app.lab import Gateway, Lab, wait_for_roles
 
 from ..support.waiting import within
 from .queries import users
@@ -18,15 +16,6 @@ from .queries import users
 FORMER = Lab.virtual_ip
 NEW = "10.0.0.111"
 CLUSTER = "/network/cluster/"
-
-
-@pytest.fixture(scope="module")
-def firmwares() -> Iterator[Lab]:
-    """Gateways with the sample firmware, which has a login."""
-    with Lab(sync="switch", backup="switch", app=APP) as lab, contextlib.closing(Machines(lab)) as machines:
-        machines.start()
-        form(lab)
-        yield lab
 
 
 def move(gateway: Gateway, address: str, **how: int) -> dict[str, Any]:
