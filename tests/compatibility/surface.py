@@ -15,11 +15,11 @@ import json
 import pkgutil
 import re
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from functools import partial
 from ipaddress import ip_address, ip_interface, ip_network
 from pathlib import Path
-from types import ModuleType
 from typing import Any, is_typeddict
 from unittest import mock
 
@@ -63,18 +63,6 @@ from tests.web.renewing import DictatedRenewal
 from tests.web.replies import data_status
 
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent
-MODULES = (
-    "errors",
-    "signals",
-    "models",
-    "config",
-    "control",
-    "extension",
-    "hooks",
-    "replication.rules",
-    "firewall.rules",
-    "firewall.check",
-)
 #: The key that signs the example settings.
 KEY = Key(7, bytes(range(32)))
 OWN = "0a" * 16
@@ -83,11 +71,11 @@ WHEN = "2030-05-06T07:08:09+00:00"
 Lines = Iterator[tuple[str, object]]
 
 
-def describe_public_interface() -> dict[str, str]:
+def describe_public_interface(python_names: Iterable[str]) -> dict[str, str]:
     """Return every entry of the public interface by its name, such as ``option failover --json``."""
     entries: dict[str, str] = {}
     for part in (
-        _describe_names,
+        partial(_describe_names, python_names),
         _describe_programs,
         _describe_commands,
         _describe_configuration,
@@ -111,27 +99,28 @@ def describe_public_interface() -> dict[str, str]:
 # -- Python ---------------------------------------------------------------------------------------------------
 
 
-def _describe_names() -> Lines:
-    for name in flask_hsmx_cluster.__all__:
-        yield f"flask_hsmx_cluster.{name}", type(getattr(flask_hsmx_cluster, name)).__name__
-    for module in MODULES:
-        yield from _describe_module(importlib.import_module(f"flask_hsmx_cluster.{module}"))
+def read_stable_names() -> set[str]:
+    """Return the full Python names in the manual's table of stable interfaces."""
+    section = (PACKAGE.parent / "docs/your-app.md").read_text().partition("## Stable interfaces")[2]
+    rows = re.findall(r"^\| `([\w.]+)` \|(.+)", section, re.MULTILINE)
+    return {f"{module}.{name}" for module, names in rows for name in re.findall(r"`(\w+)`", names)}
 
 
-def _describe_module(module: ModuleType) -> Lines:
-    for name, value in vars(module).items():
-        own = getattr(value, "__module__", module.__name__) == module.__name__ or name in getattr(module, "__all__", ())
-        own = own or isinstance(value, str)  # a Sentence names the module of its class
-        if name.startswith("_") or inspect.ismodule(value) or not own or name in ("annotations", "TYPE_CHECKING"):
-            continue
-        where = f"{module.__name__}.{name}"
+def _describe_names(names: Iterable[str]) -> Lines:
+    for where in names:
+        module_name, _, name = where.rpartition(".")
+        module = importlib.import_module(module_name)
+        if not hasattr(module, name):
+            continue  # the comparison with the release reports it
+        value = getattr(module, name)
+        if module is flask_hsmx_cluster:
+            yield where, type(value).__name__
+        else:
+            yield where, "class" if inspect.isclass(value) else "value"
         if inspect.isclass(value):
-            yield where, "class"
             yield from _describe_class(where, value)
         elif inspect.isfunction(value):
             yield from _describe_function(where, value)
-        else:
-            yield where, "value"
 
 
 def _describe_class(where: str, kind: type) -> Lines:
@@ -465,5 +454,5 @@ def _describe_messages() -> Lines:
 
 
 if __name__ == "__main__":
-    for name, value in sorted(describe_public_interface().items()):
+    for name, value in sorted(describe_public_interface(read_stable_names()).items()):
         print(f"{name}\t{value}")
