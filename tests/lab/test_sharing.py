@@ -20,7 +20,7 @@ from .stand_ins import service_manager
 
 pytestmark = needs_postgres
 FIRMWARE = Path(__file__).with_name("sharing_firmware.py")
-#: The last version without a record of what is shared.
+#: Only for 0.11: it is the last version without a record of what is shared. Then begin with the last release.
 WITHOUT_RECORD = "0.11.0"
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from sample_app.lab.privileges import REPOSITORY
+from tests.compatibility.installation import read_last_release, read_releases
 from tests.support.repeats import SEED_SHIFT
 from tests.tools.judge.sites.__main__ import FILE_NAME
 from tests.tools.judge.sites.cells import OUTAGES
@@ -39,7 +40,9 @@ MISSES = (
     "trunk_guests_at_a/idle_vlan/old_host_at_b/*call/trunk/lasting",
     "virtual_machines/idle_vlan/old_host_at_b/*call/cable_b/lasting",
 )
-VERSION_0_8, VERSION_0_9, VERSION_0_10, LAST_RELEASE = "ae959a1f", "fba5f8f8", "dcab0e07", "2845fd08"
+VERSION_0_8, VERSION_0_9, VERSION_0_10, LAST_RELEASE = (
+    read_releases()[version] for version in ("0.8.0", "0.9.0", "0.10.0", read_last_release())
+)
 
 
 def play(out: Path, *patterns: str, former: str = "") -> Table:
