@@ -141,7 +141,7 @@ def test_a_form_is_accepted_with_its_csrf_token(make_app: Any, editable: RealAge
     page = client.get(PREFIX + "/failover").text
     token = page.split('name="csrf_token" type="hidden" value="')[1].split('"')[0]
     assert client.post(PREFIX + "/failover", data={"csrf_token": token}).status_code == 303
-    assert ("failover", {}) in editable.calls
+    assert ("failover", {"force": False}) in editable.calls
 
 
 @pytest.mark.slow
@@ -168,7 +168,7 @@ def test_with_csrf_disabled_only_cross_site_posts_are_refused(
 ) -> None:
     client = make_app(TESTING=testing, WTF_CSRF_ENABLED=False).test_client()
     assert client.post(PREFIX + "/failover", headers=headers).status_code == (303 if taken else 409)
-    assert (("failover", {}) in editable.calls) == taken
+    assert (("failover", {"force": False}) in editable.calls) == taken
 
 
 def test_with_csrf_disabled_a_form_works_behind_a_proxy_that_rewrites_host(make_app: Any, editable: RealAgent) -> None:

@@ -60,7 +60,7 @@ def test_page_rest_and_command_line_can_force_a_failover(client, paired, run):
     client.post(f"{PREFIX}/api/failover", json={"force": True}, headers={"X-HSMX-Cluster": "1"})
     run("failover", "--force")
     run("failover")
-    assert [arguments for verb, arguments in paired.calls if verb == "failover"] == [{"force": True}] * 3 + [{}]
+    assert [arguments["force"] for arguments in paired.list_arguments("failover")] == [True, True, True, False]
 
 
 def test_without_redundancy_the_ready_endpoint_returns_503_and_health_returns_200(client, paired, monkeypatch):

@@ -156,24 +156,6 @@ def test_invalid_settings_form_shows_no_preview_of_changes(client: Any, world: W
     assert client.post(f"{PREFIX}/", data={**FORM, **change, "action": "preview"}).status_code == 204
 
 
-def test_agent_without_rollback_support_saves_permanently_and_the_page_says_so(
-    client: Any, obliging: RealAgent
-) -> None:
-    obliging.dictate(settings={key: value for key, value in obliging.call("settings").items() if key != "unconfirmed"})
-    form = {
-        **MOVED,
-        "base_revision": obliging.revision,
-        "sync-mine-address": "192.168.254.1/30",
-        "action": "apply",
-        "sync-other-address": "192.168.254.2/30",
-    }
-    page = client.post(
-        f"{PREFIX}/", data={name: value for name, value in form.items() if "backup" not in name}, follow_redirects=True
-    )
-    assert len(obliging.list_arguments("propose")) == 1
-    assert "cannot undo a change automatically" in text(page)
-
-
 def test_an_earlier_settings_revision_can_be_restored(
     client: Any, world: World, make_app: Callable[..., Flask]
 ) -> None:

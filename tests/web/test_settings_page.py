@@ -446,7 +446,7 @@ def test_refused_failover_is_shown(client: FlaskClient, alone: RealAgent) -> Non
 def test_maintenance_is_switched_on_and_off(client: FlaskClient, editable: RealAgent) -> None:
     assert "gateway-b takes over 10.0.0.100 first" in client.get(PREFIX + "/maintenance").text
     client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "900"})
-    assert ("maintenance", {"on": True, "duration_s": 900}) in editable.calls
+    assert ("maintenance", {"on": True, "duration_s": 900, "force": False}) in editable.calls
     assert re.search(r"15 min|14 min 5\d s", client.get(PREFIX + "/").text)
     assert "End maintenance?" in client.get(PREFIX + "/maintenance").text
     client.post(PREFIX + "/maintenance", data={"on": "0"})

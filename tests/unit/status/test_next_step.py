@@ -19,7 +19,7 @@ def silent_peer(silent_s, *keys, quarantined=0):
         **COMMON,
         "node": NODE,
         "peer": {"id": "b", "name": "b", "role": "unknown", "maintenance": False},
-        "readiness": {"ready": False, "reasons": []},
+        "readiness": {"ready": False, "reasons": [], "proofs": []},
         "alarms": [make_alarm(key, "critical", age) for key, age in (ages | dict.fromkeys(keys, 1)).items()],
         "data": {"quarantine": [{"node": "a", "waiting": 5}, {"node": "b", "waiting": quarantined}]},
     }
