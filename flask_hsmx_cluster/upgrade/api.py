@@ -20,7 +20,7 @@ class Running:
 
     :param revision: the Alembic revision of its database; None if no database is shared, or it does not answer.
     :param outdated: the app's processes that are older than the last installation.
-    :param keeps_record: whether its agent records what the pair shares. That of version 0.11 does not.
+    :param keeps_record: whether its agent records what the pair shares. Only for 0.11: it does not.
     """
 
     release: Release

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 from flask_hsmx_cluster.core.rpc.worker_process import WorkerDown
 from flask_hsmx_cluster.errors import NetworkError
 from flask_hsmx_cluster.services import manager
-from flask_hsmx_cluster.services.planner import ConntrackPeer
+from flask_hsmx_cluster.services.peer_api import OwnAddress
 from tests.unit.gateways import World
 
 from .fakes import create_manager
@@ -46,12 +47,12 @@ def test_periodic_jobs_run_rarely_when_no_service_or_hook_is_configured(
     assert [period_s() for period_s, _work in services.periodic_jobs().values()] == periods_s
 
 
-def test_only_a_change_of_the_conntrack_peer_is_applied_at_once(world: World) -> None:
+def test_only_a_change_of_the_peers_addresses_is_applied_at_once(world: World) -> None:
     services, worker = create_manager(world, conntrack="true")
     services.on_plan_change = lambda: services.set_up(notify_heartbeat=False)
-    services.set_conntrack_peer(ConntrackPeer())
+    services.set_peer_addresses(())
     assert worker.requests == []
-    services.set_conntrack_peer(ConntrackPeer(protocol=6))
+    services.set_peer_addresses((OwnAddress(ip_address("10.0.0.3"), "lan0"),))
     assert worker.requests == ["configure"]
 
 
