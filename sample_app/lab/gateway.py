@@ -330,20 +330,27 @@ class Gateway:
 
     # Commands and queries
 
+    def run(
+        self, *argv: str, uid: int = WEB_UID, capabilities: str = NO_CAPABILITIES, timeout_s: float = TIMEOUT_S
+    ) -> subprocess.CompletedProcess[str]:
+        """Run a program on the gateway, with the environment of its app."""
+        return subprocess.run(
+            self._command(uid, capabilities, *argv),
+            cwd=self.directory,
+            env=self._environment(),
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=timeout_s,
+        )
+
     def cli(self, *arguments: str, timeout_s: float = TIMEOUT_S, uid: int = WEB_UID) -> Any:
         """Run ``flask cluster ... --json`` on the gateway as the web app's user, and return what it prints.
 
         :raises CommandFailed: it ended with an error, which the message holds.
         """
         flask = (sys.executable, "-m", "flask", "--app", self.app, "cluster", *arguments, "--json")
-        done = subprocess.run(
-            self._command(uid, NO_CAPABILITIES, *flask),
-            cwd=self.directory,
-            env=self._environment(),
-            capture_output=True,
-            text=True,
-            timeout=timeout_s,
-        )
+        done = self.run(*flask, uid=uid, timeout_s=timeout_s)
         if done.returncode:
             output = (done.stderr + done.stdout).strip()  # a slow app adds a warning, which must not hide the result
             raise CommandFailed(f"{self.node_name}: cluster {' '.join(arguments)}: {output}", done.returncode)

@@ -50,11 +50,11 @@ BENCHES = {
     "wear": wear,
     "writes": writes,
 }
-_JUDGE = "The judge has its own options: ./tests/bench/run judge --help"
+_OTHERS = "hotel, interfaces and judge have their own options: ./tests/bench/run NAME --help"
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="tests/bench/run", description=__doc__, epilog=_JUDGE)
+    parser = argparse.ArgumentParser(prog="tests/bench/run", description=__doc__, epilog=_OTHERS)
     parser.add_argument("name", choices=BENCHES, help="what to measure")
     parser.add_argument("--runs", type=int, default=15, help="runs of each case (default: 15)")
     parser.add_argument("--long-runs", type=int, default=3, help="runs of cases of a minute each (default: 3)")

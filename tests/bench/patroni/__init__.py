@@ -8,8 +8,9 @@ from collections.abc import Sequence
 from sample_app.lab import LabError
 from sample_app.lab.measure import longest_gap_ms
 
+from ..data_lab import STATEMENT
 from ..results import Results
-from .client import Client
+from ..seller import Seller
 from .contenders import Contender, open_patroni, open_this_tree
 
 _EVENTS = ("request", "poweroff")
@@ -39,7 +40,7 @@ def _measure_pause_ms(pair: Contender, event: str) -> float:
     """Return the longest time between two confirmed writes. The pair is in sync again afterwards."""
     lab = pair.lab
     active = pair.wait_until_in_sync()
-    with Client({gateway: pair.get_dsn(gateway) for gateway in lab.gateways}) as client:
+    with Seller({gateway: pair.get_dsn(gateway) for gateway in lab.gateways}, STATEMENT) as client:
         client.wait_for_write(active)
         time.sleep(_BEFORE_S)
         began = time.monotonic()

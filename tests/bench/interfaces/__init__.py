@@ -1,0 +1,1 @@
+"""What each feature costs through the command, the page and REST: ``./tests/bench/run interfaces``."""
