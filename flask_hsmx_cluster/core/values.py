@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, dataclass, field, fields
 from enum import EnumType
-from functools import cache, reduce
+from functools import cache, lru_cache, reduce
 from ipaddress import (
     IPv4Address,
     IPv4Interface,
@@ -206,8 +206,9 @@ def _list_serialised_fields(cls: Any) -> list[tuple[str, object]]:
     ]
 
 
+@lru_cache(maxsize=4096)
 def _parse_interface(text: str) -> Interface:
-    """Return the same as ``ip_interface``, but faster: there may be thousands of aliases."""
+    """Return the same as ``ip_interface``, but faster: each revision may have the same thousands of aliases."""
     try:
         address, prefix = text.split("/")
         return IPv4Interface((inet_pton(AF_INET, address), prefix))

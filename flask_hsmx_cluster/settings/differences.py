@@ -55,12 +55,19 @@ def describe_settings(settings: SettingsJson) -> dict[str, str]:
 def compare_settings(before: SettingsJson, after: SettingsJson) -> list[Line]:
     """Return the rows of a side-by-side comparison of two versions of the settings. Equal IP aliases are omitted."""
     lines = _build_comparison_rows(describe_settings(before), describe_settings(after))
-    aliases = [
-        line
-        for line in _build_comparison_rows(_describe_aliases(before), _describe_aliases(after))
-        if line.before != line.after
-    ]
-    return [*lines, *aliases, *_compare_webhook_paths(before, after)]
+    return [*lines, *_compare_aliases(before, after), *_compare_webhook_paths(before, after)]
+
+
+def _compare_aliases(before: SettingsJson, after: SettingsJson) -> Iterator[Line]:
+    """Yield a line for each alias that differs. Only those are put into words, because there may be thousands."""
+    former, coming = (
+        {alias["address"]: (alias["port"], alias.get("note", "")) for alias in settings.get("aliases", [])}
+        for settings in (before, after)
+    )
+    for address in former | coming:
+        if former.get(address) != coming.get(address):
+            texts = (_join_present_texts(*side[address]) if address in side else ABSENT for side in (former, coming))
+            yield Line(Sentence("IP alias %(address)s", address=address), *texts)
 
 
 def _compare_webhook_paths(before: SettingsJson, after: SettingsJson) -> Iterator[Line]:
@@ -286,15 +293,6 @@ def _describe_networks(settings: SettingsJson) -> Iterator[tuple[str, str]]:
             Sentence("Route to %(network)s", network=route["destination"]),
             _join_present_texts(Sentence("via %(router)s", router=route["via"]), route.get("port")),
         )
-
-
-def _describe_aliases(settings: SettingsJson) -> dict[str, str]:
-    return {
-        Sentence("IP alias %(address)s", address=alias["address"]): _join_present_texts(
-            alias["port"], alias.get("note")
-        )
-        for alias in settings.get("aliases", [])
-    }
 
 
 def _describe_pppoe_and_targets(settings: SettingsJson) -> Iterator[tuple[str, str]]:

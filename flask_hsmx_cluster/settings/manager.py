@@ -199,6 +199,7 @@ class SettingsManager(AgentPart, Manager):
             (number for number in digests if request.before is None or number < request.before), reverse=True
         )
         newest = list(islice(self._store.revisions.readable(digests[number] for number in numbers), request.limit + 1))
+        as_json = {revision.digest: to_dict(revision.settings) for revision in newest}
         summaries: list[api.RevisionSummary] = []
         for revision, older in zip(newest[: request.limit], [*newest[1:], None], strict=False):
             origin = self._store.revisions.origin(revision.digest)
@@ -213,9 +214,7 @@ class SettingsManager(AgentPart, Manager):
                     "same_as_in_force": revision.settings == present.settings,
                     "obstacle": _describe_why_not_restorable(revision, present),
                     "compared_with": older.number if older else None,
-                    **differences.summarise_differences(
-                        to_dict((older or revision).settings), to_dict(revision.settings)
-                    ),
+                    **differences.summarise_differences(as_json[(older or revision).digest], as_json[revision.digest]),
                 }
             )
         return {"revisions": summaries, "more": len(newest) > request.limit}

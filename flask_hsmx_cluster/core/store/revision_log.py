@@ -17,12 +17,15 @@ from ..settings.json_form import SettingsJson
 from ..settings.model import to_dict
 from ..settings.revisions import Revision, RevisionRefused
 from .records import (
+    RevisionRows,
     clear_optional_table,
     has_columns_for,
     insert_into_optional_table,
+    insert_revision_rows,
+    read_revision_rows,
     read_rows_of_optional_table,
-    revision_from_row,
-    revision_to_row,
+    revision_from_rows,
+    revision_to_rows,
 )
 from .sqlite import StoreFile, StoreTooNew, damaged, from_later_version
 
@@ -50,14 +53,15 @@ class RevisionLog:
 
         :raises RevisionRefused: reading it back would report a damaged store.
         """
-        row = revision_to_row(revision)
-        settings = None if _is_read_whole(row) else to_dict(revision.settings)
-        if settings and (has_columns_for(row, settings) or not _is_read_whole(row, settings)):
+        rows = revision_to_rows(revision)
+        settings = None if _is_read_whole(rows) else to_dict(revision.settings)
+        if settings and (has_columns_for(rows, settings) or not _is_read_whole(rows, settings)):
             raise RevisionRefused("malformed", Sentence("These settings cannot be stored as they are."))
-        session.add(row)
-        session.flush()
+        insert_revision_rows(session, rows)
         if settings:
-            insert_into_optional_table(session, m.REVISION_JSON, revision=row.digest, settings=json.dumps(settings))
+            insert_into_optional_table(
+                session, m.REVISION_JSON, revision=revision.digest, settings=json.dumps(settings)
+            )
 
     def list_stored_revisions(self, digests: Sequence[str]) -> dict[int, str]:
         """Return the digest of each stored revision, by revision number.
@@ -81,15 +85,15 @@ class RevisionLog:
                 yield self.revision(digest)
 
     def read(self, session: Session, digest: str) -> Revision:
-        row = session.get(m.SettingsRevision, digest)
-        if row is None:
+        rows = read_revision_rows(session, digest)
+        if rows is None:
             raise damaged(self._file.path, Sentence("a settings revision is missing"))
         as_json = read_rows_of_optional_table(session, m.REVISION_JSON, m.REVISION_JSON.c.revision == digest)
         try:
             settings = json.loads(as_json[0].settings) if as_json else None
-            if settings and not _is_read_whole(row, settings):
+            if settings and not _is_read_whole(rows, settings):
                 raise from_later_version(self._file.path)
-            revision = revision_from_row(row, settings)
+            revision = revision_from_rows(rows, settings)
         except ValueError as error:
             raise damaged(
                 self._file.path, Sentence("a settings revision cannot be read: %(error)s", error=error)
@@ -136,9 +140,9 @@ class RevisionLog:
                 insert_into_optional_table(session, m.SETTINGS_TRIAL, trial=trial)
 
 
-def _is_read_whole(row: m.SettingsRevision, settings: SettingsJson | None = None) -> bool:
+def _is_read_whole(rows: RevisionRows, settings: SettingsJson | None = None) -> bool:
     """Return whether reading loses nothing. The digest tells, because it covers every setting."""
     try:
-        return revision_from_row(row, settings).digest == row.digest
+        return revision_from_rows(rows, settings).digest == rows.row.digest
     except ValueError:
         return False

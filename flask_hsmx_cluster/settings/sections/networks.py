@@ -21,7 +21,7 @@ from ...core.settings.networks import (
     Alias,
     Network,
 )
-from ...core.values import Address, Interface
+from ...core.values import Address, AnyNetwork, Interface
 from ...errors import Finding
 from ..ports import KnownPorts, collect_own_addresses, parse_own_addresses
 
@@ -168,6 +168,7 @@ def _check_duplicate_shared_addresses(settings: Settings, known: KnownPorts) -> 
     # An unreachable gateway is assumed to have its configured addresses.
     own |= {address.ip for entry in settings.interfaces for listed in entry.addresses.values() for address in listed}
     owners: dict[Address, str] = {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
+    as_network, as_alias = Sentence("a network's gateway address"), Sentence("an IP alias")
     for where, entry in list_networks_and_aliases(settings):
         address = entry.address.ip
         if address in owners:
@@ -186,10 +187,7 @@ def _check_duplicate_shared_addresses(settings: Settings, known: KnownPorts) -> 
                 Sentence("Choose a free address, or remove it from that gateway's network settings."),
                 f"{where}.address",
             )
-        owners.setdefault(
-            address,
-            Sentence("a network's gateway address") if isinstance(entry, Network) else Sentence("an IP alias"),
-        )
+        owners.setdefault(address, as_network if isinstance(entry, Network) else as_alias)
 
 
 def _check_overlapping_shared_networks(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
@@ -205,12 +203,11 @@ def _check_overlapping_shared_networks(settings: Settings, known: KnownPorts) ->
                 others.setdefault((name, _get_network_address(address)), Sentence("a gateway's own address"))
     others |= {(vip.port, _get_network_address(vip.address)): Sentence("a virtual IP") for vip in settings.virtual_ips}
     placed = NetworkIndex((port, network, whose) for (port, network), whose in others.items())
-    checked: set[tuple[str, Interface]] = set()
+    checked: set[tuple[str, AnyNetwork]] = set()
     for where, entry in list_networks_and_aliases(settings):
-        place = (entry.port, _get_network_address(entry.address))
-        if place in checked or find_address_fault(entry.address):
+        if (entry.port, entry.address.network) in checked or find_address_fault(entry.address):
             continue
-        checked.add(place)
+        checked.add((entry.port, entry.address.network))
         for port, network, whose in placed.find_overlapping(entry.port, entry.address):
             yield Finding(
                 "subnet_overlap",
@@ -227,7 +224,7 @@ def _check_overlapping_shared_networks(settings: Settings, known: KnownPorts) ->
                 f"{where}.address",
             )
             break
-        if isinstance(entry, Network) and place not in others:
+        if isinstance(entry, Network) and (place := (entry.port, _get_network_address(entry.address))) not in others:
             placed.add(*place, Sentence("a guest network"))
 
 

@@ -500,4 +500,4 @@ def test_settings_digest_is_unchanged_after_storing_a_list_in_a_text_column(reci
     revision = revisions.draft_revision(
         None, replace(SETTINGS, notify=(target,)), A, "A", "2030-05-06T07:08:09+00:00", KEY
     )
-    assert records.revision_from_row(records.revision_to_row(revision)).digest == revision.digest
+    assert records.revision_from_rows(records.revision_to_rows(revision)).digest == revision.digest

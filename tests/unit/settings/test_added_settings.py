@@ -15,14 +15,14 @@ from tests.unit.gateways import Gateway, World
 @pytest.fixture(autouse=True)
 def without_column(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let ``stale_wait_s`` stand for a new setting."""
-    read_columns = records._settings_from_row
+    read_columns = records._settings_from_rows
 
     def read_other_columns(row):
         settings = read_columns(row)
         del settings["advanced"]["stale_wait_s"]
         return settings
 
-    monkeypatch.setattr(records, "_settings_from_row", read_other_columns)
+    monkeypatch.setattr(records, "_settings_from_rows", read_other_columns)
 
 
 def save(gateway: Gateway, wait_s: int) -> int:
