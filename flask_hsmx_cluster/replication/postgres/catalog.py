@@ -54,7 +54,8 @@ FROM part JOIN pg_type t USING (oid) LEFT JOIN pg_enum e ON e.enumtypid = t.oid 
 """
 #: Schema and name of a table.
 Name = tuple[str, str]
-#: Selects each requested table, followed by its partitions.
+#: Selects each requested table, followed by its partitions. ``OFFSET 0`` makes each a lookup in an index: the planner
+#: expects 1,000 partitions of every table, and would read all of ``pg_class`` for each.
 _RELATIONS: Final = b"""
 SELECT w.place, n.nspname::text, c.relname::text, c.oid, c.relkind = 'p',
        c.relkind IN ('r', 'p') AND c.relpersistence = 'p', c.relreplident::text
@@ -62,8 +63,8 @@ FROM unnest(%s::text[], %s::text[]) WITH ORDINALITY AS w (schema_name, table_nam
 CROSS JOIN LATERAL (SELECT r.oid FROM pg_class r JOIN pg_namespace s ON s.oid = r.relnamespace
                     WHERE s.nspname = w.schema_name AND r.relname = w.table_name) AS root
 CROSS JOIN LATERAL (SELECT root.oid, 0 UNION SELECT relid, level FROM pg_partition_tree(root.oid)) AS part (oid, level)
-JOIN pg_class c ON c.oid = part.oid JOIN pg_namespace n ON n.oid = c.relnamespace
-ORDER BY w.place, part.level, c.oid
+CROSS JOIN LATERAL (SELECT * FROM pg_class WHERE oid = part.oid OFFSET 0) AS c
+JOIN pg_namespace n ON n.oid = c.relnamespace ORDER BY w.place, part.level, c.oid
 """
 # Selects the unique and exclusion indexes. Key indexes count even while they are invalid.
 _INDEXES: Final = b"""
