@@ -1,7 +1,7 @@
 """Watches the shared tables, and the cluster's triggers and publications on them.
 
-One cheap digest is read every second. The tables are inspected when it changes. Whatever the inspection finds, the
-repair is the same: the agent configures the replicator again.
+A digest of them is brought up to date every second, and they are inspected when it changes. Whatever the
+inspection finds, the repair is the same: the agent configures the replicator again.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from ...core.linux.clock import boot_time_s
 from ...errors import RequestRefused
 from ..failover import write_fence
 from ..postgres.catalog import read_published_tables
+from ..postgres.catalog_version import read_catalog_version
 from ..postgres.connections import Connection, fetch_first_value, nonblocking_transaction
 from ..postgres.names import PUBLICATIONS
 from ..prepare import table_checks
@@ -46,6 +47,11 @@ SELECT sum(hashtext(line)) FROM (
     UNION ALL SELECT relation::oid::text FROM hsmx_cluster.new_table
     UNION ALL SELECT revision FROM hsmx_cluster.migration_step) AS lines (line)
 """
+#: What the digest reads.
+_DIGESTED: Final = (
+    *("pg_class", "pg_attribute", "pg_trigger", "pg_event_trigger"),
+    *("hsmx_cluster.publication_row", "hsmx_cluster.new_table", "hsmx_cluster.migration_step"),
+)
 # A repair could deadlock with a restore, and would hand half of its rows to the other gateway.
 _IS_RESTORING: Final = """SELECT EXISTS (
     SELECT FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'pg_restore')"""
@@ -62,13 +68,17 @@ class TableWatch:
     def __init__(self) -> None:
         self.digest = 0
         self.needs_repair = False
+        self._digested: object = None  # what the digest was made from
         self._inspected: int | None = None  # the digest at the last inspection
         self._due_at = 0.0
 
     def poll(self, connection: Connection, declared: Scope, scope: Scope) -> None:
         """Inspect the tables if that is due. Call about once a second."""
-        names = [table.table for table in declared.shared()]
-        self.digest = connection.execute(_DIGEST, (names,), prepare=True).fetchall()[0][0]
+        source = declared, read_catalog_version(connection, *_DIGESTED)
+        if source != self._digested:
+            names = [table.table for table in declared.shared()]
+            self.digest = connection.execute(_DIGEST, (names,), prepare=False).fetchall()[0][0]
+            self._digested = source
         is_due = self.digest != self._inspected or boot_time_s() >= self._due_at
         if is_due and not fetch_first_value(connection, _IS_RESTORING):
             # After either error, the next poll tries again.

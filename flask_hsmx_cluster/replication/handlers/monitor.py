@@ -18,13 +18,16 @@ from ..checks.verify_task import ComparisonTask
 from ..databases import Databases
 from ..failover.condition import FINDINGS
 from ..migration.migrator import Migrator
-from ..postgres.connections import translate_errors
+from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..prepare.requirements import check_server_listens_on_links
 from ..storage import quarantine_store
 from ..streams import subscriptions
 from .follower import Follower
 from .installer import Installer
 from .role import DatabaseRole
+
+#: Seconds between two readings of the database's size, which looks at each of its files. It is only displayed.
+SIZE_INTERVAL_S = 30.0
 
 
 class Monitor:
@@ -48,6 +51,8 @@ class Monitor:
         self._audit = audit
         self._checking = checking
         self._comparison = ComparisonTask()
+        self._size_bytes = 0
+        self._size_due_at = 0.0
         self.outgoing = StreamMonitor()
 
     @handles(worker_api.StartChecks)
@@ -81,12 +86,12 @@ class Monitor:
         """
         connection = self._databases.connection()
         with translate_errors(Sentence("The state of the database cannot be read")):
-            [(writable, standby_name, version, size_bytes, directory, reloaded_at, retry_ms)] = connection.execute(
+            [(writable, standby_name, version, directory, reloaded_at, retry_ms)] = connection.execute(
                 b"SELECT hsmx_cluster.writable(), current_setting('synchronous_standby_names'), "
-                b"current_setting('server_version'), pg_database_size(current_database()), "
-                b"current_setting('data_directory'), pg_conf_load_time()::text, "
+                b"current_setting('server_version'), current_setting('data_directory'), pg_conf_load_time()::text, "
                 b"(1000 * date_part('epoch', current_setting('wal_retrieve_retry_interval')::interval))::int"
             )
+            size_bytes = self._read_size(connection)
         self._follower.stalls.pace_workers(connection, retry_ms, boot_time_s())
         self._role.commits.notice_name(standby_name)
         if not self._role.is_peer_starting():
@@ -137,3 +142,9 @@ class Monitor:
             "verify": self._comparison.state(),
             "checks": {**checked, "findings": [*checked["findings"], *urgent]},
         }
+
+    def _read_size(self, connection: Connection) -> int:
+        if (now := boot_time_s()) >= self._size_due_at:
+            self._size_bytes = fetch_first_value(connection, "SELECT pg_database_size(current_database())")
+            self._size_due_at = now + SIZE_INTERVAL_S
+        return self._size_bytes

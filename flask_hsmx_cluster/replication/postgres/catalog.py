@@ -9,16 +9,26 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import ClassVar, Final
+from weakref import WeakKeyDictionary
 
 from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError
 from ..scope.scope import Scope, TableScope, parse_condition_columns
+from .catalog_version import read_catalog_version
 from .connections import Connection
+
+#: A session remembers the definitions if it is asked for more tables than this. Fewer are quickly read again.
+REMEMBERED_ABOVE: Final = 100
+#: The system catalogs that a description depends on.
+_CATALOGS: Final = (
+    *("pg_class", "pg_attribute", "pg_index", "pg_constraint", "pg_inherits", "pg_namespace"),
+    *("pg_type", "pg_enum", "pg_proc", "pg_operator", "pg_opclass", "pg_cast", "pg_collation"),
+)
 
 _COLUMNS: Final = b"""
 SELECT attrelid, atttypid, attname::text, format_type(atttypid, atttypmod), attnotnull,
@@ -73,7 +83,7 @@ SELECT i.indrelid,
              JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
              WHERE k.n <= i.indnkeyatts ORDER BY k.n),
        c.relname::text, i.indexprs IS NULL AND i.indpred IS NULL, i.indisunique, i.indimmediate, i.indisprimary,
-       i.indisreplident, regexp_replace(pg_get_indexdef(i.indexrelid), '^.* USING ', '')
+       i.indisreplident, split_part(pg_get_indexdef(i.indexrelid), ' USING ', -1)
 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
 WHERE i.indrelid = ANY(%s::oid[]) AND (i.indisunique OR i.indisexclusion)
     AND (i.indisvalid OR i.indisprimary OR i.indisreplident)
@@ -307,15 +317,47 @@ class SharedTable(Relation):
         )
 
 
+@dataclass(frozen=True)
+class _Definitions:
+    """What a session has read under one version of the catalog: each table, then its partitions, and its columns."""
+
+    version: object = None
+    tables: dict[Name, tuple[list[Relation], dict[str, Column]]] = field(default_factory=dict)
+
+
+_remembered: WeakKeyDictionary[Connection, _Definitions] = WeakKeyDictionary()
+
+
 def describe_tables(connection: Connection, wanted: Sequence[TableSpec]) -> dict[Name, SharedTable]:
     """Read table descriptions from the catalog, by name. Missing tables are omitted."""
+    specs = {(table.schema, table.table): table for table in wanted}
+    known = _recall_definitions(connection) if len(specs) > REMEMBERED_ABOVE else _Definitions()
+    if unknown := [name for name in specs if name not in known.tables]:
+        known.tables.update(_read_definitions(connection, unknown))
+    described = {}
+    for name, spec in specs.items():
+        if name in known.tables:
+            (root, *partitions), columns = known.tables[name]
+            described[name] = SharedTable(**vars(root), partitions=tuple(partitions), every=columns, wanted=spec)
+    return described
+
+
+def _recall_definitions(connection: Connection) -> _Definitions:
+    version = read_catalog_version(connection, *_CATALOGS)
+    if connection not in _remembered or _remembered[connection].version != version:
+        _remembered[connection] = _Definitions(version)
+    return _remembered[connection]
+
+
+def _read_definitions(
+    connection: Connection, names: Sequence[Name]
+) -> dict[Name, tuple[list[Relation], dict[str, Column]]]:
     indexes: dict[int, list[Index]] = defaultdict(list)
     checks: dict[int, dict[str, bool]] = defaultdict(dict)
-    trees: dict[int, list[Relation]] = defaultdict(list)
+    trees: dict[Name, list[Relation]] = defaultdict(list)
     with connection.transaction():
         _force_schema_qualified_names(connection)
-        names = [table.schema for table in wanted], [table.table for table in wanted]
-        relations = connection.execute(_RELATIONS, names).fetchall()
+        relations = connection.execute(_RELATIONS, [list(part) for part in zip(*names, strict=True)]).fetchall()
         oids = [row[3] for row in relations]
         for oid, key, *properties in connection.execute(_INDEXES, (oids,)):
             indexes[oid].append(Index(tuple(key), *properties))
@@ -323,14 +365,9 @@ def describe_tables(connection: Connection, wanted: Sequence[TableSpec]) -> dict
             checks[oid][_RESTORED.sub(_normalize_constraint, definition).removesuffix(" NOT VALID")] = steady
         for place, schema, name, oid, partitioned, logged, identity in relations:
             relation = Relation(schema, name, oid, partitioned, logged, identity, tuple(indexes[oid]), checks[oid])
-            trees[place - 1].append(relation)
+            trees[names[place - 1]].append(relation)
         columns = _read_columns(connection, [tree[0].oid for tree in trees.values()])
-    return {
-        (root.schema, root.name): SharedTable(
-            **vars(root), partitions=tuple(partitions), every=columns[root.oid], wanted=wanted[place]
-        )
-        for place, (root, *partitions) in trees.items()
-    }
+    return {name: (tree, columns[tree[0].oid]) for name, tree in trees.items()}
 
 
 def read_published_tables(
