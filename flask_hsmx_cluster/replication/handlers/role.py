@@ -47,6 +47,7 @@ class DatabaseRole:
         self.promotion_lock = threading.Lock()
         self._promoter: Connection | None = None
         self._sequences: SharedSequences | None = None
+        self._prepared_for: SharedSequences | None = None
         self._has_run_number = False
         self._run_number_lock = threading.Lock()
         self._writes_stopped = False  #: writes are fenced, and no commit is still waiting
@@ -101,8 +102,12 @@ class DatabaseRole:
     def _prepare_promotion_connection(self, sequences: SharedSequences) -> None:
         """Keep a connection with prepared promotion statements, which take longer to plan than to run."""
         with self.promotion_lock:
+            if self._promoter is not None and self._prepared_for not in (None, sequences):
+                self._promoter.close()  # it would keep the plans for the former tables
+            self._prepared_for = sequences
             if self._promoter is None or self._promoter.closed:
                 self._promoter = self._databases.open()
+                sequences.forget_polls()
             # Only a read-only database is warmed up, because the sequences of a writable one are in use.
             if not schema.is_writable(self._promoter):
                 promotion.prepare_promotion_statements(self._promoter, sequences)

@@ -130,37 +130,58 @@ BEGIN
 END
 $$;
 
--- Returns the one text that a query selects, and rolls back whatever else it has done. It needs no end_run_as().
--- The query is prepared once a session, by the caller. So it must have no literal of one of the host's types.
-CREATE OR REPLACE FUNCTION hsmx_cluster.read_as(actor oid, query text) RETURNS text {_HEAD} AS $$
+-- Returns the one text that each query selects, and rolls back whatever else it has done. It needs no end_run_as().
+-- A query is prepared once a session, by the caller. So it must have no literal of one of the host's types.
+CREATE OR REPLACE FUNCTION hsmx_cluster.read_each_as(actor oid, queries text[]) RETURNS text[] {_HEAD} AS $$
 DECLARE
     runner text := hsmx_cluster.runner_of(actor);
-    plan text := 'hsmx_cluster_' || md5(query);
-    preparation text := format('PREPARE %s AS %s', plan, query);
-    prepared text := (SELECT statement FROM pg_prepared_statements WHERE name = plan);
+    plans text[] := '{{}}';
+    plan text;
+    preparation text;
+    prepared text;
     known text[];
     value text;
-    complete boolean := false;
+    results text[] := '{{}}';
 BEGIN
-    IF prepared <> preparation THEN  -- the session's user wants the role to run a statement of its own
-        EXECUTE 'DEALLOCATE ' || plan;
-    END IF;
-    IF prepared IS DISTINCT FROM preparation THEN
-        EXECUTE preparation;
-    END IF;
-    known := hsmx_cluster.session_objects();
-    BEGIN
-        EXECUTE format('SELECT * FROM %s($1, $2, false) AS result (value text)', runner)
-            INTO value USING 'pg_catalog, pg_temp', 'EXECUTE ' || plan;
-        complete := true;
-        RAISE EXCEPTION 'rollback';
-    EXCEPTION WHEN OTHERS OR query_canceled OR assert_failure THEN
-        PERFORM hsmx_cluster.remove_session_objects(known);
-        IF NOT complete THEN
-            RAISE;
+    FOR plan, preparation, prepared IN
+        SELECT name, concat('PREPARE ', name, ' AS ', query), statement
+        FROM (SELECT 'hsmx_cluster_' || md5(query) AS name, query, place
+              FROM unnest(queries) WITH ORDINALITY AS given (query, place) OFFSET 0) AS wanted
+        LEFT JOIN pg_prepared_statements USING (name) ORDER BY place
+    LOOP
+        IF prepared IS DISTINCT FROM preparation AND plan <> ALL (plans) THEN
+            IF prepared IS NOT NULL THEN  -- the session's user wants the role to run a statement of its own
+                EXECUTE 'DEALLOCATE ' || plan;
+            END IF;
+            EXECUTE preparation;
         END IF;
-    END;
-    RETURN value;
+        plans := plans || plan;
+    END LOOP;
+    known := hsmx_cluster.session_objects();
+    FOREACH plan IN ARRAY plans LOOP
+        DECLARE
+            complete boolean := false;
+        BEGIN
+            EXECUTE format('SELECT * FROM %s($1, $2, false) AS result (value text)', runner)
+                INTO value USING 'pg_catalog, pg_temp', 'EXECUTE ' || plan;
+            complete := true;
+            RAISE EXCEPTION 'rollback';
+        EXCEPTION WHEN OTHERS OR query_canceled OR assert_failure THEN
+            IF NOT complete THEN
+                PERFORM hsmx_cluster.remove_session_objects(known);
+                RAISE;
+            END IF;
+        END;
+        results := results || value;
+    END LOOP;
+    PERFORM hsmx_cluster.remove_session_objects(known);
+    RETURN results;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION hsmx_cluster.read_as(actor oid, query text) RETURNS text {_HEAD} AS $$
+BEGIN
+    RETURN (hsmx_cluster.read_each_as(actor, ARRAY[query]))[1];
 END
 $$;
 
@@ -236,20 +257,25 @@ END
 $$;
 
 REVOKE ALL ON FUNCTION hsmx_cluster.create_runner, hsmx_cluster.runner_of, hsmx_cluster.run_as, hsmx_cluster.read_as,
-    hsmx_cluster.as_owner, hsmx_cluster.create_row_trigger, hsmx_cluster.drain_triggers, hsmx_cluster.end_run_as
-    FROM PUBLIC;
+    hsmx_cluster.read_each_as, hsmx_cluster.as_owner, hsmx_cluster.create_row_trigger, hsmx_cluster.drain_triggers,
+    hsmx_cluster.end_run_as FROM PUBLIC;
 """
 _CONSTRAINT_TRIGGERS: Final = """
 SELECT string_agg(format('%%s.%%I', connamespace::regnamespace, conname), ', ') FROM pg_constraint
 WHERE contype = 't' AND condeferrable AND hsmx_cluster.acting_role(conrelid) = %s::oid
     AND has_schema_privilege(hsmx_cluster.acting_role(conrelid), connamespace, 'USAGE')
 """
+#: Relations with the same owner and privileges have the same reader, so one of them is asked for all.
 _READERS: Final = b"""
-SELECT r.oid, array_agg(c.oid) FROM pg_class c JOIN pg_roles r ON r.oid = hsmx_cluster.acting_role(c.oid)
-WHERE c.oid = ANY(%s::oid[]) AND has_table_privilege(r.oid, c.oid, 'SELECT')
-    AND has_schema_privilege(r.oid, relnamespace, 'USAGE')
-    AND (rolsuper OR rolbypassrls OR NOT (relrowsecurity AND relforcerowsecurity))
-GROUP BY 1 ORDER BY 1
+WITH alike AS MATERIALIZED (
+    SELECT hsmx_cluster.acting_role(min(oid)) AS actor, array_agg(oid) AS oids, relnamespace,
+        relrowsecurity AND relforcerowsecurity AS is_filtered
+    FROM unnest(%s::oid[]) AS oid JOIN pg_class USING (oid)
+    GROUP BY relowner, relacl::text, relnamespace, relkind, relrowsecurity, relforcerowsecurity)
+SELECT actor, oids FROM alike JOIN pg_roles r ON r.oid = actor
+WHERE has_table_privilege(actor, oids[1], 'SELECT') AND has_schema_privilege(actor, relnamespace, 'USAGE')
+    AND (rolsuper OR rolbypassrls OR NOT is_filtered)
+ORDER BY 1
 """
 
 
@@ -267,16 +293,10 @@ def build_row_trigger_sql(table: sql.Identifier, creation: sql.Composable) -> sq
 
 def group_by_reading_role(connection: Connection, relations: Iterable[int]) -> dict[int, set[int]]:
     """Group tables or sequences by the role that reads them. An object that its role cannot fully read is omitted."""
-    return {role: set(oids) for role, oids in connection.execute(_READERS, (list(relations),))}
-
-
-def build_integer_array_sql(connection: Connection, role: int, values: Iterable[sql.Composable]) -> sql.Composed:
-    """Return SQL for an integer array that is computed with a given role's rights.
-
-    PostgreSQL plans the query only once per session, so it is suitable for polling.
-    """
-    query = sql.SQL("SELECT ARRAY[{}]::text").format(sql.SQL(", ").join(values))
-    return sql.SQL("hsmx_cluster.read_as({}::oid, {})::int8[]").format(role, query.as_string(connection))
+    by_role: dict[int, set[int]] = {}
+    for role, oids in connection.execute(_READERS, (list(relations),)):
+        by_role.setdefault(role, set()).update(oids)
+    return by_role
 
 
 @dataclass(frozen=True)

@@ -12,9 +12,9 @@ from typing import Final
 
 from psycopg import sql
 
-from ..postgres import owner_rights
+from ..postgres import polling
 from ..postgres.catalog import Relation, SharedTable
-from ..postgres.connections import Connection
+from ..postgres.connections import Connection, fetch_first_value
 from ..scope.scope import Scope
 from . import table_checks
 
@@ -27,9 +27,11 @@ _STATISTICS: Final = """
 SELECT pg_relation_size(oid), greatest(reltuples::int8, pg_stat_get_live_tuples(oid)) FROM pg_class WHERE oid = %s::oid
 """
 _EXISTING: Final = b"""
-SELECT relation::oid, name,
-    coalesce((SELECT sum(pg_relation_size(relid)) FROM pg_partition_tree(relation)), pg_relation_size(relation)) > 0
-FROM unnest(%s::text[]) AS name, to_regclass(name) AS relation WHERE relation IS NOT NULL
+SELECT name, relation::oid FROM unnest(%s::text[]) AS name, to_regclass(name) AS relation WHERE relation IS NOT NULL
+"""
+_HAS_PAGES: Final = """
+SELECT coalesce((SELECT sum(pg_relation_size(relid)) FROM pg_partition_tree(oid)), pg_relation_size(oid)) > 0
+FROM pg_class WHERE oid = %s::oid
 """
 
 
@@ -52,13 +54,13 @@ def count_rows(connection: Connection, scope: Scope) -> dict[str, int]:
 def find_nonempty_tables(connection: Connection, names: Iterable[str]) -> tuple[str, ...]:
     """Return the quoted names of non-empty tables. A table that its owner cannot read is judged by its size."""
     tables = connection.execute(_EXISTING, (list(names),)).fetchall()
-    has_rows = {name: has_pages for _, name, has_pages in tables}
-    for role, oids in owner_rights.group_by_reading_role(connection, (oid for oid, *_ in tables)).items():
-        readable = [name for oid, name, _ in tables if oid in oids]
-        tests = (sql.SQL("(SELECT 1 FROM {} LIMIT 1)").format(sql.SQL(name)) for name in readable)
-        query = sql.SQL("SELECT {}").format(owner_rights.build_integer_array_sql(connection, role, tests))
-        has_rows.update(zip(readable, connection.execute(query).fetchall()[0][0], strict=True))
-    return tuple(name for name, has_row in has_rows.items() if has_row)
+    tests = [(name, oid, sql.SQL(f"(SELECT 1 FROM {name} LIMIT 1)")) for name, oid in tables]
+    found = dict(polling.read_numbers(connection, polling.build_queries(connection, tests)))
+    return tuple(
+        name
+        for name, oid in tables
+        if (found[name] if name in found else fetch_first_value(connection, _HAS_PAGES, oid))
+    )
 
 
 def _count_table_rows(connection: Connection, table: SharedTable, relation: Relation, deadline: float) -> int:

@@ -10,19 +10,20 @@ from __future__ import annotations
 
 import contextlib
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from decimal import Decimal
-from itertools import chain
+from functools import cached_property
 from typing import Final
 
 from psycopg import InternalError, ProgrammingError, sql
-from psycopg.errors import LockNotAvailable
+from psycopg.errors import LockNotAvailable, OutOfMemory
 from psycopg.rows import TupleRow
 
 from ...errors import Values
-from ..postgres import owner_rights
+from ..postgres import owner_rights, polling
 from ..postgres.catalog import Name, SharedTable
+from ..postgres.catalog_version import read_catalog_version
 from ..postgres.connections import Connection, nonblocking_transaction
 from ..postgres.names import SCHEMA, SEQUENCE_TRIGGER
 from ..postgres.row_sql import join_with_commas
@@ -78,14 +79,27 @@ LEFT JOIN pg_attrdef e ON (e.adrelid, e.adnum) = (fed.relid, fed.attnum)
 WHERE n.nspname <> %s AND c.relpersistence <> 't'
 ORDER BY s.seqrelid, t.oid, a.attnum
 """
-#: Writes the changed sequence positions for the peer, and deletes the rows that the position trigger has added.
+#: Selects each partition and inheriting table after its parent's oid.
+_CHILDREN: Final = b"""
+SELECT inhparent, c.oid, nspname::text, relname::text, relkind = 'p',
+    concat(relowner, relacl, nspacl, relrowsecurity, relforcerowsecurity)
+FROM pg_inherits JOIN pg_class c ON c.oid = inhrelid JOIN pg_namespace n ON n.oid = relnamespace
+WHERE relkind IN ('r', 'p', 'f') AND relpersistence <> 't' ORDER BY 2, 1
+"""
+#: What these two queries read. A change of a sequence's owning column also rewrites its row in ``pg_sequence``.
+_CATALOGS: Final = (
+    *("pg_sequence", "pg_class", "pg_namespace", "pg_attribute"),
+    *("pg_attrdef", "pg_index", "pg_inherits", "pg_cast"),
+)
+_LAST_VALUES: Final = b"SELECT ARRAY(SELECT pg_sequence_last_value(oid) FROM unnest(%s::oid[]) AS oid)"
+#: Deletes the rows that the position trigger has added.
 #: The trigger gives each row a unique name (with a newline), so that transactions never contend for a row.
-_REPORT: Final = r"""
-WITH outdated AS (DELETE FROM hsmx_cluster.sequence_position WHERE strpos(name, E'\n') > 0)
+_FORGET_TRIGGERED: Final = rb"DELETE FROM hsmx_cluster.sequence_position WHERE strpos(name, E'\n') > 0"
+#: Writes the changed sequence positions for the peer.
+_REPORT: Final = b"""
 INSERT INTO hsmx_cluster.sequence_position (name, last_value)
-SELECT name, now.last_value FROM unnest({}::text[], {}) AS now (name, last_value)
-LEFT JOIN hsmx_cluster.sequence_position AS known USING (name)
-WHERE now.last_value IS NOT NULL AND now.last_value IS DISTINCT FROM known.last_value
+SELECT * FROM unnest(%s::text[], %s::int8[]) AS now (name, last_value) WHERE last_value IS NOT NULL
+    AND last_value IS DISTINCT FROM (SELECT last_value FROM hsmx_cluster.sequence_position WHERE name = now.name)
 ON CONFLICT (name) DO UPDATE SET last_value = excluded.last_value
 """
 _POSITION: Final = """(SELECT CASE WHEN is_called THEN last_value
@@ -200,6 +214,7 @@ class _SequenceColumn:
     """A column whose values come from a sequence.
 
     :param most: the largest number that fits into the column, or None if the column stores a derived value.
+    :param is_alone: whether the table is read without its partitions and the tables that inherit from it.
     """
 
     table: Name
@@ -207,6 +222,7 @@ class _SequenceColumn:
     most: int | None
     indexed: bool
     table_oid: int
+    is_alone: bool = False
 
 
 @dataclass(frozen=True)
@@ -218,7 +234,7 @@ class _Sequence:
     numbering: SequenceNumbering
     columns: tuple[_SequenceColumn, ...]
 
-    @property
+    @cached_property
     def label(self) -> str:
         return ".".join(self.name)
 
@@ -251,21 +267,10 @@ class _Sequence:
         return sql.SQL("(SELECT {0}({1})::int8 FROM {2} WHERE {1} BETWEEN {3} AND {4} AND {1} <> {5})").format(
             sql.SQL("max" if numbering.step > 0 else "min"),
             sql.Identifier(column.name),
-            sql.Identifier(*column.table),
+            sql.SQL("ONLY {}" if column.is_alone else "{}").format(sql.Identifier(*column.table)),
             *(limits or (numbering.least, numbering.most)),
             numbering.end,
         )
-
-
-@dataclass(frozen=True)
-class _PositionQuery:
-    """A query for the last values of sequences, and for the last numbers that their columns contain.
-
-    :param sequences: the sequence that belongs to each column number in the result.
-    """
-
-    statement: bytes
-    sequences: tuple[_Sequence, ...]
 
 
 class SharedSequences:
@@ -278,35 +283,53 @@ class SharedSequences:
 
     def __init__(self, connection: Connection, scope: Scope) -> None:
         self._scope = scope
-        self._rows = _read_sequences_from_catalog(connection)
+        self._version = read_catalog_version(connection, *_CATALOGS)
+        self._inheritance = read_catalog_version(connection, "pg_inherits")
+        self._rows = connection.execute(_ALL, (SCHEMA,), prepare=True).fetchall()
+        self._children = connection.execute(_CHILDREN).fetchall()
         self._all = list(_shared_sequences(self._rows, scope))
-        self._readings: dict[tuple[int, ...] | None, _PositionQuery] = {}
-        self._report = b""
+        self._position_queries: list[polling.NumberQuery[int]] = []
+        self._tables: _NumberedTables | None = None
+        self._publishing: polling.Rota[int] = polling.Rota()
+        self._advancing: polling.Rota[int] = polling.Rota()
 
     def refreshed(self, connection: Connection) -> SharedSequences:
         """Return the current sequences: a migration may have created, renamed or dropped sequences or their columns."""
-        return (
-            self if self._rows == _read_sequences_from_catalog(connection) else SharedSequences(connection, self._scope)
-        )
+        if read_catalog_version(connection, *_CATALOGS) == self._version:
+            return self
+        current = SharedSequences(connection, self._scope)
+        if (current._rows, current._children) != (self._rows, self._children):
+            return current
+        self._version, self._inheritance = current._version, current._inheritance
+        self.forget_polls()  # a sequence may have been restarted, and PostgreSQL may have discarded plans
+        return self
+
+    def forget_polls(self) -> None:
+        """Make the next poll read all sequences and tables."""
+        self._publishing.reset()
+        self._advancing.reset()
 
     def publish_positions(self, connection: Connection) -> None:
         """On the active gateway, write the changed sequence positions to a table that is replicated to the peer."""
-        if self._all:
-            self._report = self._report or self._build_publish_positions_query(connection)
-            with contextlib.suppress(LockNotAvailable), nonblocking_transaction(connection):
-                connection.execute(self._report, prepare=True)
+        self._publish(connection, self._publishing.select)
 
     def publish_final_positions(self, connection: Connection) -> None:
         """Publish the positions at a handover. The sequences are looked up again only if needed, which takes time."""
         if all(sequence.numbering.visible for sequence in self._all):
             with contextlib.suppress(ProgrammingError, InternalError):  # as in move()
-                return self.publish_positions(connection)
-        return self.refreshed(connection).publish_positions(connection)
+                return self._publish(connection)
+        return self.refreshed(connection)._publish(connection)
 
     def advance_ahead_of_peer(self, connection: Connection) -> int:
-        """On the passive gateway: advance the sequences that are not far enough ahead, and return their number."""
-        with contextlib.suppress(LockNotAvailable), nonblocking_transaction(connection):
-            return self._advance_sequences(connection)
+        """On the passive gateway: advance the sequences that are not far enough ahead, and return their number.
+
+        Those that neither gateway draws from take turns, which keeps the queries of a promotion planned.
+        """
+        with contextlib.suppress(LockNotAvailable), self._polling(connection):
+            reported = _read_reported_positions(connection)
+            due = self._advancing.select({sequence.oid: reported.get(sequence.label) for sequence in self._all})
+            sequences = [each for each in self._all if each.oid in due or not each.numbering.all_shared]
+            return self._advance_sequences(connection, sequences, reported)
         return 0
 
     def move(self, connection: Connection) -> int:
@@ -314,10 +337,11 @@ class SharedSequences:
 
         If a table is locked, skip a large fixed range in all sequences instead.
         """
-        try:
+        self.forget_polls()
+        # After these errors, a sequence was dropped since the lookup, or privileges have changed.
+        with contextlib.suppress(ProgrammingError, InternalError):
             return self._advance_with_fallback(connection)
-        except (ProgrammingError, InternalError):  # a sequence was dropped since the lookup, or privileges have changed
-            return SharedSequences(connection, self._scope)._advance_with_fallback(connection)
+        return SharedSequences(connection, self._scope)._advance_with_fallback(connection)
 
     def advance_past(
         self, connection: Connection, table: TableScope, key: Sequence[str], rows: Sequence[Values]
@@ -343,22 +367,21 @@ class SharedSequences:
         A table needs that trigger only if its rows do not reveal the last sequence number in use.
         """
         hidden = [sequence for sequence in self._all if not sequence.numbering.visible]
-        mentioned = {
-            (oid, sequence.oid)
-            for oids, text in connection.execute(_CALLED)
-            if "nextval" in text
-            for sequence in hidden
-            if sequence.name[1].lower() in text
-            for oid in oids
-        }
+        users: dict[object, set[int]] = defaultdict(set)  # by a table's oid or name, or a declared name
+        for sequence in hidden:
+            for user in (sequence.label, sequence.name[1], *(column.table for column in sequence.columns)):
+                users[user].add(sequence.oid)
+        for oids, text in connection.execute(_CALLED):
+            mentioned = [each.oid for each in hidden if each.name[1].lower() in text] if "nextval" in text else ()
+            for oid in oids:
+                users[oid].update(mentioned)
+        slack = {sequence.oid: sequence.numbering.slack for sequence in hidden}
         present = {oid: (name, bytes(args)) for oid, name, args in connection.execute(_TRIGGERS, (SEQUENCE_TRIGGER,))}
         trigger = sql.Identifier(SEQUENCE_TRIGGER)
         for table in tables:
-            given = [
-                f"{sequence.oid} {sequence.numbering.slack}"
-                for sequence in hidden
-                if (table.oid, sequence.oid) in mentioned or _is_sequence_used_by_table(sequence, table)
-            ]
+            declared = table.wanted.declared.sequences if table.wanted.declared else ()
+            used = {oid for user in (table.oid, (table.schema, table.name), *declared) for oid in users[user]}
+            given = [f"{oid} {slack[oid]}" for oid in sorted(used)]
             for relation in table.relations if given else ():
                 if present.pop(relation.oid, ("", b""))[1].decode().split("\0")[:-1] != given:
                     yield sql.SQL(
@@ -368,40 +391,70 @@ class SharedSequences:
         for name, _ in present.values():
             yield sql.SQL("DROP TRIGGER {} ON {}").format(trigger, sql.SQL(name))
 
+    @contextlib.contextmanager
+    def _polling(self, connection: Connection) -> Iterator[None]:
+        """Run a poll in a transaction that hardly waits for locks. If it fails, the next one makes up for it."""
+        try:
+            with nonblocking_transaction(connection):
+                yield
+        except BaseException:
+            self.forget_polls()
+            raise
+
+    def _publish(self, connection: Connection, select: Callable[[dict[int, int | None]], set[int]] = set) -> None:
+        """Write the positions of the sequences that ``select`` picks by their last values."""
+        if not self._all:
+            return
+        with contextlib.suppress(LockNotAvailable), self._polling(connection):
+            connection.execute(_FORGET_TRIGGERED, prepare=True)  # first, so that what is read covers the deleted rows
+            positions = _read_last_values(connection, self._all)
+            selected = select(dict(positions))
+            due = [each for each in self._all if each.oid in selected or not each.numbering.visible]
+            if restarted := {each.oid for each in due if positions[each.oid] is None}:
+                self._position_queries = self._position_queries or _build_position_queries(connection, self._all)
+                positions |= polling.read_numbers(connection, polling.select_queries(self._position_queries, restarted))
+            report = [each.label for each in due], [positions[each.oid] for each in due]
+            connection.execute(_REPORT, report, prepare=True)
+
     def _advance_with_fallback(self, connection: Connection) -> int:
         try:
             with nonblocking_transaction(connection):
-                return self._advance_sequences(connection)
-        except LockNotAvailable:
+                current = self
+                if read_catalog_version(connection, "pg_inherits") != self._inheritance:  # rows in a new partition
+                    current = SharedSequences(connection, self._scope)
+                return current._advance_sequences(connection, current._all, _read_reported_positions(connection))
+        except (LockNotAvailable, OutOfMemory):  # the latter: PostgreSQL has no room for more locks
             with connection.transaction():
-                return self._advance_sequences(connection, leap=True)
+                return self._advance_sequences(connection, self._all, _read_reported_positions(connection), leap=True)
 
-    def _advance_sequences(self, connection: Connection, leap: bool = False) -> int:
-        if not self._all:
-            return 0
-        reported: dict[str, list[int]] = defaultdict(list)
-        for name, value in connection.execute(_REPORTED, prepare=True).fetchall():
-            reported[name].append(value)
-        unreported = None if leap else tuple(sequence.oid for sequence in self._all if not reported[sequence.label])
-        if unreported not in self._readings:
-            self._readings[unreported] = self._build_position_query(connection, unreported)
-        reading = self._readings[unreported]
-        own, *by_role = connection.execute(reading.statement, prepare=True).fetchall()[0]
-        used: dict[int, list[int]] = defaultdict(list)
-        for sequence, number in zip(reading.sequences, chain(*by_role), strict=True):
-            if number is not None:
-                used[sequence.oid].append(number)
+    def _advance_sequences(
+        self,
+        connection: Connection,
+        sequences: Sequence[_Sequence],
+        reported: Mapping[str, Sequence[int]],
+        leap: bool = False,
+    ) -> int:
+        own = _read_last_values(connection, sequences)
+        used: dict[int, list[int]] = {}
+        if sequences and not leap:
+            self._tables = self._tables or _NumberedTables(connection, self._all, self._children)
+            used = self._tables.read_last_used(connection, sequences, reported)
         targets = {}
-        for sequence, own_value in zip(self._all, own, strict=True):
-            numbering, positions = sequence.numbering, reported[sequence.label]
+        for sequence in sequences:
+            numbering, own_value, positions = sequence.numbering, own[sequence.oid], reported.get(sequence.label, ())
             furthest = max if numbering.step > 0 else min
-            last = highest = furthest(used[sequence.oid], default=None)
-            if positions and highest is not None and numbering.is_beyond_gap(highest, furthest(positions)):
-                last = _read_last_drawn(connection, sequence, furthest(positions), highest)
+            last = highest = furthest(used.get(sequence.oid, ()), default=None)
+            if (
+                self._tables
+                and positions
+                and highest is not None
+                and numbering.is_beyond_gap(highest, furthest(positions))
+            ):
+                last = self._tables.read_last_drawn(connection, sequence, furthest(positions), highest)
                 # Version 0.11 has moved it just past the imported numbers, and so does a pass before the first report.
                 # The import may have grown since, so that the sequence would give out numbers that are in use.
                 if own_value is not None and numbering.is_beyond_gap(own_value, last):
-                    end = _read_last_drawn(connection, sequence, own_value, highest)
+                    end = self._tables.read_last_drawn(connection, sequence, own_value, highest)
                     if (end == highest or end != own_value) and (own_value - end) // numbering.step <= SAFETY_MARGIN:
                         own_value, last = (last, last) if numbering.all_shared else (own_value, end)
             if (target := numbering.target(own_value, last, positions, leap)) is not None:
@@ -410,91 +463,116 @@ class SharedSequences:
             connection.execute(_MOVE, (list(targets), list(targets.values())), prepare=True)
         return len(targets)
 
-    def _build_publish_positions_query(self, connection: Connection) -> bytes:
-        """Return a query that reads the sequences with their owners' rights.
 
-        Superuser rights would be unsafe, because the host may have replaced a sequence with a view.
-        """
-        unread = {sequence.oid: sequence for sequence in self._all}
-        labels: list[str] = []
-        arrays = []
-        for role, oids in owner_rights.group_by_reading_role(connection, unread).items():
-            of_role = [unread.pop(oid) for oid in sorted(oids)]
-            arrays.append(
-                owner_rights.build_integer_array_sql(connection, role, (sequence.position() for sequence in of_role))
-            )
-            labels += (sequence.label for sequence in of_role)
-        arrays.append(_last_values_sql(unread.values()))
-        labels += (sequence.label for sequence in unread.values())
-        return sql.SQL(_REPORT).format(labels, sql.SQL(" || ").join(arrays)).as_bytes(connection)
+class _NumberedTables:
+    """Reads the numbers that are in use, with the table owners' rights.
 
-    def _build_position_query(self, connection: Connection, unreported: Collection[int] | None) -> _PositionQuery:
-        """Return a query for the sequence positions that reads the tables with their owners' rights.
+    Superuser rights would be unsafe, because the planner evaluates the host's index expressions. Each partition and
+    each inheriting table is read alone. A query of their parent would be planned again when any of them is analysed.
 
-        Superuser rights would be unsafe, because the planner evaluates the host's index expressions.
+    :param children: the rows of ``_CHILDREN``.
+    """
 
-        :param unreported: the sequences whose columns are read even without an index. With None, no column is read.
-        """
-        columns = [
-            (sequence, column)
-            for sequence in self._all
-            for column in sequence.columns
-            if unreported is not None and column.most is not None and (column.indexed or sequence.oid in unreported)
+    def __init__(self, connection: Connection, sequences: Sequence[_Sequence], children: Sequence[TupleRow]) -> None:
+        self._children: dict[int, list[TupleRow]] = defaultdict(list)
+        for row in children:
+            self._children[row[0]].append(row)
+        readers = owner_rights.group_by_reading_role(connection, (row[1] for row in children))
+        self._readable = set().union(*readers.values())
+        self._columns = {sequence.oid: self._list_columns(sequence) for sequence in sequences}
+        self._indexed = self._build_queries(connection, sequences, indexed=True)
+        # Each of these reads whole tables, so it must not run for the sake of another sequence.
+        self._unindexed = [
+            query
+            for sequence in sequences
+            if not all(column.indexed for column in self._columns[sequence.oid])
+            for query in self._build_queries(connection, [sequence], indexed=False)
         ]
-        arrays = [_last_values_sql(self._all)]
-        sequences: list[_Sequence] = []
-        for role, tables in owner_rights.group_by_reading_role(
-            connection, (column.table_oid for _, column in columns)
-        ).items():
-            of_role = [(sequence, column) for sequence, column in columns if column.table_oid in tables]
-            numbers = (sequence.build_last_used_sql(column) for sequence, column in of_role)
-            arrays.append(owner_rights.build_integer_array_sql(connection, role, numbers))
-            sequences += (sequence for sequence, _ in of_role)
-        return _PositionQuery(
-            sql.SQL("SELECT {}").format(join_with_commas(arrays)).as_bytes(connection), tuple(sequences)
-        )
+        self._limited: dict[int, list[polling.NumberQuery[int]]] = {}
+
+    def read_last_used(
+        self, connection: Connection, sequences: Sequence[_Sequence], reported: Mapping[str, Sequence[int]]
+    ) -> dict[int, list[int]]:
+        """Return each table's last number, by sequence. Without an index, it is read only if there is no report."""
+        queries = [
+            *polling.select_queries(self._indexed, {sequence.oid for sequence in sequences}),
+            *polling.select_queries(self._unindexed, {each.oid for each in sequences if each.label not in reported}),
+        ]
+        used: dict[int, list[int]] = defaultdict(list)
+        for oid, number in polling.read_numbers(connection, queries):
+            if number is not None:
+                used[oid].append(number)
+        return used
+
+    def read_last_drawn(self, connection: Connection, sequence: _Sequence, last: int, highest: int) -> int:
+        """Follow the numbers in the indexed columns from a reported position towards ``highest``, up to a wide gap."""
+        numbering = sequence.numbering
+        if sequence.oid not in self._limited:
+            self._limited[sequence.oid] = self._build_queries(connection, [sequence], indexed=True, limits=_LIMITS)
+        for _ in range(_MAX_GAP_QUERIES):
+            if not numbering.is_beyond_gap(highest, last):
+                break
+            connection.execute(_SET_LIMITS, [str(limit) for limit in sorted((last, last + MAX_GAP * numbering.step))])
+            found = polling.read_numbers(connection, self._limited[sequence.oid])
+            if (further := numbering.follow(last, (number for _, number in found if number is not None))) == last:
+                return last
+            last = further
+        return highest
+
+    def _build_queries(
+        self, connection: Connection, sequences: Sequence[_Sequence], indexed: bool, limits: Sequence[sql.SQL] = ()
+    ) -> list[polling.NumberQuery[int]]:
+        numbers = [
+            (sequence.oid, column.table_oid, sequence.build_last_used_sql(column, limits))
+            for sequence in sequences
+            for column in self._columns[sequence.oid]
+            if column.indexed == indexed
+        ]
+        return polling.build_queries(connection, numbers)
+
+    def _list_columns(self, sequence: _Sequence) -> list[_SequenceColumn]:
+        """Return the columns that store a sequence's plain numbers, with each table apart whose reader may read it."""
+        columns = []
+        for column in (each for each in sequence.columns if each.most is not None):
+            descendants = list(self._children.get(column.table_oid, ()))
+            for _, oid, *_ in descendants:
+                descendants += self._children.get(oid, ())
+            if not self._readable.issuperset(oid for _, oid, *_ in descendants):
+                columns.append(column)
+                continue
+            columns.append(replace(column, is_alone=True))
+            columns += (
+                replace(column, table=(schema, name), table_oid=oid, is_alone=True)
+                for _, oid, schema, name, is_partitioned, _ in descendants
+                if not is_partitioned
+            )
+        return list(dict.fromkeys(columns))
 
 
-def _read_last_drawn(connection: Connection, sequence: _Sequence, last: int, highest: int) -> int:
-    """Follow the numbers in the indexed columns from a reported position towards ``highest``, up to a wide gap."""
-    numbering = sequence.numbering
-    columns = [column for column in sequence.columns if column.most is not None and column.indexed]
-    arrays = [
-        owner_rights.build_integer_array_sql(
-            connection,
-            role,
-            (sequence.build_last_used_sql(each, _LIMITS) for each in columns if each.table_oid in oids),
-        )
-        for role, oids in owner_rights.group_by_reading_role(connection, (each.table_oid for each in columns)).items()
-    ]
-    query = sql.SQL("SELECT {}").format(join_with_commas(arrays))
-    for _ in range(_MAX_GAP_QUERIES):
-        if not numbering.is_beyond_gap(highest, last):
-            break
-        connection.execute(_SET_LIMITS, [str(limit) for limit in sorted((last, last + MAX_GAP * numbering.step))])
-        found = chain(*connection.execute(query).fetchall()[0])
-        if (further := numbering.follow(last, (number for number in found if number is not None))) == last:
-            return last
-        last = further
-    return highest
+def _build_position_queries(connection: Connection, sequences: Sequence[_Sequence]) -> list[polling.NumberQuery[int]]:
+    """Superuser rights would be unsafe, because the host may have replaced a sequence with a view."""
+    return polling.build_queries(connection, [(each.oid, each.oid, each.position()) for each in sequences])
 
 
 def _read_position(connection: Connection, sequence: _Sequence) -> int | None:
     """Return the last number that a sequence has issued. It is read with its owner's rights, if that is possible."""
-    array = _last_values_sql([sequence])
-    for role in owner_rights.group_by_reading_role(connection, [sequence.oid]):
-        array = owner_rights.build_integer_array_sql(connection, role, [sequence.position()])
-    position: int | None = connection.execute(sql.SQL("SELECT {}").format(array)).fetchall()[0][0][0]
-    return position
+    queries = _build_position_queries(connection, [sequence])
+    return (dict(polling.read_numbers(connection, queries)) or _read_last_values(connection, [sequence]))[sequence.oid]
 
 
-def _last_values_sql(sequences: Iterable[_Sequence]) -> sql.Composed:
-    values = join_with_commas(sql.SQL("pg_sequence_last_value({}::oid)").format(sequence.oid) for sequence in sequences)
-    return sql.SQL("ARRAY[{}]::int8[]").format(values)
+def _read_last_values(connection: Connection, sequences: Sequence[_Sequence]) -> dict[int, int | None]:
+    """Return the last value of each sequence, or None if it has issued no number since its start or restart."""
+    oids = [sequence.oid for sequence in sequences]
+    values = connection.execute(_LAST_VALUES, (oids,), prepare=True).fetchall()[0][0] if oids else ()
+    return dict(zip(oids, values, strict=True))
 
 
-def _read_sequences_from_catalog(connection: Connection) -> list[TupleRow]:
-    return connection.execute(_ALL, (SCHEMA,), prepare=True).fetchall()
+def _read_reported_positions(connection: Connection) -> dict[str, list[int]]:
+    """Return the positions that the peer has reported, by the sequence's label, with the newest last."""
+    reported: dict[str, list[int]] = {}
+    for name, value in connection.execute(_REPORTED, prepare=True).fetchall():
+        reported.setdefault(name, []).append(value)
+    return reported
 
 
 def _shared_sequences(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Sequence]:
@@ -527,12 +605,3 @@ def _shared_sequences(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Seque
             ),
             tuple(columns),
         )
-
-
-def _is_sequence_used_by_table(sequence: _Sequence, table: SharedTable) -> bool:
-    declared = table.wanted.declared.sequences if table.wanted.declared else ()
-    return (
-        sequence.label in declared
-        or sequence.name[1] in declared
-        or any(column.table == (table.schema, table.name) for column in sequence.columns)
-    )
