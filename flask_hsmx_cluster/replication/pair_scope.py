@@ -36,10 +36,13 @@ class PairScope:
         self._read_shared = read_shared
         self._kept: frozenset[str] = frozenset()
         self._peer_id: str | None = None
+        self._current = self.own
 
     @property
     def current(self) -> Scope:
-        return self._with_entries(self.exceptions)
+        if (scope := self._with_entries(self.exceptions)) != self._current:
+            self._current = scope
+        return self._current  # the same object, which keeps its JSON form
 
     def digests(self) -> dict[str, str]:
         """Return the digests that the gateways compare. They leave the exceptions out, which change on both at once."""

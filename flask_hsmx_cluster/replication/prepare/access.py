@@ -362,10 +362,11 @@ def grant_apply_privileges(connection: Connection) -> None:
     role = sql.Identifier(APPLY_ROLE)
     publications = list(PUBLICATIONS)
     _grant_connect(connection, APPLY_ROLE)
-    for kind, schema, name in connection.execute(_APPLY_UNGRANTED, (publications, APPLY_ROLE)).fetchall():
-        rights = "USAGE ON SEQUENCE" if kind == "S" else "SELECT, INSERT, UPDATE, DELETE, TRUNCATE ON TABLE"
+    for is_sequence, schema, names in connection.execute(_APPLY_UNGRANTED, (publications, APPLY_ROLE)).fetchall():
+        rights = "USAGE ON SEQUENCE" if is_sequence else "SELECT, INSERT, UPDATE, DELETE, TRUNCATE ON TABLE"
+        relations = sql.SQL(", ").join(sql.Identifier(schema, name) for name in names)
         connection.execute(sql.SQL("GRANT USAGE ON SCHEMA {} TO {}").format(sql.Identifier(schema), role))
-        connection.execute(sql.SQL("GRANT {} {} TO {}").format(sql.SQL(rights), sql.Identifier(schema, name), role))
+        connection.execute(sql.SQL("GRANT {} {} TO {}").format(sql.SQL(rights), relations, role))
 
 
 def pin_certificate(connection: Connection, pem: str) -> str:
@@ -450,10 +451,11 @@ _APPLY_UNGRANTED = """
         SELECT d.refobjid FROM tables t JOIN pg_attrdef a ON a.adrelid = t.oid
         JOIN pg_depend d ON d.classid = 'pg_attrdef'::regclass AND d.objid = a.oid
             AND d.refclassid = 'pg_class'::regclass)
-    SELECT c.relkind, n.nspname, c.relname FROM wanted JOIN pg_class c USING (oid)
+    SELECT c.relkind = 'S', n.nspname, array_agg(c.relname::text) FROM wanted JOIN pg_class c USING (oid)
     JOIN pg_namespace n ON n.oid = c.relnamespace, (SELECT %s AS name) AS role
     WHERE CASE c.relkind WHEN 'S' THEN NOT has_sequence_privilege(role.name, c.oid, 'USAGE')
         ELSE NOT has_table_privilege(role.name, c.oid, 'TRUNCATE') END AND c.relkind IN ('r', 'p', 'S')
+    GROUP BY 1, 2, c.oid::int8 / 1000  -- some at a time, because a GRANT may lock them
 """
 
 

@@ -72,7 +72,8 @@ def describe_existing_shared_tables(connection: Connection, scope: Scope) -> lis
 def resolve_schemas(connection: Connection, scope: Scope) -> Scope:
     """Look up the PostgreSQL schema of each declared table, keeping the order of the tables."""
     places = search_path.resolve_table_names(connection, [(table.schema, table.table) for table in scope.tables])
-    return Scope(tuple(replace(table, schema=places[table.schema, table.table][0]) for table in scope.tables))
+    schemas = ((table, places[table.schema, table.table][0]) for table in scope.tables)
+    return Scope(tuple(table if schema == table.schema else replace(table, schema=schema) for table, schema in schemas))
 
 
 def expand_patterns(connection: Connection, declared: Scope) -> Scope:
