@@ -20,7 +20,7 @@ from ...core.i18n.sentence import Sentence
 from ...errors import ConfigError, Finding
 from ..rules import KEPT, NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for, rule_why
 from .patterns import find_longest_matching_pattern, is_pattern
-from .scope import Scope, TableScope, parse_condition_columns
+from .scope import MAX_TABLES, Scope, TableScope, parse_condition_columns
 from .secret_columns import is_secret
 
 #: Key of ``info`` under which tables and columns are declared.
@@ -85,6 +85,11 @@ def read_sharing_declarations(
         registry.patterns,
         tuple(_build_table_scope(table, Shared(), KEPT) for table, choice in choices.items() if choice.tentative),
     )
+    if len(scope.tables) > MAX_TABLES:
+        raise ConfigError(
+            f"The app declares {len(scope.tables)} tables, and the limit is {MAX_TABLES}.",
+            "Leave tables out of the models.",
+        )
     warnings = list(findings)
     for table, table_scope in scopes.items():
         warnings += _check_table(table, table_scope)

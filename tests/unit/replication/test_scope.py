@@ -558,12 +558,22 @@ def test_malformed_tables_are_refused(change: dict[str, object]) -> None:
         b'{"tables": [{"schema": "\\ud800"}]}',
         '{"tables": [], "x": "' + " " * scope.MAX_JSON + '"}',
         json.dumps({"tables": [{"schema": "public", "table": "t", "kind": "local"}] * 2}),
-        json.dumps({"tables": [{"schema": "public", "table": f"t{n}", "kind": "local"} for n in range(2001)]}),
     ],
 )
 def test_malformed_scope_json_is_refused(text: str | bytes) -> None:
     with pytest.raises(ConfigError):
         Scope.from_json(text)
+
+
+def test_app_may_declare_no_more_tables_than_the_limit() -> None:
+    declarations = {f"public.t{number}": Shared() for number in range(scope.MAX_TABLES + 1)}
+    with pytest.raises(ConfigError, match="declares 2001 tables, and the limit is 2000"):
+        read_sharing_declarations(None, declarations)
+
+
+def test_scope_that_has_grown_beyond_the_limit_is_still_read() -> None:
+    grown = Scope(tuple(TableScope("public", f"t{number}", "shared") for number in range(scope.MAX_TABLES + 1)))
+    assert Scope.from_json(grown.to_json()) == grown
 
 
 JSON_VALUES = st.recursive(
