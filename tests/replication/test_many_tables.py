@@ -14,6 +14,7 @@ import pytest
 from flask_hsmx_cluster.replication.checks.table_watch import TableWatch
 from flask_hsmx_cluster.replication.postgres import catalog, polling
 from flask_hsmx_cluster.replication.postgres.catalog import TableSpec, describe_tables
+from flask_hsmx_cluster.replication.postgres.catalog_version import read_catalog_version
 from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_first_value
 from flask_hsmx_cluster.replication.prepare import requirements, table_checks
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
@@ -254,6 +255,16 @@ def test_change_that_commits_after_a_later_one_is_noticed(gateway: GatewayDataba
         gateway.connection.execute("CREATE TABLE later ()")
         before = observe()
     assert [was != now for was, now in zip(before, observe(), strict=True)] == [True] * 3
+
+
+def test_no_version_of_the_catalog_outlives_the_server_which_may_be_restored(server: PostgresServer) -> None:
+    with connect(server.dsn) as connection:
+        before = read_catalog_version(connection, "pg_enum")
+        assert read_catalog_version(connection, "pg_enum") == before
+    server.stop()
+    server.start()
+    with connect(server.dsn) as connection:
+        assert read_catalog_version(connection, "pg_enum") != before
 
 
 # -- limits ----------------------------------------------------------------------------------------------------------
