@@ -12,6 +12,7 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.replication.checks.table_watch import TableWatch
+from flask_hsmx_cluster.replication.migration.migrator import Migrator
 from flask_hsmx_cluster.replication.postgres import catalog, polling
 from flask_hsmx_cluster.replication.postgres.catalog import TableSpec, describe_tables
 from flask_hsmx_cluster.replication.postgres.catalog_version import read_catalog_version
@@ -22,7 +23,9 @@ from flask_hsmx_cluster.replication.scope.scope import MAX_TABLES, Scope, TableS
 from flask_hsmx_cluster.replication.streams.sequences import SAFETY_MARGIN
 from sample_app.lab.postgres import PostgresServer
 
+from .conftest import DATABASE, OWNER
 from .gateway_database import NODE_IDS, GatewayDatabase
+from .replicators import build_replicator
 
 NAMES = [f"item_{number}" for number in range(30)]
 SCOPE = Scope(tuple(TableScope("public", name, "shared") for name in (*NAMES, "traffic")))
@@ -255,6 +258,22 @@ def test_change_that_commits_after_a_later_one_is_noticed(gateway: GatewayDataba
         gateway.connection.execute("CREATE TABLE later ()")
         before = observe()
     assert [was != now for was, now in zip(before, observe(), strict=True)] == [True] * 3
+
+
+def test_each_change_that_matters_to_the_models_is_noticed(gateway: GatewayDatabase) -> None:
+    with closing(build_replicator(gateway)) as replicator:
+        [migrator] = (each for each in replicator.handlers if isinstance(each, Migrator))
+        for statement in (
+            "ALTER TABLE traffic ALTER note SET NOT NULL",
+            "ALTER TABLE traffic ALTER note SET DEFAULT ''",
+            "ALTER TABLE item_1 RENAME TO gone",
+            f"ALTER ROLE {OWNER} IN DATABASE {DATABASE} SET search_path = shop",
+            "ALTER SCHEMA public RENAME TO shop",
+        ):
+            before = migrator.get_columns_version()
+            assert migrator.get_columns_version() == before
+            gateway.connection.execute(statement.encode())
+            assert migrator.get_columns_version() != before, statement
 
 
 def test_no_version_of_the_catalog_outlives_the_server_which_may_be_restored(server: PostgresServer) -> None:

@@ -46,6 +46,8 @@ class TableReadiness(AgentPart, Manager):
         self._retries = Backoff(INTERVAL_S)
         self._models: tuple[Model, ...] = ()
         self._has_new_models = False
+        self._compared: object = None  # the models and the columns that the misfits belong to
+        self._misfits = worker_api.Misfits(missing=[], unfilled=[])
         self._missing: list[str] = []  # what the models have, and the tables lack
         self._unfilled: list[str] = []  # what the tables require, and only the active gateway's models fill
 
@@ -88,7 +90,12 @@ class TableReadiness(AgentPart, Manager):
         return self._obstacle or Sentence("OK")
 
     def _compare_models(self) -> None:
-        misfits = self._worker.send(worker_api.FindMisfits(models=self._models))
+        models = self._models
+        compared = models, self._worker.send(worker_api.GetColumnsVersion())["version"]
+        if compared != self._compared:  # the web app repeats its models every few seconds
+            self._misfits = self._worker.send(worker_api.FindMisfits(models=models))
+            self._compared = compared
+        misfits = self._misfits
         self._missing = misfits["missing"]
         # Such a column may be harmless: the model is only read, or a trigger fills it. So it counts only if the active
         # gateway's models do fill it.

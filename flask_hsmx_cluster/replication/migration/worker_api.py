@@ -115,6 +115,14 @@ class Misfits(TypedDict):
     unfilled: list[str]  #: columns in which the database requires a value, and the models don't
 
 
+class ColumnsVersion(TypedDict):
+    version: str
+
+
+class GetColumnsVersion(WorkerRequest[ColumnsVersion], name="migration_columns_version"):
+    """Return a text that changes whenever :class:`FindMisfits` may find something else for the same models."""
+
+
 class FindMisfits(WorkerRequest[Misfits], name="migration_misfits"):
     """Compare these models with the tables."""
 

@@ -11,6 +11,7 @@ import pytest
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.migration import readiness
 from flask_hsmx_cluster.replication.migration.api import DeclareModels, Model
+from flask_hsmx_cluster.replication.migration.worker_api import FindMisfits
 
 
 class Gateway:
@@ -22,6 +23,7 @@ class Gateway:
         self.outgoing = {"tables_digest": 1, "deliveries": []}
         self.missing: list[str] = []
         self.unfilled: list[str] = []
+        self.comparisons = 0
         self.peer = self
         self.check = Mock()
         parts: list[Any] = [
@@ -31,9 +33,13 @@ class Gateway:
             ),
             SimpleNamespace(last_report=lambda: {"outgoing": self.outgoing, "follows": True}),
             SimpleNamespace(confirmations=0, require_rows_on_peer=self.check, require_migrated_rows=self.check),
-            SimpleNamespace(send=lambda _request: {"missing": self.missing, "unfilled": self.unfilled}),
+            SimpleNamespace(send=self.answer),
         ]
         self.tables = readiness.TableReadiness(*parts)
+
+    def answer(self, request: object) -> dict[str, object]:
+        self.comparisons += isinstance(request, FindMisfits)
+        return {"missing": self.missing, "unfilled": self.unfilled, "version": f"{self.missing} {self.unfilled}"}
 
     def obstacles(self, seconds: int = 0) -> list[str]:
         for _ in range(seconds):
@@ -84,3 +90,16 @@ def test_column_that_the_firmware_no_longer_fills_counts_if_the_active_gateway_f
     passive.unfilled = []
     passive.outgoing["tables_digest"] = 2
     assert passive.obstacles(1) == []
+
+
+def test_models_are_compared_again_only_if_they_or_the_columns_have_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+    gateway = Gateway("passive", monkeypatch)
+
+    def count_comparisons(column: str) -> int:
+        gateway.tables.declare_models(DeclareModels(models=(Model("public", "guest", (column,)),)))
+        gateway.obstacles(1)
+        return gateway.comparisons
+
+    assert [count_comparisons(column) for column in ("id", "id", "phone", "phone")] == [1, 1, 2, 2]
+    gateway.missing = ["public.guest.phone"]
+    assert count_comparisons("phone") == 3
