@@ -30,7 +30,8 @@ SELECT c.oid, c.oid::regclass::text, coalesce(last_value, 0), relispopulated
 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 LEFT JOIN hsmx_cluster.sequence_position ON name = 'view ' || c.oid::regclass
 LEFT JOIN hsmx_cluster.refreshed ON relation = c.oid
-WHERE relkind = 'm' AND {search_path.HOST_ONLY} AND version IS DISTINCT FROM coalesce(last_value, 0)
+WHERE c.oid = ANY(ARRAY(SELECT ev_class FROM pg_rewrite))  -- spares reading all of pg_class
+    AND relkind = 'm' AND {search_path.HOST_ONLY} AND version IS DISTINCT FROM coalesce(last_value, 0)
     AND (last_value IS NOT NULL OR NOT hsmx_cluster.leased())
 ORDER BY 3, 1
 """.encode()
