@@ -169,6 +169,7 @@ def test_each_change_of_a_sequence_is_reported_at_the_next_poll(gateway: Gateway
     for statement, position in (
         ("SELECT nextval('item_29_id_seq')", 2),
         ("SELECT setval('item_29_id_seq', 500, false)", 499),
+        ("SELECT setval('item_29_id_seq', 600, false)", 599),
         ("ALTER SEQUENCE item_29_id_seq RESTART 7000", 6999),
         ("ALTER SEQUENCE item_29_id_seq RESTART 8000", 7999),
         ("TRUNCATE item_29 RESTART IDENTITY", 0),

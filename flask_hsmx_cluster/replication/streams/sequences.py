@@ -301,7 +301,7 @@ class SharedSequences:
         if (current._rows, current._children) != (self._rows, self._children):
             return current
         self._version, self._inheritance = current._version, current._inheritance
-        self.forget_polls()  # a sequence may have been restarted, and PostgreSQL may have discarded plans
+        self.forget_polls()  # the change may have made PostgreSQL discard plans
         return self
 
     def forget_polls(self) -> None:
@@ -401,14 +401,16 @@ class SharedSequences:
             self.forget_polls()
             raise
 
-    def _publish(self, connection: Connection, select: Callable[[dict[int, int | None]], set[int]] = set) -> None:
-        """Write the positions of the sequences that ``select`` picks by their last values."""
+    def _publish(self, connection: Connection, select: Callable[[dict[int, object]], set[int]] = set) -> None:
+        """Write the positions of the sequences that ``select`` picks by their signs of change."""
         if not self._all:
             return
         with contextlib.suppress(LockNotAvailable), self._polling(connection):
             connection.execute(_FORGET_TRIGGERED, prepare=True)  # first, so that what is read covers the deleted rows
+            # A sequence without a last value can still be moved, but that changes the snapshot.
+            [(snapshot,)] = connection.execute(b"SELECT pg_current_snapshot()::text", prepare=True).fetchall()
             positions = _read_last_values(connection, self._all)
-            selected = select(dict(positions))
+            selected = select({oid: snapshot if value is None else value for oid, value in positions.items()})
             due = [each for each in self._all if each.oid in selected or not each.numbering.visible]
             if restarted := {each.oid for each in due if positions[each.oid] is None}:
                 self._position_queries = self._position_queries or _build_position_queries(connection, self._all)
