@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 
 import click
@@ -21,6 +20,7 @@ from ..core.health.status import Status
 from ..core.health.text import describe_role
 from ..core.i18n.formats import format_milliseconds
 from ..core.i18n.translate import gettext as _
+from ..core.linux.clock import boot_time_s, poll
 from ..core.node.api import GetStatus, RepairResult, RepairStore, RestartAgent
 from ..core.rpc.request import get_arguments
 from ..errors import AgentUnavailable
@@ -60,16 +60,17 @@ def _restart(within_s: int | None) -> Output:
 
     Use it after an upgrade, for example. The virtual IPs stay in place.
     """
-    requested_at = time.monotonic()
+    requested_at = boot_time_s()
     timeout_s = send(RestartAgent() if within_s is None else RestartAgent(within_s=within_s))["within_s"]
     status = _wait_for_new_agent(requested_at, timeout_s)
-    deadline = time.monotonic() + timeout_s
-    # Wait for the new agent, so that the next command is not interrupted by another restart.
-    while is_agent_waiting_for_app(status) and time.monotonic() < deadline:
+    # Wait for the app too, so that the next command is not interrupted by another restart.
+    for _attempt in poll(timeout_s, POLL_INTERVAL_S):
+        if not is_agent_waiting_for_app(status):
+            break
         status = _wait_for_new_agent(requested_at, MAX_RESTART_S)
     if is_agent_waiting_for_app(status):
         echo("The app is still loading. The agent restarts once more if its configuration has changed.", err=True)
-    took_s = time.monotonic() - requested_at
+    took_s = boot_time_s() - requested_at
     role = status["node"]["role"]
     message = _(
         "The agent is back after %(time)s. This gateway is %(role)s.",
@@ -80,14 +81,12 @@ def _restart(within_s: int | None) -> Output:
 
 
 def _wait_for_new_agent(started_after: float, timeout_s: float) -> Status:
-    """Wait for an agent that started after the given monotonic time, and return its status.
+    """Wait for an agent that started after the given boot time, and return its status.
 
     :raises AgentUnavailable: no new agent answers in time.
     """
-    deadline = time.monotonic() + timeout_s + FIRST_REPLY_TIMEOUT_S
-    while time.monotonic() < deadline:
-        time.sleep(POLL_INTERVAL_S)
-        max_age_s = time.monotonic() - started_after
+    for _attempt in poll(timeout_s + FIRST_REPLY_TIMEOUT_S, POLL_INTERVAL_S):
+        max_age_s = boot_time_s() - started_after
         with suppress(AgentUnavailable):
             status = send(GetStatus())
             if status["node"]["agent_up_s"] < max_age_s:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import sys
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -14,7 +13,7 @@ from typing import NoReturn
 from ..core.health.status import Status
 from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io
-from ..core.linux.clock import boot_time_s
+from ..core.linux.clock import poll
 from ..core.values import JsonConfig
 from ..errors import ConfigError
 from .config import AppConfig
@@ -153,10 +152,10 @@ class Loader:
 
     def wait(self, timeout_s: float) -> Report | None:
         """Wait for the loader's report; None after the timeout."""
-        deadline = boot_time_s() + timeout_s
-        while (report := self.poll()) is None and boot_time_s() < deadline:
-            time.sleep(POLL_INTERVAL_S)
-        return report
+        for _attempt in poll(timeout_s, POLL_INTERVAL_S):
+            if (report := self.poll()) is not None:
+                return report
+        return None
 
     def kill(self) -> None:
         """Kill the loader and its children. :meth:`poll` then reaps it."""

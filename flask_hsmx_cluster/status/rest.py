@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection
 
 from ..core.health.proofs import READY_TIMEOUT_S
-from ..core.health.status import Status
 from ..core.i18n.sentence import Sentence, join_sentences
-from ..core.linux.clock import boot_time_s
+from ..core.linux.clock import poll
 from ..core.node.api import FailOver, GetStatus, SetMaintenance
 from ..core.web import rest
 from ..core.web.handover import is_any_address_lost_on_failover
@@ -33,22 +31,21 @@ def _will_client_address_fail_over(addresses: Collection[str], force: bool) -> b
     status = send(GetStatus())
     if not is_any_address_lost_on_failover(status, addresses) or not is_handover_possible(status):
         return False  # The client's address does not move, or the agent will refuse the failover.
-    if not force:
-        _wait_for_failover_readiness(status)
+    if not (force or status["readiness"]["ready"]):
+        _wait_for_failover_readiness()
     return True
 
 
-def _wait_for_failover_readiness(status: Status) -> None:
+def _wait_for_failover_readiness() -> None:
     """Wait until the cluster is ready for a failover, or refuse the request.
 
     The web app waits instead of the agent, so that the client gets its response before the address moves.
     """
-    deadline = boot_time_s() + READY_TIMEOUT_S
-    while not status["readiness"]["ready"]:
-        if boot_time_s() >= deadline:
-            raise RequestRefused(
-                Sentence("A failover would not work now. %(why)s", why=join_sentences(status["readiness"]["reasons"])),
-                Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk."),
-            )
-        time.sleep(READY_POLL_INTERVAL_S)
-        status = send(GetStatus())
+    for _attempt in poll(READY_TIMEOUT_S, READY_POLL_INTERVAL_S):
+        readiness = send(GetStatus())["readiness"]
+        if readiness["ready"]:
+            return
+    raise RequestRefused(
+        Sentence("A failover would not work now. %(why)s", why=join_sentences(readiness["reasons"])),
+        Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk."),
+    )

@@ -10,6 +10,7 @@ from click.testing import Result
 from flask import Flask
 
 from flask_hsmx_cluster.cli import agent_group as cli
+from flask_hsmx_cluster.core.linux import clock
 from flask_hsmx_cluster.core.node.api import RestartAgent
 from flask_hsmx_cluster.core.values import Json
 from flask_hsmx_cluster.errors import AgentUnavailable
@@ -27,31 +28,30 @@ def without_app(result: str, took_ms: float | None = 1) -> Json:
 
 @dataclass
 class RestartHarness:
-    """Runs the restart command with a fake clock, on which each poll takes a second."""
+    """Runs the restart command with a fake clock, on which each request takes a second."""
 
     app: Flask
     monkeypatch: pytest.MonkeyPatch
     polls: int = 0
-
-    def monotonic(self) -> float:
-        return self.polls
-
-    def sleep(self, _seconds: float) -> None:
-        self.polls += 1
+    now: int = 0
 
     def run(self, *statuses: Json | None) -> Result:
         """Answer the polls in turn, and then repeat the last answer. None means that no agent runs."""
         answers = itertools.chain(statuses, itertools.repeat(statuses[-1]))
 
         def send(request: object) -> Json:
+            self.now += 1
             if isinstance(request, RestartAgent):
                 return {"within_s": 15}
+            self.polls += 1
             if (status := next(answers)) is None:
                 raise AgentUnavailable("The agent is not running.")
             return status
 
         self.monkeypatch.setattr(cli, "send", send)
-        self.monkeypatch.setattr(cli, "time", self)
+        self.monkeypatch.setattr(cli, "POLL_INTERVAL_S", 0)
+        for module in cli, clock:
+            self.monkeypatch.setattr(module, "boot_time_s", lambda: self.now)
         return run(self.app, "agent", "restart")
 
 

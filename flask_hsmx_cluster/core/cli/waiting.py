@@ -1,9 +1,12 @@
-"""Tells the operator what a command waits for."""
+"""Repeats a command's attempts, and tells the operator what it waits for."""
 
 from __future__ import annotations
 
-from ...errors import RequestRefused
-from ..linux.clock import boot_time_s
+from collections.abc import Callable
+from typing import TypeVar
+
+from ...errors import ClusterError, ConfigError, RequestRefused
+from ..linux.clock import boot_time_s, poll
 from .base import echo
 
 #: An ordinary wait for the passive gateway, as after a restart, ends within this many seconds.
@@ -12,6 +15,7 @@ _WITHOUT_SPARE = (
     "Still waiting. If a release cannot wait for the spare, press Ctrl-C, and install it on the active gateway with "
     "`hsmx-cluster upgrade --in-place`."
 )
+_Result = TypeVar("_Result")
 
 
 class Lasting(RequestRefused):
@@ -35,3 +39,27 @@ class WaitReport:
         if self._advise_at is not None and boot_time_s() >= self._advise_at:
             echo(_WITHOUT_SPARE, err=True)
             self._advise_at = None
+
+
+def _is_lasting(error: ClusterError) -> bool:
+    return isinstance(error, Lasting | ConfigError)
+
+
+def retry(
+    attempt: Callable[[], _Result],
+    timeout_s: float,
+    interval_s: float,
+    for_spare: bool = False,
+    is_lasting: Callable[[ClusterError], bool] = _is_lasting,
+) -> _Result:
+    """Repeat an attempt until it raises no error, and say why it waits. After the timeout, raise the last error."""
+    report = WaitReport(for_spare)
+    for _attempt in poll(timeout_s, interval_s):
+        try:
+            return attempt()
+        except ClusterError as error:
+            if is_lasting(error):
+                raise
+            last = error
+            report.tell(error.message)
+    raise last

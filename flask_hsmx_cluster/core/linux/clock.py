@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -17,14 +17,18 @@ def boot_time_s() -> float:
         return time.monotonic()
 
 
+def poll(timeout_s: float, interval_s: float) -> Iterator[None]:
+    """Pace a loop's attempts: one at once, and one after each interval, until an attempt ends after the timeout."""
+    deadline = boot_time_s() + timeout_s
+    yield
+    while boot_time_s() < deadline:
+        time.sleep(interval_s)
+        yield
+
+
 def wait_until(condition: Callable[[], object], timeout_s: float, interval_s: float) -> bool:
     """Poll a condition, at least once. Return whether it has become true in time."""
-    deadline = boot_time_s() + timeout_s
-    while not condition():
-        if boot_time_s() >= deadline:
-            return False
-        time.sleep(interval_s)
-    return True
+    return any(condition() for _attempt in poll(timeout_s, interval_s))
 
 
 def wall_time(timespec: str = "milliseconds") -> str:

@@ -24,11 +24,11 @@ Steps 2 and 3 are sent from here. A failback skips steps 1 and 3. A pair whose w
 from __future__ import annotations
 
 import logging
-import time
 from contextlib import suppress
 
 from ...core.health.snapshot import Snapshot
 from ...core.i18n.sentence import Sentence, join_sentences
+from ...core.linux.clock import poll
 from ...core.node.part import AgentCore, AgentPart
 from ...errors import ClusterError, RequestRefused
 from .. import worker_api
@@ -92,8 +92,7 @@ class HandoverPreparation(AgentPart):
                 self._worker.send(request)
 
     def _await_quick_confirmation(self) -> None:
-        deadline = time.monotonic() + WARM_UP_TIMEOUT_S
-        while True:
+        for _attempt in poll(WARM_UP_TIMEOUT_S, WARM_UP_INTERVAL_S):
             try:
                 answer = self._worker.send(worker_api.ConfirmWrites(patience_s=TEST_WRITE_TIMEOUT_S), WARM_UP_TIMEOUT_S)
             except ClusterError as error:
@@ -101,9 +100,7 @@ class HandoverPreparation(AgentPart):
                 return
             if not answer["writable"] or (answer["confirmed"] and answer["took_s"] < MAX_TEST_WRITE_S):
                 return
-            if time.monotonic() > deadline:
-                raise self._build_refusal(answer)
-            time.sleep(WARM_UP_INTERVAL_S)
+        raise self._build_refusal(answer)
 
     def _build_refusal(self, answer: worker_api.WriteConfirmation) -> RequestRefused:
         peer = self._cluster.peer()

@@ -15,7 +15,7 @@ from ...core.cli.app_use import needs_app, waits_for_app
 from ...core.cli.base import Function, Output, command, echo, send, subcommand, wants_json
 from ...core.cli.options import make_int_range
 from ...core.i18n.translate import format_time
-from ...core.linux.clock import boot_time_s
+from ...core.linux.clock import poll
 from ...core.node.api import GetStatus
 from ...core.values import Json
 from ...errors import ClusterError, DataConflict, RequestRefused
@@ -80,10 +80,10 @@ def verify(repair: bool) -> Output:
 
 def _answer_before_repair() -> str:
     """Answer the open questions about newly shared data, and wait for its copy. Return why a question stays open."""
-    deadline = boot_time_s() + COPY_TIMEOUT_S
     try:
-        while (obstacles := send(api.AnswerBeforeRepair()))["is_copying"] and boot_time_s() < deadline:
-            time.sleep(POLL_INTERVAL_S)
+        for _attempt in poll(COPY_TIMEOUT_S, POLL_INTERVAL_S):
+            if not (obstacles := send(api.AnswerBeforeRepair()))["is_copying"]:
+                break
     except RequestRefused:  # Only for 0.11: its agent lacks the request
         return ""
     return obstacles["refusal"]

@@ -1,4 +1,4 @@
-"""A moment that outlives a process: by the boot clock, and only after another boot by the wall clock."""
+"""Polling, and a moment that outlives a process: by the boot clock, and only after another boot by the wall clock."""
 
 from __future__ import annotations
 
@@ -41,3 +41,11 @@ def test_past_moment_has_a_negative_remaining_time(monkeypatch) -> None:
     assert Moment.after(-5).left_s() == -5
     with pytest.raises(ValueError):
         Moment("another boot", 0, "yesterday").left_s()
+
+
+@pytest.mark.parametrize(("timeout_s", "expected"), [(-1, [0]), (0, [0]), (4, [0, 2, 4]), (5, [0, 2, 4, 6])])
+def test_polling_makes_an_attempt_at_once_and_one_that_ends_after_the_timeout(monkeypatch, timeout_s, expected):
+    slept = []
+    monkeypatch.setattr(clock, "time", SimpleNamespace(sleep=slept.append))
+    monkeypatch.setattr(clock, "boot_time_s", lambda: sum(slept))
+    assert [sum(slept) for _attempt in clock.poll(timeout_s, 2)] == expected

@@ -32,6 +32,13 @@ class Clock:
     def sleep(self, seconds: float) -> None:
         self.now += seconds
 
+    def poll(self, timeout_s, interval_s):
+        deadline = self.now + timeout_s
+        yield
+        while self.now < deadline:
+            self.sleep(interval_s)
+            yield
+
 
 class FakeReplicator(FakeWorker):
     """Answers every request, or refuses all if ``refusal`` is set."""

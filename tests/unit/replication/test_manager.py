@@ -136,7 +136,7 @@ def test_unprepared_database_is_reported_with_its_remedy(tmp_path: Path, replica
 @pytest.fixture
 def clock(replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch) -> Clock:
     for module in (follower, handover):
-        monkeypatch.setattr(module, "time", replicator.clock)
+        monkeypatch.setattr(module, "poll", replicator.clock.poll)
     return replicator.clock
 
 
