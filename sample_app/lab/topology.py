@@ -223,7 +223,7 @@ class Lab:
             yield f"link set br-{cable} up"
         # The two ends of a veth need different indexes. With equal indexes the kernel treats the port as having no
         # lower device, and may report a lost carrier a second late.
-        near = itertools.count(101)
+        near = itertools.count(10_001)  # above those that the bridges got
         far = itertools.count(11)
         for cable in self.cables:
             machines = {gateway.name: gateway.namespace for gateway in self.gateways}
