@@ -38,6 +38,12 @@ def fill(site: Site, meter: Meter) -> None:
             gateway.start_agent()
             gateway.wait_until_ready(site.timeout_s)
             site.wait_until_protected()
+    with meter.measure("  then, until the active gateway has all events"):
+        archive = Archive(passive.state / FILE_NAME)
+        newest = {
+            each.call("status")["node"]["id"]: each.call("events")["events"][0]["id"] for each in site.lab.gateways
+        }
+        site.wait(lambda: all(archive.newest("event", node)[0] >= newest[node] for node in newest), pause_s=1)
 
 
 def read(site: Site, meter: Meter) -> None:
