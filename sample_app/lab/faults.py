@@ -30,6 +30,8 @@ Direction = Literal["out", "in"]
 #: States of a bridge's port, by their numbers in the kernel (which undoes "blocking" where it runs no spanning tree).
 _DISABLED = "0"
 _FORWARDING = "3"
+#: The kernel hooks one chain to at most so many ports.
+_MAX_HOOKED = 255
 
 
 class Faults:
@@ -309,20 +311,24 @@ def _rules(ports: list[str]) -> str:
     Ingress at a port is what the machine sends, egress what it receives. The chains are hooked once, because each hook
     takes milliseconds. A fault only changes the sets, which the kernel updates atomically.
     """
-    devices = ", ".join(ports)
-    return f"""
-        table netdev faults {{
-            set lost_from {{ type ifname; }}
-            set lost_to {{ type ifname; }}
-            chain loss {{ }}
-            chain from {{
+    batches = (", ".join(ports[at : at + _MAX_HOOKED]) for at in range(0, len(ports), _MAX_HOOKED))
+    chains = "".join(
+        f"""
+            chain from{number} {{
                 type filter hook ingress devices = {{ {devices} }} priority 0; policy accept;
                 iifname @lost_from drop
                 jump loss
             }}
-            chain to {{
+            chain to{number} {{
                 type filter hook egress devices = {{ {devices} }} priority 0; policy accept;
                 oifname @lost_to drop
-            }}
+            }}"""
+        for number, devices in enumerate(batches)
+    )
+    return f"""
+        table netdev faults {{
+            set lost_from {{ type ifname; }}
+            set lost_to {{ type ifname; }}
+            chain loss {{ }}{chains}
         }}
     """
