@@ -38,12 +38,7 @@ def fill(site: Site, meter: Meter) -> None:
             gateway.start_agent()
             gateway.wait_until_ready(site.timeout_s)
             site.wait_until_protected()
-    with meter.measure("  then, until the active gateway has all events"):
-        archive = Archive(passive.state / FILE_NAME)
-        newest = {
-            each.call("status")["node"]["id"]: each.call("events")["events"][0]["id"] for each in site.lab.gateways
-        }
-        site.wait(lambda: all(archive.newest("event", node)[0] >= newest[node] for node in newest), pause_s=1)
+    _wait_for_all_events(site)
 
 
 def read(site: Site, meter: Meter) -> None:
@@ -55,6 +50,17 @@ def read(site: Site, meter: Meter) -> None:
     time_pages(site, meter, active, *pages, *(f"api/{path}" for path in rest))
     commands = ("events", "history --span month", "graphs --span month", "incident", "support --json")
     time_commands(site, meter, active, *(f"hsmx-cluster {each}" for each in commands))
+
+
+def _wait_for_all_events(site: Site) -> None:
+    """The history file follows the node stores a page at a time. Each request for an incident adds one."""
+    active, _ = site.find_roles()
+    archive = Archive(active.state / FILE_NAME)
+    for gateway in site.lab.gateways:
+        node, newest = gateway.call("status")["node"]["id"], gateway.call("events")["events"][0]["id"]
+        site.wait(
+            lambda node=node, newest=newest: active.call("incident") and archive.newest("event", node)[0] >= newest
+        )
 
 
 def _add_events(gateway: Gateway, size: Size) -> None:
