@@ -24,6 +24,7 @@ _KINDS = {
     "web": re.compile(r"gunicorn"),
 }
 COMMAND = "command"
+_MAX_READINGS = 10
 
 
 def adopt_orphans() -> None:
@@ -33,9 +34,19 @@ def adopt_orphans() -> None:
 
 def read_cpu_s() -> Counter[str]:
     """Return the processor time so far. That of an ended process counts for its parent's kind, or for the commands."""
+    for _ in range(_MAX_READINGS):
+        descendants = dict(_list_descendants(os.getpid(), COMMAND))
+        spent_s = _sum_cpu_s(descendants)
+        # One that was reaped meanwhile may be missing, both as itself and in its parent's time.
+        if all(os.path.exists(f"/proc/{pid}") for pid in descendants):
+            break
+    return spent_s
+
+
+def _sum_cpu_s(kinds: dict[int, str]) -> Counter[str]:
     times = os.times()
     spent_s = Counter({COMMAND: times.children_user + times.children_system})
-    for pid, kind in _list_descendants(os.getpid(), COMMAND):
+    for pid, kind in kinds.items():
         with contextlib.suppress(OSError):
             fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
             of_children_s = (int(fields[13]) + int(fields[14])) / _TICKS_PER_S
