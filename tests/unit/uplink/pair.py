@@ -130,8 +130,8 @@ class Gateway:
             raise self.result
         return self.results_by_port.get(path.port, self.result)
 
-    def has_carrier(self, port):
-        return port not in self.dead_ports
+    def read_carriers(self, ports):
+        return {port: port not in self.dead_ports for port in ports}
 
     def alarms(self):
         return " ".join(f"{alarm.severity}: {alarm.text}" for alarm in self.tests.alarms())
