@@ -140,18 +140,17 @@ class SupportPartProvider(AgentPart):
             if revision_state
             else ()
         )
-        former = {}
+        known = self._secrets_by_revision
+        found = {
+            revision.digest: known[revision.digest] if revision.digest in known else _find_secrets_in(revision)
+            for revision in present
+            if revision
+        }
         for digest in store.revisions.list_stored_revisions(revision_state.lineage if revision_state else ()).values():
             with suppress(ClusterError):  # A damaged settings revision must not prevent the support file.
-                former[digest] = (
-                    self._secrets_by_revision[digest]
-                    if digest in self._secrets_by_revision
-                    else _find_secrets_in_settings_revision(store.revisions.revision(digest))
-                )
-        self._secrets_by_revision = former
-        return secrets.union(
-            *former.values(), *(_find_secrets_in_settings_revision(revision) for revision in present if revision)
-        )
+                found[digest] = known[digest] if digest in known else _find_secrets_in(store.revisions.revision(digest))
+        self._secrets_by_revision = found
+        return secrets.union(*found.values())
 
     def _read_configuration(self) -> dict[str, object]:
         config = write(self._config)
@@ -164,7 +163,7 @@ def _mask_row_values_in_event(event: ArchivedEvent) -> ArchivedEvent:
     return {**event, "text": masked["text"], "evidence": masked["evidence"]}
 
 
-def _find_secrets_in_settings_revision(revision: Revision) -> set[str]:
+def _find_secrets_in(revision: Revision) -> set[str]:
     return find_secrets(to_dict(revision.settings))
 
 
