@@ -23,7 +23,7 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archive_notices import take_notices
 from tests.support.marks import first_and_thorough
 
-from .conftest import Pair
+from .conftest import DATABASE, Pair
 from .diverging import G1, filled
 from .gateways import TwoGateways
 
@@ -97,6 +97,16 @@ def test_reported_differences_are_limited_in_number(gateways: TwoGateways, monke
     assert len(voucher.differing) == 10
     assert voucher.incomplete
     assert not voucher.equal
+
+
+def test_tables_share_the_number_of_keys_beyond_the_limit(
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(verify_module, "MAX_KEYS", 10)
+    gateways.b.execute("UPDATE log SET line = 'bent'; UPDATE voucher SET minutes = -1")
+    tables = gateways.verify(gateways.a, gateways.b, all_keys=35).tables
+    found = {table.table: (len(table.differing), table.incomplete) for table in tables if table.differing}
+    assert found == {"log": (20, False), "voucher": (15, True)}
 
 
 def test_concurrent_writes_are_not_reported_as_differences(gateways: TwoGateways) -> None:
@@ -207,6 +217,45 @@ def test_duplicate_key_on_the_passive_gateway_is_a_difference(gateways: TwoGatew
     assert get_table_result(gateways, "log").differing == (("3",),)
 
 
+def test_duplicate_row_on_the_active_gateway_is_a_difference(gateways: TwoGateways) -> None:
+    a, b = gateways.a, gateways.b
+    # The index that identifies the rows stays, but admits anything.
+    a.execute("UPDATE pg_index SET indisready = false WHERE indexrelid = 'log_pkey'::regclass")
+    b.execute("ALTER TABLE log DROP CONSTRAINT log_pkey")
+    a.execute("INSERT INTO log SELECT * FROM log WHERE id = 3")
+    a.execute("UPDATE pg_index SET indisready = true WHERE indexrelid = 'log_pkey'::regclass")
+    a.execute(f"ALTER DATABASE {DATABASE} SET enable_indexscan = off")
+    a.execute(f"ALTER DATABASE {DATABASE} SET enable_bitmapscan = off")
+    gateways.settle(a, b)
+    b.execute("DELETE FROM log WHERE ctid = (SELECT max(ctid) FROM log WHERE id = 3)")
+    assert get_table_result(gateways, "log").differing == (("3",),)
+
+
+def test_many_differences_are_each_found_once(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Scattered and adjacent ones, and more surplus rows in one chunk than a page has."""
+    monkeypatch.setattr(verify_module, "PAGE_ROWS", 200)
+    gateways = one_table(pair, "CREATE TABLE note (id int, kind text, body json, PRIMARY KEY (id, kind))")
+    gateways.a.execute(r"""
+        INSERT INTO note SELECT n, E'"ä\\\n' || mod(n, 2), CASE mod(n, 3) WHEN 0 THEN json '[]' END
+        FROM generate_series(1, 2000) n""")
+    gateways.settle(gateways.a, gateways.b)
+    expected = [
+        key
+        for change in (
+            "UPDATE note SET body = '1' WHERE id < 500 AND mod(id, 17) = 0 OR id BETWEEN 950 AND 1180",
+            "DELETE FROM note WHERE id BETWEEN 1290 AND 1410 OR id = 2000",
+            "INSERT INTO note SELECT 1750, n FROM generate_series(1, 450) n",
+        )
+        for key in gateways.b.execute(f"{change} RETURNING id::text, kind")
+    ]
+    with connect(gateways.a.server.dsn) as active, connect(gateways.b.server.dsn) as passive:
+        replicas = ComparedDatabases(active, passive, gateways.scope, gateways.b.id)
+        comparison = verify_module.plan_table_comparisons(replicas, chunk=100)["public", "note"]
+        assert sorted(comparison.differences()) == sorted(expected)
+    assert get_table_result(gateways, "note").differing == tuple(sorted(expected))
+    gateways.close()
+
+
 @pytest.mark.thorough
 def test_differing_output_format_settings_of_the_servers_do_not_affect_the_comparison(pair: Pair) -> None:
     gateways = one_table(pair, "CREATE TABLE note (id int PRIMARY KEY, rate float8, at timestamptz, price money)")
@@ -265,10 +314,10 @@ def test_constantly_changing_row_counts_as_different_only_if_replication_has_sto
     assert (voucher.differing, voucher.unsettled) == (differing, unsettled)
 
 
-def repair_and_resync(gateways: TwoGateways) -> repair.RepairSummary:
+def repair_and_resync(gateways: TwoGateways, all_keys: int = 0) -> repair.RepairSummary:
     """Repair as the replicator does, and then resync as the agent does."""
     with connect(gateways.a.server.dsn) as active, connect(gateways.b.server.dsn) as passive:
-        result = gateways.verify(gateways.a, gateways.b)
+        result = gateways.verify(gateways.a, gateways.b, all_keys=all_keys)
         outcome = repair.quarantine_differences(
             ComparedDatabases(active, passive, gateways.scope, gateways.b.id), result
         )
@@ -283,8 +332,9 @@ def read_quarantined_values(gateways: TwoGateways, table: str, column: str) -> l
     )
 
 
+@pytest.mark.parametrize("all_keys", [0, 100], ids=["keys searched again", "keys known"])
 def test_repair_copies_the_active_gateways_rows_and_quarantines_the_replaced_ones(
-    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch, all_keys: int
 ) -> None:
     monkeypatch.setattr(verify_module, "MAX_KEYS", 5)
     monkeypatch.setattr(repair, "MAX_DIRTY_KEYS", 10)
@@ -292,7 +342,7 @@ def test_repair_copies_the_active_gateways_rows_and_quarantines_the_replaced_one
         UPDATE voucher SET code = 'other' WHERE id = 9; DELETE FROM voucher WHERE id = 50;
         INSERT INTO voucher VALUES (99, 'code50'); UPDATE guest SET name = 'Wrong' WHERE id = '{G1}';
         UPDATE log SET line = 'bent'""")
-    assert set(repair_and_resync(gateways)["tables"]) == {"voucher", "guest", "log"}
+    assert set(repair_and_resync(gateways, all_keys)["tables"]) == {"voucher", "guest", "log"}
     assert gateways.verify(gateways.a, gateways.b).equal
     assert read_quarantined_values(gateways, "voucher", "code") == ["code50", "other"]
     assert read_quarantined_values(gateways, "guest", "name") == ["Wrong"]
@@ -301,8 +351,9 @@ def test_repair_copies_the_active_gateways_rows_and_quarantines_the_replaced_one
     assert gateways.a.execute("SELECT code FROM voucher WHERE id = 9") == [("code9",)]
 
 
+@pytest.mark.parametrize("all_keys", [0, 5], ids=["keys searched again", "enough keys known"])
 def test_repair_archives_a_table_with_too_many_differences_and_quarantines_the_others(
-    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch, all_keys: int
 ) -> None:
     monkeypatch.setattr(verify_module, "MAX_KEYS", 2)
     monkeypatch.setattr(keeping, "MAX_QUARANTINED_ROWS", 3)
@@ -310,7 +361,7 @@ def test_repair_archives_a_table_with_too_many_differences_and_quarantines_the_o
         f"UPDATE voucher SET code = 'own' || id WHERE id <= 9; UPDATE guest SET name = 'Wrong' WHERE id = '{G1}'"
     )
     before = gateways.b.execute("SELECT id, code FROM voucher ORDER BY id")
-    assert repair_and_resync(gateways)["quarantined"] == 1
+    assert repair_and_resync(gateways, all_keys)["quarantined"] == 1
     assert gateways.verify(gateways.a, gateways.b).equal
     assert [row.table_name for row in gateways.b.quarantine()] == ["guest"]
     [archived] = take_notices(gateways.b.connection)

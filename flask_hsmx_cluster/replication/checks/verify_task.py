@@ -17,6 +17,7 @@ from ...core.linux.clock import boot_time_s
 from ..api import Comparison, ComparisonMode, ComparisonProgress, ComparisonResult, TableComparison
 from ..postgres.connections import Connection, DatabaseFailure, translate_errors
 from ..postgres.names import FOLLOWING
+from ..resync.keeping import MAX_QUARANTINED_ROWS
 from ..resync.verify import ComparedDatabases, VerifyResult, verify
 from ..scope.scope import Scope
 from ..storage import local_data
@@ -120,7 +121,7 @@ class ComparisonTask(BackgroundTask[Comparison]):
         with self._lock:
             super()._update(**fields)
 
-    def _compare_tables(self, replicas: ComparedDatabases) -> VerifyResult:
+    def _compare_tables(self, replicas: ComparedDatabases, all_keys: int = 0) -> VerifyResult:
         self._began = self._working_since = time.monotonic()
         if self._state["mode"] == "scheduled":
             for connection in (replicas.active, replicas.passive):
@@ -128,7 +129,12 @@ class ComparisonTask(BackgroundTask[Comparison]):
         with translate_errors(Sentence("The data cannot be compared")):
             recorded = [(server, local_data.read_parts(server)) for server in (replicas.active, replicas.passive)]
             result = verify(
-                replicas.active, replicas.passive, replicas.scope, replicas.passive_id, progress=self._report
+                replicas.active,
+                replicas.passive,
+                replicas.scope,
+                replicas.passive_id,
+                progress=self._report,
+                all_keys=all_keys,
             )
             equal = {table.table for table in result.tables if table.equal}
             for server, parts in recorded:  # what was local is on both gateways now
@@ -136,7 +142,7 @@ class ComparisonTask(BackgroundTask[Comparison]):
         return result
 
     def _repair(self, replicas: ComparedDatabases) -> VerifyResult:
-        result = self._compare_tables(replicas)
+        result = self._compare_tables(replicas, all_keys=MAX_QUARANTINED_ROWS + 1)  # or they must be searched again
         if not any(table.differing for table in result.tables):
             return result
         # The comparison result counts even if the repair fails.

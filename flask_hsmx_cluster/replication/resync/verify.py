@@ -14,6 +14,7 @@ A table without key is divided into buckets by its rows' hashes, and a bucket is
 
 from __future__ import annotations
 
+import struct
 import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Generator, Iterator, Sequence
@@ -38,6 +39,8 @@ from ..streams import subscriptions
 
 #: Number of rows that are compared in one chunk.
 CHUNK_ROWS: Final = 10_000
+#: Number of row digests that are read at once. It exceeds a chunk, so that one page shows that the chunk has ended.
+PAGE_ROWS: Final = 2 * CHUNK_ROWS
 #: Number of hash buckets for a table without a key; a power of two.
 BUCKETS: Final = 4096
 #: The comparison of a table stops after this many differing keys.
@@ -51,6 +54,8 @@ APPLY_TIMEOUT_S: Final = 10.0
 _LACKING = """
 SELECT max(%s::pg_lsn - confirmed_flush_lsn)::bigint FROM pg_replication_slots WHERE slot_name = ANY(%s)
 """
+#: Suspects are read many times, so their pages are cached. By default, PostgreSQL would scan the whole table for them.
+_PREFER_INDEXES: Final = "SELECT set_config('random_page_cost', current_setting('seq_page_cost'), false)"
 #: Digest of rows by their key.
 Digests = dict[Key, int]
 
@@ -72,12 +77,29 @@ class Digest:
 
 
 @dataclass(frozen=True)
+class RowDigests:
+    """The digests of some rows, and the values of each key column in the same order.
+
+    They are read as whole columns, which is several times faster than row by row.
+    """
+
+    digests: Sequence[int]
+    key_columns: Sequence[Sequence[str]]
+
+    def get_key(self, place: int) -> Key:
+        return tuple(column[place] for column in self.key_columns)
+
+    def items(self) -> Iterator[tuple[Key, int]]:
+        return zip(zip(*self.key_columns, strict=True), self.digests, strict=True)
+
+
+@dataclass(frozen=True)
 class TableResult:
     """The result of comparing one table.
 
     :param rows: rows of the active gateway that were compared.
     :param key_columns: the names of the key columns. A table without a key has none, and differs only as a whole.
-    :param differing: the keys of rows that differ or exist on only one gateway, up to :data:`MAX_KEYS`.
+    :param differing: the keys of rows that differ or exist on only one gateway.
     :param incomplete: whether the comparison stopped early because too many rows differ.
     :param unsettled: the rows that could not be compared because they kept changing.
     :param problem: why the table, or a part of it, could not be compared.
@@ -130,16 +152,20 @@ def verify(
     *,
     progress: Callable[[ComparisonProgress], None] = lambda _: None,
     chunk: int = CHUNK_ROWS,
+    all_keys: int = 0,
 ) -> VerifyResult:
     """Compare the shared tables of both gateways. See :class:`ComparedDatabases` for the first parameters.
 
     :param chunk: the number of rows that are compared at a time.
+    :param all_keys: until the tables together have this many differing keys, none stops at :data:`MAX_KEYS`.
     :raises DatabaseFailure: a connection fails.
     :raises SchemaMismatch: the passive gateway lacks a table or column.
     """
     begun = time.monotonic()
     with translate_errors(Sentence("The data cannot be compared")):
         tables = plan_table_comparisons(ComparedDatabases(active, passive, scope, passive_id), chunk)
+        for connection in (active, passive):
+            connection.execute(_PREFER_INDEXES)
         expected = [_estimate_rows(active, comparison.table) for comparison in tables.values()]
         results: list[TableResult] = []
 
@@ -160,7 +186,8 @@ def verify(
             )
 
         for comparison in tables.values():
-            results.append(comparison.run(report))
+            results.append(comparison.run(report, all_keys))
+            all_keys -= len(results[-1].differing)
     unpublished = Sentence("The active gateway does not publish this table.")
     results += [
         TableResult(declared.name.removeprefix("public."), problem=unpublished)
@@ -221,11 +248,12 @@ class TableComparison:
         self._rows = 0
         self._unsettled: set[Key] = set()
 
-    def run(self, report: Callable[[int], None]) -> TableResult:
-        """Compare the table, stopping after :data:`MAX_KEYS` differences.
+    def run(self, report: Callable[[int], None], max_keys: int = 0) -> TableResult:
+        """Compare the table, stopping after ``max_keys`` differences, but not before :data:`MAX_KEYS`.
 
         ``report`` receives the number of compared rows.
         """
+        max_keys = max(max_keys, MAX_KEYS)
         keys: set[Key] = set()
         problem = self.obstacle
         if not problem:
@@ -236,7 +264,7 @@ class TableComparison:
                 ):
                     for key in differences:
                         keys.add(key if self.table.key else ())
-                        if len(keys) > MAX_KEYS:
+                        if len(keys) > max_keys:
                             break
             except DatabaseFailure as error:
                 if self._active.closed or self._passive.closed:
@@ -246,8 +274,8 @@ class TableComparison:
             str(self.table),
             self._rows,
             self.table.key,
-            differing=tuple(sorted(keys)[:MAX_KEYS]),
-            incomplete=len(keys) > MAX_KEYS,
+            differing=tuple(sorted(keys)[:max_keys]),
+            incomplete=len(keys) > max_keys,
             unsettled=len(self._unsettled),
             problem=problem,
         )
@@ -275,27 +303,44 @@ class TableComparison:
             )
             report(self._rows)
             return
-        part, active = read_next_chunk(self._active, self._source, None, self._chunk)
+        part, active = self._read_chunk(None, by_row=False)
+        differs = False
         with ThreadPoolExecutor(1) as executor:
             while True:
-                passive = executor.submit(read_range_digest, self._passive, self._mirror, part)
-                # The active gateway reads the next chunk while the passive one reads this.
-                following = part.upto and read_next_chunk(self._active, self._source, part.upto, self._chunk)
-                if passive.result() != active:
-                    yield from self._find_mismatches(part)
-                self._rows += active.rows
+                # The active gateway reads the next chunk while the passive one reads this. After a difference, more
+                # are likely, so it reads the rows' digests at once instead of hashing the rows twice.
+                following = executor.submit(self._read_chunk, part.upto, by_row=differs) if part.upto else None
+                differs = False
+                for key in self._find_mismatches(part, active):
+                    differs = True
+                    yield key
+                self._rows += active.rows if isinstance(active, Digest) else len(active.digests)
                 report(self._rows)
                 if not following:
                     return
-                part, active = following
+                part, active = following.result()
 
-    def _find_mismatches(self, part: KeyRange) -> Iterator[Key]:
+    def _read_chunk(self, after: Key | None, by_row: bool) -> tuple[KeyRange, Digest | RowDigests]:
+        """Return the range of the active gateway's next rows, and their common digest or each row's."""
+        if not by_row:
+            return read_next_chunk(self._active, self._source, after, self._chunk)
+        page = _read_page(self._active, self._source, KeyRange(after), self._chunk)
+        return KeyRange(after, page.get_key(-1) if len(page.digests) >= self._chunk else None), page
+
+    def _find_mismatches(self, part: KeyRange, active: Digest | RowDigests) -> Iterator[Key]:
         """Yield the keys in a range whose rows differ. The range may hold any number of rows on the passive gateway."""
-        unmatched = read_row_digests(self._active, self._source, part)
-        for key, value in read_paged_digests(self._passive, self._mirror, part):
-            if unmatched.pop(key, None) != value:
-                yield key
-        yield from unmatched
+        if isinstance(active, Digest):
+            if read_range_digest(self._passive, self._mirror, part) == active:
+                return
+            active = _fetch_digests(self._active, self._source, _where_clause(self._source, part))
+        unmatched = {digest: place for place, digest in enumerate(active.digests)}  # a digest covers the key too
+        keys: set[Key] = set()
+        if len(unmatched) < len(active.digests):  # a table that has lost its unique index may have a row twice
+            keys = {active.get_key(place) for place, digest in enumerate(active.digests) if unmatched[digest] != place}
+        for page in _read_pages(self._passive, self._mirror, part):
+            yield from keys
+            keys = {page.get_key(at) for at, digest in enumerate(page.digests) if unmatched.pop(digest, None) is None}
+        yield from keys.union(map(active.get_key, unmatched.values()))
 
     def _recheck_differing_rows(self, suspects: set[Key]) -> list[Key]:
         """Read the suspect rows again, and return those that still differ."""
@@ -383,12 +428,11 @@ def read_row_digests(connection: Connection, rows: SharedRowsSql, part: KeyRange
 
 def read_key_digests(connection: Connection, rows: SharedRowsSql, keys: Collection[Key]) -> Digests:
     """Return the digest of each existing row with one of these keys."""
+    given = rows.keys(map(list, zip(*keys, strict=True)))
+    # In the order of the index, the lookups read each of its pages only once.
+    join = sql.SQL("JOIN (SELECT * FROM {} AS k ORDER BY {}) AS k ON {}")
     return _query_digests(
-        connection,
-        rows,
-        sql.SQL("JOIN {} AS k ON {}").format(
-            rows.keys(map(list, zip(*keys, strict=True))), rows.same(rows.key("t"), rows.key("k"))
-        ),
+        connection, rows, join.format(given, join_with_commas(rows.key("k")), rows.same(rows.key("t"), rows.key("k")))
     )
 
 
@@ -414,7 +458,7 @@ def find_differing_keys(left: Digests, right: Digests) -> set[Key]:
 
 def _query_digests(connection: Connection, rows: SharedRowsSql, which: sql.Composed) -> Digests:
     digests: Digests = {}
-    for key, value in _fetch_digests(connection, rows, which):
+    for key, value in _fetch_digests(connection, rows, which).items():
         # A table that has lost its unique index may have a key twice.
         digests[key] = digests.get(key, 0) + value
     return digests
@@ -422,21 +466,40 @@ def _query_digests(connection: Connection, rows: SharedRowsSql, which: sql.Compo
 
 def read_paged_digests(connection: Connection, rows: SharedRowsSql, part: KeyRange) -> Iterator[tuple[Key, int]]:
     """Yield the key and digest of each row of a range, however large it is."""
-    order = sql.SQL(" ORDER BY {} FETCH FIRST {} ROWS WITH TIES").format(join_with_commas(rows.key("t")), CHUNK_ROWS)
+    for page in _read_pages(connection, rows, part):
+        yield from page.items()
+
+
+def _read_pages(connection: Connection, rows: SharedRowsSql, part: KeyRange) -> Iterator[RowDigests]:
     while True:
-        page = _fetch_digests(connection, rows, _where_clause(rows, part) + order)
-        yield from page
-        if len(page) < CHUNK_ROWS:
+        page = _read_page(connection, rows, part, PAGE_ROWS)
+        yield page
+        if len(page.digests) < PAGE_ROWS:
             return
-        part = KeyRange(page[-1][0], part.upto)
+        part = KeyRange(page.get_key(-1), part.upto)
 
 
-def _fetch_digests(connection: Connection, rows: SharedRowsSql, which: sql.Composed) -> list[tuple[Key, int]]:
-    query = sql.SQL("SELECT {}, {} FROM {} AS t {}").format(
-        _key_texts_sql(rows), _row_digest_sql(rows), rows.source, which
+def _read_page(connection: Connection, rows: SharedRowsSql, part: KeyRange, size: int) -> RowDigests:
+    """Return the first rows of a range, in the order of their keys."""
+    order = sql.SQL(" ORDER BY {} FETCH FIRST {} ROWS WITH TIES").format(join_with_commas(rows.key("t")), size)
+    return _fetch_digests(connection, rows, _where_clause(rows, part) + order)
+
+
+def _fetch_digests(connection: Connection, rows: SharedRowsSql, which: sql.Composed) -> RowDigests:
+    query = sql.SQL(
+        "SELECT coalesce(string_agg(int8send(digest), ''), ''), {} FROM (SELECT {}, {} AS digest FROM {} AS t {}) AS t"
+    ).format(
+        join_with_commas(
+            sql.SQL("coalesce(pg_catalog.json_agg({}), '[]')").format(build_value_as_text_sql(column))
+            for column in rows.key("t")
+        ),
+        join_with_commas(rows.key("t")),
+        _row_digest_sql(rows),
+        rows.source,
+        which,
     )
-    types = [*["text"] * len(rows.table.key), "int8"]
-    return [(tuple(key), value) for *key, value in _fetch(connection, rows, query, types)]
+    [(packed, *key_columns)] = _fetch(connection, rows, query, ["bytea", *["json"] * len(rows.table.key)])
+    return RowDigests(struct.unpack(f">{len(packed) // 8}q", packed), key_columns)
 
 
 def _fetch(connection: Connection, rows: SharedRowsSql, query: sql.Composed, types: Sequence[str]) -> list[TupleRow]:

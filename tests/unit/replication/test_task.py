@@ -52,7 +52,7 @@ def test_operator_request_restarts_a_running_scheduled_comparison_at_full_speed(
     runs = []
     step = {"table": "voucher", "tables_done": 0, "tables": 1, "rows": 1, "all_rows": 1, "all_expected": 2}
 
-    def compare(*_, progress):
+    def compare(*_, progress, all_keys):
         runs.append(task.state()["mode"])
         progress(step)
         return verify.VerifyResult((), float(len(runs)))
