@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import csv
+import io
 import json
 from collections.abc import Iterator
 from dataclasses import replace
@@ -11,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused, Values
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres import catalog
@@ -18,9 +21,9 @@ from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure,
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.postgres.pgoutput import MalformedMessage
 from flask_hsmx_cluster.replication.prepare import access
-from flask_hsmx_cluster.replication.quarantine import label
+from flask_hsmx_cluster.replication.quarantine import export, label
 from flask_hsmx_cluster.replication.quarantine import view as quarantine_view
-from flask_hsmx_cluster.replication.quarantine.api import Change
+from flask_hsmx_cluster.replication.quarantine.api import EXPORT_ROWS, Change, ListChanges
 from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
 from flask_hsmx_cluster.replication.quarantine.worker_api import WorkerGetChange, WorkerGetColumnValueChunk
 from flask_hsmx_cluster.replication.scope.scope import Scope
@@ -216,10 +219,10 @@ def test_quarantine_listing_stops_reading_long_rows_at_the_page_size_limit(
 
     monkeypatch.setattr(quarantine_store, "QuarantinedRow", Noted)
     page = quarantine_view.read_page(two.a.connection, Filter(state="kept", limit=200, whole=True), {}, two.scope)
-    assert len(page["rows"]) == 1
-    assert page["after"] == page["rows"][0]["id"]
-    assert len(read) == len(fetched) == 2
-    listed_count = 1
+    listed_count = len(page["rows"])
+    assert listed_count == quarantine_view.EXPORT_PAGE_BYTES // 90000
+    assert page["after"] == page["rows"][-1]["id"]
+    assert len(read) == len(fetched) == listed_count + 1
     after = page["after"]
     while after is not None:
         page = quarantine_view.read_page(
@@ -268,7 +271,9 @@ def test_quarantine_page_stays_within_its_size_limit_whatever_the_row_values(two
     after = 0
     while True:
         page = quarantine_view.read_page(own, Filter(state="kept", after=after, limit=50, whole=True), {}, two.scope)
-        assert len(json.dumps(page)) < quarantine_view.PAGE_BYTES + quarantine_view.DETAIL_VALUE_BYTES
+        assert (
+            len(json.dumps(page)) < quarantine_view.EXPORT_PAGE_BYTES + quarantine_view.DETAIL_VALUE_BYTES < MAX_MESSAGE
+        )
         ids += [row["key"]["id"] for row in page["rows"]]
         if page["after"] is None:
             break
@@ -283,6 +288,39 @@ def test_quarantine_page_stays_within_its_size_limit_whatever_the_row_values(two
     assert brief["waiting"] == 60
     two.a.execute("UPDATE hsmx_cluster.quarantine SET state = 'discarded' WHERE id = %s", brief["rows"][0]["id"])
     assert quarantine_view.read_page(own, Filter(state="discarded", limit=50), {}, two.scope)["total"] == 1
+
+
+def test_export_has_each_stored_change_once_and_in_full(two: TwoGateways) -> None:
+    """Several pages of short rows, with long ones among them, and deletions that are named by an earlier change."""
+    quarantine_writes(
+        two,
+        r"""
+        INSERT INTO voucher SELECT n, E'ä"\\;\n😀' || n, nullif(mod(n, 3), 0), false,
+            CASE mod(n, 700) WHEN 0 THEN repeat('é', 150000) WHEN 1 THEN repeat('😀', 9000) END
+        FROM generate_series(1001, 3300) n;
+        DELETE FROM voucher WHERE id > 3290""",
+    )
+    quarantine = Quarantine(two)
+
+    def send(request: Any) -> Any:
+        arguments = {name: value for name, value in request.to_json().items() if name != "node" and value is not None}
+        if isinstance(request, ListChanges):
+            return quarantine.list_changes(**arguments | {"limit": EXPORT_ROWS})
+        return quarantine.send(WorkerGetColumnValueChunk(**arguments))
+
+    fields = ("id", "key", "new_row", "old_row")
+    stored = two.a.execute(f"SELECT {', '.join(fields)} FROM hsmx_cluster.quarantine WHERE table_name = 'voucher'")
+    listed, table = ("".join(export.generate_export(send, Filter(), form)) for form in ("json", "csv"))
+    changes = json.loads(listed)
+    assert len(changes) == 2310
+    assert [tuple(change[name] for name in fields) for change in changes] == sorted(stored)
+    assert all(change["label"] == f'ä"\\;\n😀{change["key"]["id"]}' for change in changes)
+    limit = csv.field_size_limit(len(table))
+    try:
+        lines = list(csv.DictReader(io.StringIO(table)))
+    finally:
+        csv.field_size_limit(limit)
+    assert [tuple(json.loads(line[name] or "null") for name in fields) for line in lines] == sorted(stored)
 
 
 def test_single_quarantined_change_is_shown_in_full_if_it_fits_the_size_limit(two: TwoGateways) -> None:

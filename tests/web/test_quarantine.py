@@ -413,7 +413,7 @@ def test_quarantine_export_retries_a_batch_of_rows_that_the_agent_refused(
 ) -> None:
     """A rate limit or a short outage of the peer must not truncate the exported file."""
     monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.export.RETRY_INTERVAL_S", 0.0)
-    with_database.keep(OWN_ID, *(make_change(number) for number in range(1, 700)))
+    with_database.keep(OWN_ID, *(make_change(number) for number in range(1, 3100)))
     refused = []
 
     def fail_intermittently(**arguments: Any) -> Any:
@@ -425,7 +425,7 @@ def test_quarantine_export_retries_a_batch_of_rows_that_the_agent_refused(
     with_database.dictate(quarantine=fail_intermittently)
     answer = client.get(f"{PAGE}/export?format={form}")
     rows = answer.json if form == "json" else list(csv.DictReader(io.StringIO(answer.text)))
-    assert [int(row["id"]) for row in rows] == list(range(1, 700))
+    assert [int(row["id"]) for row in rows] == list(range(1, 3100))
     assert len(refused) == 3
 
 

@@ -67,10 +67,12 @@ def collect_translation_keys(data: object) -> dict[str, Any]:
     keys = {}
     waiting = [data]
     for item in waiting:
+        if type(item) is str:  # most items of a long message
+            continue
         if isinstance(item, Sentence):
             keys[str(item)] = [item.key, item.values]
             waiting += item.values.values()
-        elif isinstance(item, dict | list | tuple):
+        elif isinstance(item, (dict, list, tuple)):
             waiting += item.values() if isinstance(item, dict) else item
     return keys
 

@@ -25,7 +25,7 @@ from ..checks.verdict import get_overall_verdict, get_table_verdict
 from ..cli import database
 from ..storage.quarantine_filter import ROW_STATES, Filter
 from . import api, text
-from .export import generate_export_lines
+from .export import generate_export
 
 #: Polling interval for a comparison or a bulk job, in seconds.
 POLL_INTERVAL_S = 0.5
@@ -153,8 +153,8 @@ def quarantine(
     only = Filter(node, "" if state == "all" else state, table, resync, after=after, transaction=transaction or 0)
     if export is None:
         return Output(send(api.ListChanges.matching(only)), _print_page)
-    for line in generate_export_lines(send, only, export):
-        stdout.write(line, nl=False)
+    for piece in generate_export(send, only, export):
+        stdout.write(piece, nl=False)
     return None
 
 

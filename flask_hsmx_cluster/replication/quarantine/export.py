@@ -12,13 +12,15 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from itertools import groupby
+from operator import itemgetter
 from typing import Protocol
 
 from ...core.i18n.formats import escape_controls
 from ...core.rpc.request import ControlRequest, Reply
 from ...errors import ClusterError
 from ..storage.quarantine_filter import VALUE_FIELDS, Filter, ValueField
-from .api import Change, ChangeList, GetColumnValueChunk, ListChanges
+from .api import MAX_ROWS, Change, ChangeList, GetColumnValueChunk, ListChanges
 
 #: Columns of the CSV, in their order; a row's values are JSON within their cells.
 COLUMNS = (
@@ -46,6 +48,8 @@ PAGE_DELAY_S = 0.02
 MAX_ATTEMPTS = 5
 RETRY_INTERVAL_S = 1.0
 
+_encode = json.JSONEncoder(ensure_ascii=False).encode
+
 
 class Send(Protocol):
     """Sends a request to the agent."""
@@ -53,17 +57,21 @@ class Send(Protocol):
     def __call__(self, request: ControlRequest[Reply], /) -> Reply: ...
 
 
-def generate_export_lines(send: Send, only: Filter, file_format: str) -> Iterator[str]:
-    """Return the lines of an export. The first page is fetched at once, so errors come before the file begins."""
-    only = replace(only, after=0, whole=True)
+def generate_export(send: Send, only: Filter, file_format: str) -> Iterator[str]:
+    """Return an export's text in pieces. The first page is fetched at once, so errors come before the file begins."""
+    only = replace(only, after=0, whole=True, limit=MAX_ROWS)
     changes = _fetch_changes(send, only, send(ListChanges.matching(only)))
-    return as_csv(changes) if file_format == "csv" else as_json(changes)
+    return _as_csv(changes) if file_format == "csv" else _as_json(changes)
 
 
-def _fetch_changes(send: Send, only: Filter, page: ChangeList) -> Iterator[Change]:
+def _fetch_changes(send: Send, only: Filter, page: ChangeList) -> Iterator[list[Change]]:
+    """Yield the changes in groups. One with long values comes alone, because they may need much memory."""
     while True:
-        for change in page["rows"]:
-            yield _with_full_values(send, only.node, change) if change["shortened"] else change
+        for is_shortened, changes in groupby(page["rows"], itemgetter("shortened")):
+            if is_shortened:
+                yield from ([_with_full_values(send, only.node, change)] for change in changes)
+            else:
+                yield list(changes)
         if page["after"] is None:
             return
         page = _send_with_retries(send, ListChanges.matching(replace(only, after=page["after"])))
@@ -102,34 +110,49 @@ def _send_with_retries(send: Send, request: ControlRequest[Reply]) -> Reply:
     return send(request)
 
 
-def as_csv(rows: Iterable[Change]) -> Iterator[str]:
-    """Yield rows as lines of CSV, the first with the columns' names."""
-    yield _format_line(COLUMNS)
-    for row in rows:
-        yield _format_line(row.get(name) for name in COLUMNS)
+def _as_csv(groups: Iterable[list[Change]]) -> Iterator[str]:
+    """Yield changes as lines of CSV, the first with the columns' names."""
+    yield _format_lines([COLUMNS])
+    for changes in groups:
+        yield _format_lines(zip(*(_format_cells([row.get(name) for row in changes]) for name in COLUMNS), strict=True))
 
 
-def as_json(rows: Iterable[Change]) -> Iterator[str]:
-    """Yield rows as one JSON array, a row on each line."""
-    separator = "["
-    for row in rows:
-        yield f"{separator}\n{escape_controls(json.dumps(row, ensure_ascii=False))}"
-        separator = ","
-    yield "[]\n" if separator == "[" else "\n]\n"
+def _as_json(groups: Iterable[list[Change]]) -> Iterator[str]:
+    """Yield changes as one JSON array, a change on each line."""
+    separator = "[\n"
+    for changes in groups:
+        yield separator + ",\n".join(_escape_controls(_encode(change)) for change in changes)
+        separator = ",\n"
+    yield "[]\n" if separator == "[\n" else "\n]\n"
 
 
-def _format_line(cells: Iterable[object]) -> str:
-    line = io.StringIO()
-    csv.writer(line, lineterminator="\n").writerow(map(_format_cell, cells))
-    return line.getvalue()
+def _format_lines(rows: Iterable[Iterable[str]]) -> str:
+    lines = io.StringIO()
+    csv.writer(lines, lineterminator="\n").writerows(rows)
+    return lines.getvalue()
 
 
-def _format_cell(value: object) -> str:
-    """Return the text of one CSV cell, escaped against terminal control codes and spreadsheet formulas.
+def _format_cells(values: list[object]) -> list[str]:
+    """Return the cells of one CSV column, escaped against terminal control codes and spreadsheet formulas.
 
     Semicolons are escaped too, because many spreadsheets split cells at them even inside quotes. JSON escapes are used,
     so the original values can be recovered.
     """
-    text = "" if value is None else value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
-    text = escape_controls(text).replace(";", r"\u003b")
+    texts = [value if isinstance(value, str) else _format_value(value) for value in values]
+    cells = {text: _escape_cell(text) for text in set(texts)}  # most columns repeat a few values
+    return [cells[text] for text in texts]
+
+
+def _format_value(value: object) -> str:
+    if isinstance(value, int):  # the same as in JSON, but much faster
+        return str(value).lower()
+    return "" if value is None else _encode(value)
+
+
+def _escape_cell(text: str) -> str:
+    text = _escape_controls(text).replace(";", r"\u003b")
     return f"'{text}" if text.lstrip().startswith(("=", "+", "-", "@")) else text
+
+
+def _escape_controls(text: str) -> str:
+    return text if text.isprintable() else escape_controls(text)  # the test is faster than the search

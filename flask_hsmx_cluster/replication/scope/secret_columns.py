@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 
 _SECRET = re.compile(
     r"passw|passphrase|passcode|secret|token|credential|(api|private|preshared)key|[a-z0-9]_key(?![a-z])"
@@ -11,6 +12,7 @@ _SECRET = re.compile(
 )
 
 
+@lru_cache(maxsize=1024)
 def is_secret(column: str) -> bool:
     """Return whether a column's name suggests a password or another secret."""
     return bool(_SECRET.search(re.sub(r"(?<=[a-z])(?=[A-Z])", "_", column).lower()))
