@@ -92,6 +92,7 @@ class Gateway:
             (procedure, "subprocess", SimpleNamespace(run=self._run)),
             (procedure, "InstalledApp", lambda *_arguments: self),
             (procedure, "Migration", self._make_migration),
+            (procedure, "wait_for_resync", lambda: self._meet_fault("resync")),
             (procedure, "list_app_services", lambda: dict(self.workers)),
             (procedure, "select_running", self._select_running),
             (procedure, "take_fingerprint", lambda _directory: self.code),

@@ -72,6 +72,13 @@ def test_a_migration_takes_over_before_the_agent_restarts(first: Gateway, second
     assert_upgraded(first, second, release)
 
 
+def test_the_second_gateway_awaits_its_copy_after_the_agents_restart(first: Gateway, second: Gateway) -> None:
+    first.upgrade(PLAIN, "two", **MIGRATE)
+    second.faults["resync"] = RequestRefused("This gateway does not replicate yet.")
+    assert "does not replicate yet" in second.stops(PLAIN, "two", **MIGRATE).message
+    assert (second.running, bool(second.maintenance_s)) == (PLAIN, True)
+
+
 WHOLE = replace(ROOM, columns=(), local=())
 
 
