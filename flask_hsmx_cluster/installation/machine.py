@@ -164,11 +164,13 @@ class Installer:
         shutdown_service = unit.get_shutdown_service()
         self._write(shutdown_service, unit.read_shipped(shutdown_service))
         self._write(unit.INSTALLED, text)
+        if site.app_service:
+            self._run("systemctl", "enable", "--no-reload", unit.APP_SOCKET.name)
+        self._run("systemctl", "enable", "--no-reload", unit.NAME)
         self._run("systemctl", "daemon-reload")
         if site.app_service:
-            self._run("systemctl", "enable", "--now", unit.APP_SOCKET.name)
+            self._run("systemctl", "start", unit.APP_SOCKET.name)
         was_running = self.is_agent_running()
-        self._run("systemctl", "enable", unit.NAME)
         self._run("sync", timeout_s=_SYNC_TIMEOUT_S)  # pip, useradd and systemctl leave their files in the page cache
         try:
             self._run("systemctl", "start", unit.NAME, timeout_s=START_TIMEOUT_S)

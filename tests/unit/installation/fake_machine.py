@@ -228,6 +228,8 @@ class FakeMachine:
             case ("systemctl", "start" | "restart", unit.NAME):
                 assert unit.INSTALLED.exists()
                 self.start_agent()
+            case ("systemctl", "start", unit.APP_SOCKET.name):
+                assert unit.APP_SOCKET.exists()
             case ("systemctl", "restart", "firmware.service"):
                 self.web_has_group = self.web_in_group
             case ("systemctl", "restart", "postgresql"):
