@@ -28,12 +28,16 @@ def main(args: Sequence[str] | None = None) -> None:
     args = list(sys.argv[1:] if args is None else args)
     if args == ["agent"]:  # Show the help instead, because an agent started by this command could never find the app.
         args.append("--help")
+    if is_own_process:
+        garbage_collection.collect_rarely()
+    if is_own_process and args[:1] == ["upgrade"] and "--help" not in args and os.geteuid() == 0:
+        from ..upgrade.own_scope import leave_callers_unit
+
+        leave_callers_unit()  # before Flask is imported, because the process that stays behind only waits
     if APP_HANGS in os.environ or not needs_only_agent(args):
         from .app_group import run_in_substitute_app
 
         return run_in_substitute_app(args, PROGRAM)
-    if is_own_process:
-        garbage_collection.collect_rarely()
     declarations.defer(partial(features.load, "api"))
     declarations.defer(partial(features.load, "titles"))
     with connection.direct(_make_client):

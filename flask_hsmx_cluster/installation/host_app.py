@@ -23,6 +23,7 @@ from sqlalchemy.engine import ExceptionContext
 
 from .. import extension
 from ..config import ConfigVars
+from ..core import garbage_collection
 from ..core.agent_config import AgentConfig
 from ..core.cli import stdout
 from ..core.cli.app_use import APP_HANGS, find_app_use
@@ -353,6 +354,8 @@ def _load_in_child(info: ScriptInfo, web: WebApp, child: AppProcess, args: Seque
     ):
         child.close()
         return _load_as_web_server(info, web)
+    if is_program(args):
+        garbage_collection.collect_rarely()  # the app stays in the child
     info.data[WEB_APP_KEY] = replace(web, footprint=read(Footprint, child.ask(Answers.footprint)))
     info.data[AS_APP_KEY] = web.entered
     app = make_proxy_app(child)

@@ -16,6 +16,7 @@ import subprocess
 import sys
 import threading
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -29,8 +30,9 @@ _START: Final = f"import json, os, sys; os.execv(sys.executable, json.loads(os.e
 _IN_SCOPE: Final = ("systemd-run", "--scope", "--quiet", "--collect", "--description=hsmx-cluster upgrade", "--")
 
 
+@cache
 def leave_callers_unit() -> None:
-    """Return only in the process that does the work."""
+    """Return only in the process that does the work. A second call does nothing."""
     if text := os.environ.pop(_CALLER, ""):
         caller = json.loads(text)
         os.set_inheritable(caller["pipe"], False)
