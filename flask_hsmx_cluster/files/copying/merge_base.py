@@ -17,7 +17,8 @@ from pathlib import Path
 from ...core import values
 from ...core.linux import file_io
 from ..config import Tree
-from ..tracking.manifest import FileVersionStamp, make_file_stamp
+from ..tracking.index import FileVersionStamp
+from ..tracking.manifest import make_file_stamp
 from .moves import list_files_changed_since
 
 #: The files that came from the peer, each with the version that was copied, if that is known.

@@ -19,7 +19,7 @@ from ...core.linux.clock import boot_time_s
 from ...errors import ClusterError, cause_of
 from ..config import Tree
 from ..state_files import StateFiles
-from ..tracking.manifest import FileVersionStamp
+from ..tracking.index import FileVersionStamp
 from ..transport import dry_run
 from ..transport.rsync import Source
 from ..transport.rsync_runner import RsyncRunner, SourceUnreachable, SyncPassAborted
@@ -125,7 +125,7 @@ class Puller:
             if name in self._states:
                 self._states[name].approved = deletions
 
-    def confirm(self, name: str, stamps: Mapping[bytes, FileVersionStamp]) -> None:
+    def confirm(self, name: str, stamps: dict[bytes, FileVersionStamp]) -> None:
         """Record that the active gateway has these files too, so that they need no archiving."""
         with self._lock:
             if self._rsync.may_run and name in self._states:

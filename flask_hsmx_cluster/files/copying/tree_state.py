@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from ...core.linux.clock import boot_time_s
 from ..config import Tree
 from ..state_files import StateFiles
-from ..tracking.manifest import FileVersionStamp
+from ..tracking.index import FileVersionStamp
 from ..transport import dry_run
 from .archive import Archive
 
@@ -47,11 +47,11 @@ class TreeState:
         self.knows_arrivals = True
         self.arrived.update(paths)
 
-    def confirm(self, stamps: Mapping[bytes, FileVersionStamp], during_pass: bool) -> None:
+    def confirm(self, stamps: dict[bytes, FileVersionStamp], during_pass: bool) -> None:
         """Record that the peer has exactly these files."""
         self.archive.confirm(stamps, during_pass)
         self.knows_arrivals = True
-        self.arrived.difference_update(stamps)
+        self.arrived -= {path for path in self.arrived if path in stamps}
 
     def record_full_pass(self, deletions: int) -> None:
         """Record a full pass that has left no deletion pending.

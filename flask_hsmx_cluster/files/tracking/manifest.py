@@ -17,10 +17,8 @@ import os
 import stat
 import time
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
-from itertools import chain, zip_longest
-from typing import NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain, islice, zip_longest
 from urllib.parse import quote
 
 from ...core.linux import file_io
@@ -39,38 +37,18 @@ from ..config import (
 from ..disk.modes import compute_permissions_of_copy
 from ..transport.dry_run import printable_path
 from ..worker_api import Summary
+from .index import DIRECTORY, UNREADABLE, FileVersionStamp, Index, IndexEntry
 from .restricted import RestrictedFolders, may_enter
 
 #: A file that is read within this time after a change may change again without getting a new timestamp.
 _TIMESTAMP_RESOLUTION_NS = 50_000_000
 _CHUNK = 1024 * 1024
-_DIRECTORY = b"d"
-_UNREADABLE = b"?"
 _EXAMPLES = 5
 #: The web app is asked to open at most this many characters of paths at a time.
 _MAX_CLOSED_CHARACTERS = 16_000
 _MAX_TOMBSTONES = 1000
 #: For more changes than this, one flush of the whole file system is faster than one for each.
 _MAX_SINGLE_FLUSHES = 100
-
-
-class FileVersionStamp(NamedTuple):
-    """The metadata, such as size and timestamps, that identifies one version of a file."""
-
-    inode: int
-    size: int
-    mtime_ns: int
-    ctime_ns: int
-
-
-@dataclass(frozen=True, slots=True)
-class _ManifestEntry:
-    content: bytes
-    mode: int
-    size: int = 0
-    stamp: FileVersionStamp | None = None
-    # True if any further write is certain to change the file's recorded size or timestamps.
-    is_stamp_reliable: bool = False
 
 
 class Manifest:
@@ -83,10 +61,11 @@ class Manifest:
         self._intended = compile_intended_exclusions(tree.exclude)
         #: False leaves restricted paths out of the summary, as the peer does: see :mod:`.upload_merge`.
         self.shares_uploads = True
-        self._restricted: set[bytes] = set()  # the restricted paths among the entries, and some former ones
+        self._restricted_folders: set[bytes] = set()  # the restricted ones among the directories
         self._closed: set[bytes] = set()  # the restricted folders that this process may not enter
         self._restricted_links: set[bytes] = set()
-        self._entries: dict[bytes, _ManifestEntry] = {}
+        self._index = Index()
+        self._unflushed: set[bytes] = set()
         #: The files and directories that only the built-in list of names leaves out.
         self._local_by_name: set[bytes] = set()
         #: Links, special files and files that are too large, each with its real path.
@@ -103,7 +82,7 @@ class Manifest:
 
     def select_shared(self, paths: Iterable[bytes]) -> set[bytes]:
         """Return those paths that the peer is to have now."""
-        return set(paths) if self.shares_uploads else set(paths) - self._restricted
+        return {path for path in paths if self.shares_uploads or not is_restricted(path)}
 
     def list_unsent(self) -> set[bytes]:
         """Return the links and other paths that are not copied, but that no pattern keeps rsync from."""
@@ -111,52 +90,106 @@ class Manifest:
 
     def list_sent_directories(self) -> set[bytes]:
         local = self.sort_out_restricted_folders().local
-        restricted = self._restricted & self.directories
-        return self.directories - {path for path in restricted if not local.isdisjoint((path, *list_parents(path)))}
+        unsent = {path for path in self._restricted_folders if not local.isdisjoint((path, *list_parents(path)))}
+        return self.directories - unsent
 
     def sort_out_restricted_folders(self) -> RestrictedFolders:
-        folders = self._restricted & self.directories
-        uploads = (self._restricted - folders) & self._entries.keys()
+        folders = self._restricted_folders
+        uploads = (path for folder in folders for path in islice(self._list_files_below(folder), 1))
         return RestrictedFolders.sort_out(folders, uploads, self._local_by_name, self._closed)
+
+    def _list_files_below(self, directory: bytes) -> Iterator[bytes]:
+        return (path for path in self._index.list_below(directory) if self._entries[path].stamp)
+
+    @property
+    def _entries(self) -> Mapping[bytes, IndexEntry]:
+        return self._index.entries
 
     def clear(self) -> None:
         """Remove all entries from the index."""
-        self._entries = {}
-        self._local_by_name = set()
-        self._restricted = set()
-        self._closed = set()
-        self._restricted_links = set()
-        self.left_out = {}
-        self.unreadable = set()
-        self._unwritable = set()
+        self._index = Index()
+        self._forget({b""})
         self.directories = {b""}
 
-    def read(self) -> None:
-        """Scan the whole tree."""
-        former = self._entries
-        self.clear()
-        waiting = [b""]
+    def _forget(self, tops: set[bytes]) -> set[bytes]:
+        """Drop what is noted about these paths and all inside them, except for the entries. Return their paths."""
+
+        def is_inside(path: bytes) -> bool:
+            return b"" in tops or path in tops or not tops.isdisjoint(list_parents(path))
+
+        for paths in (self._local_by_name, self._closed, self._restricted_links, self.unreadable, self._unwritable):
+            paths -= {path for path in paths if is_inside(path)}
+        self.left_out = {path: target for path, target in self.left_out.items() if not is_inside(path)}
+        indexed = tops.union(*map(self._index.list_below, tops))
+        if b"" in tops:
+            self.directories, self._restricted_folders = set(), set()
+        self.directories -= indexed
+        self._restricted_folders -= indexed
+        return indexed
+
+    def read(self, tops: Iterable[bytes] = (b"",), on_enter: Callable[[bytes], None] = lambda _path: None) -> None:
+        """Scan the whole tree, or only some paths with all that is inside them.
+
+        :param tops: these paths. None of them may lie inside another.
+        :param on_enter: called with each directory before it is listed.
+        """
+        tops = set(tops)
+        missing = self._forget(tops)
+        waiting = list(tops & {b""})
+        self.directories.update(waiting)
+
+        def add(path: bytes, status: os.stat_result) -> None:
+            if entry := self._examine(path, status, self._entries.get(path)):
+                self._put(path, entry)
+                missing.discard(path)
+                if entry.content == DIRECTORY:
+                    waiting.append(path)
+
+        for path in tops - {b""}:
+            if os.path.dirname(path) in self.directories and (status := self._read_status(path)):
+                if not self.is_excluded(path, stat.S_ISDIR(status.st_mode)):
+                    add(path, status)
+                elif not self._intended.fullmatch(os.path.basename(path)):
+                    self._add_local_path(path)
         while waiting:  # A loop is used instead of recursion, so that directories may be nested to any depth.
             above = waiting.pop()
+            on_enter(above)
             if is_unwritable_directory(self._full_path(above)):
                 self._unwritable.add(above or b".")
-            for path, status in self._list_directory(above):
-                if self._add_path_to_index(path, status, former.get(path)):
-                    waiting.append(path)
-        self._record_deletions(former)
-        self._flush_changes({**dict.fromkeys(self._entries), **former})
+            for found in self._list_directory(above):
+                add(*found)
+        for path in missing:
+            self._put(path, None)
+        self._flush_changes()
 
     def update(self, paths: set[bytes]) -> set[bytes]:
         """Rescan files; return those whose content or existence changed."""
-        former = {path: self._entries.pop(path, None) for path in paths}
+        changed = set()
         for path in paths:
             self.left_out.pop(path, None)
             self.unreadable.discard(path)
-            with contextlib.suppress(OSError):  # the directory was deleted during the scan
-                self._add_path_to_index(path, os.stat(self._full_path(path), follow_symlinks=False), None)
-        self._record_deletions(former)
-        self._flush_changes(former)
-        return {path for path in paths if _get_content(former[path]) != _get_content(self._entries.get(path))}
+            status = self._read_status(path)
+            entry = self._examine(path, status, None) if status else None
+            if _get_content(entry) != _get_content(self._entries.get(path)):
+                changed.add(path)
+            self._put(path, entry)
+        self._flush_changes()
+        return changed
+
+    def _read_status(self, path: bytes) -> os.stat_result | None:
+        with contextlib.suppress(OSError):  # it is gone, or its directory is
+            return os.lstat(self._full_path(path))
+        return None
+
+    def _put(self, path: bytes, entry: IndexEntry | None) -> None:
+        former = self._entries.get(path)
+        if entry is former:
+            return
+        if former and former.stamp and not entry:
+            self.tombstones.append((path, former.stamp.mtime_ns))
+        if _get_version(entry) != _get_version(former):
+            self._unflushed.add(path)
+        self._index.put(path, entry)
 
     def update_excluded(self, paths: Iterable[bytes]) -> bool:
         """Note that excluded names have come or gone. Return whether that changes the summary."""
@@ -173,20 +206,13 @@ class Manifest:
         if is_restricted(path) and os.path.islink(self._full_path(path)):
             self._restricted_links.add(path)
 
-    def _record_deletions(self, former: Mapping[bytes, _ManifestEntry | None]) -> None:
-        for path, entry in former.items():
-            if entry and entry.stamp and path not in self._entries:
-                self.tombstones.append((path, entry.stamp.mtime_ns))
-
-    def _flush_changes(self, former: Mapping[bytes, _ManifestEntry | None]) -> None:
-        """Flush the entries that differ from their former state, and the directories that name them."""
-        changed = {
-            path for path, entry in former.items() if _get_version(entry) != _get_version(self._entries.get(path))
-        }
+    def _flush_changes(self) -> None:
+        """Flush the entries that have changed, and the directories that name them."""
+        changed, self._unflushed = self._unflushed, set()
         if len(changed) > _MAX_SINGLE_FLUSHES:
             flush_file_system(self._root)
             return
-        for path in (*changed & self._entries.keys(), *set(map(os.path.dirname, changed))):
+        for path in (*filter(self.has_path, changed), *set(map(os.path.dirname, changed))):
             with contextlib.suppress(OSError):  # it is gone or unreadable, which the index shows
                 file_io.flush(self._full_path(path))
 
@@ -214,8 +240,8 @@ class Manifest:
 
     def stamps(self) -> dict[bytes, FileVersionStamp]:
         """Return the size and timestamps of each file that could be read."""
-        paths = self.select_shared(self._entries) - self.unreadable
-        return {path: stamp for path in paths if (stamp := self._entries[path].stamp)}
+        stamps = self._index.copy_stamps()
+        return stamps if self.shares_uploads else {path: stamps[path] for path in self.select_shared(stamps)}
 
     def size(self, path: bytes) -> int:
         """Return a file's size at the last scan, in bytes."""
@@ -231,36 +257,21 @@ class Manifest:
 
     def summary(self, replicated: Mapping[str, str] | None = None) -> Summary:
         """Summarise the last scan. ``replicated`` has the real path of each tree, by name."""
-        contents = hashlib.sha256()
-        modes = bytearray()  # the mode of each entry, in the order of the names
-        counted = {b""}
-        files = size = 0
-        shared = [(path, self._entries[path]) for path in sorted(self.select_shared(self._entries))]
-        for path, entry in shared:
-            if entry.content != _DIRECTORY:
-                contents.update(len(path).to_bytes(4, "big") + path + entry.content)
-                modes.append(entry.mode & 0xFF)
-                files += 1
-                size += entry.size
-                # A directory is added to the digest only with its first file, so empty directories do not count.
-                while (path := path.rpartition(b"/")[0]) not in counted:
-                    counted.add(path)
-                    if path not in self._restricted:  # its mode may guard this gateway's keys
-                        modes.extend(mode & 0xFF for mode in self.modes([path]).values())
+        totals = self._index.compute_totals(self.shares_uploads)
         folders = self.sort_out_restricted_folders()
         unwritable = {path for path in self._unwritable if not folders.is_in_unused(path)}
         local = folders.local | {path for path in self._local_by_name if folders.local.isdisjoint(list_parents(path))}
         unprotected, links = self._classify_uncopied_paths(replicated or {})
         return Summary(
-            digest=contents.hexdigest(),
-            files=files,
-            size=size,
+            digest=totals.digest,
+            files=totals.files,
+            size=totals.size,
             left_out=len(self.left_out),
             unreadable=_pick_example_paths(self.unreadable),
             unreadable_count=len(self.unreadable),
             unreadable_paths=tuple(self._pick_closed_paths(unwritable)),
-            changed_ns=max((entry.stamp.ctime_ns for _path, entry in shared if entry.stamp), default=0),
-            modes=hashlib.sha256(modes).hexdigest(),
+            changed_ns=totals.changed_ns,
+            modes=totals.modes,
             unwritable=_pick_example_paths(unwritable),
             unprotected=_pick_example_paths(unprotected),
             links=tuple(links),
@@ -319,38 +330,33 @@ class Manifest:
         except OSError:
             self.unreadable.add(directory or b".")
 
-    def _add_path_to_index(self, path: bytes, status: os.stat_result, former: _ManifestEntry | None) -> bool:
-        """Record a path; return whether it is a directory to be scanned."""
-        if is_restricted(path):
-            self._restricted.add(path)
-            if stat.S_ISDIR(status.st_mode) and not may_enter(self._full_path(path)):
-                self._closed.add(path)
-                self._local_by_name.add(path)
-                return False
+    def _examine(self, path: bytes, status: os.stat_result, former: IndexEntry | None) -> IndexEntry | None:
+        """Return the entry for a path, or note why it gets none."""
         if stat.S_ISDIR(status.st_mode):
-            self._entries[path] = _ManifestEntry(_DIRECTORY, compute_permissions_of_copy(status.st_mode))
+            if is_restricted(path):
+                if not may_enter(self._full_path(path)):
+                    self._closed.add(path)
+                    self._local_by_name.add(path)
+                    return None
+                self._restricted_folders.add(path)
             self.directories.add(path)
-            return True
+            return IndexEntry(DIRECTORY, compute_permissions_of_copy(status.st_mode))
         if not stat.S_ISREG(status.st_mode) or status.st_size > self._max_size:
             self.left_out[path] = os.fsdecode(os.path.realpath(self._full_path(path)))
-            return False
+            return None
         stamp = make_file_stamp(status)
-        if former and former.is_stamp_reliable and former.stamp == stamp and former.content != _UNREADABLE:
-            self._entries[path] = former
-            return False
+        if former and former.is_stamp_reliable and former.stamp == stamp and former.content != UNREADABLE:
+            return former
         try:
             content = hash_file(self._full_path(path))
         except FileNotFoundError:
-            return False
+            return None
         except OSError:
             self.unreadable.add(path)
-            content = _UNREADABLE
+            content = UNREADABLE
         # abs() is needed after a boot with a flat clock battery, when every file seems to be from the future.
-        is_stamp_reliable = abs(time.time_ns() - status.st_ctime_ns) > _TIMESTAMP_RESOLUTION_NS
-        self._entries[path] = _ManifestEntry(
-            content, compute_permissions_of_copy(status.st_mode), status.st_size, stamp, is_stamp_reliable
-        )
-        return False
+        is_reliable = abs(time.time_ns() - status.st_ctime_ns) > _TIMESTAMP_RESOLUTION_NS
+        return IndexEntry(content, compute_permissions_of_copy(status.st_mode), status.st_size, stamp, is_reliable)
 
 
 def hash_file(path: bytes) -> bytes:
@@ -368,11 +374,11 @@ def make_file_stamp(status: os.stat_result) -> FileVersionStamp:
     return FileVersionStamp(status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
 
 
-def _get_content(entry: _ManifestEntry | None) -> bytes | None:
+def _get_content(entry: IndexEntry | None) -> bytes | None:
     return entry.content if entry else None
 
 
-def _get_version(entry: _ManifestEntry | None) -> object:
+def _get_version(entry: IndexEntry | None) -> object:
     """Return a value that changes with each write. The content alone would miss a file that is rewritten as it was."""
     return entry and (entry.content, entry.stamp)
 

@@ -21,8 +21,9 @@ from ..access import find_closed_parent
 from ..config import Tree
 from ..state_files import StateFiles
 from ..worker_api import Summary
+from .index import FileVersionStamp
 from .inotify import Changes, Inotify
-from .manifest import FileVersionStamp, Manifest
+from .manifest import Manifest
 
 #: Each poll checks the timestamps of this many recently opened files, and as many others in rotation.
 POLL_BATCH_SIZE = 16
