@@ -9,6 +9,7 @@ import re
 import stat
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 
 from ...core.i18n.sentence import replace_unprintable
 
@@ -82,10 +83,15 @@ def items(lines: Iterable[str]) -> Iterator[RsyncItem]:
         path = _ESCAPED.sub(lambda code: bytes([int(code[1], 8)]), name.removesuffix("/").encode(errors="replace"))
         if b"\0" in path or {b"", b".", b".."} & set(path.split(b"/")):
             continue
-        mode = sum(0o400 >> place for place, letter in enumerate(permissions) if letter not in "-ST")
+        mode = _parse_permissions(permissions)
         if update != "*":
             mode |= {"d": stat.S_IFDIR, "f": stat.S_IFREG}.get(kind, 0)
         yield RsyncItem(update, path, name.endswith("/"), int(size), mode)
+
+
+@lru_cache
+def _parse_permissions(text: str) -> int:
+    return sum(0o400 >> place for place, letter in enumerate(text) if letter not in "-ST")
 
 
 def summarise_dry_run(changes: Iterable[RsyncItem], new: Container[bytes] = ()) -> DryRun:
