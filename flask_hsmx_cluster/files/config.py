@@ -176,6 +176,11 @@ def list_parents(path: bytes) -> Iterator[bytes]:
         yield path
 
 
+def select_outermost(paths: set[bytes]) -> set[bytes]:
+    """Return those paths that lie inside none of the others."""
+    return {path for path in paths if paths.isdisjoint(list_parents(path))}
+
+
 def _escape_path_for_rsync(path: bytes) -> bytes:
     """Return an rsync pattern for one path. A rule cannot contain a line break, so ``?`` replaces it."""
     if re.search(rb"[*?[\r\n]", path):  # rsync treats a backslash as an escape only if there are wildcards

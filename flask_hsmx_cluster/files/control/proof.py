@@ -112,7 +112,8 @@ class SyncEvidence:
         is_busy = self._changed_recently(now)
         if last.complete and (last.equal or is_busy):
             self.retries.reset()
-            if last.equal or now - self._full_pass_at <= FULL_PASS_AGE_S:
+            is_under_way = now - self._differs_since < RECENT_CHANGE_AGE_S  # a rename, for one, takes two passes
+            if last.equal or is_under_way or now - self._full_pass_at <= FULL_PASS_AGE_S:
                 return Pass.PROBE if now - (last.pulled_at or now) > PROBE_AGE_S else None
         elif not self.retries.begin_attempt_if_due(now):
             return None

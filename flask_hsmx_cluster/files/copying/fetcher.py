@@ -34,7 +34,7 @@ from .archive import create_private_directory
 from .holding import restore_parked_files
 from .merge_base import Copies, MergeBase
 from .placement import Placement
-from .puller import Puller
+from .puller import Puller, QueuedPass
 from .sync_pass import SyncPass, report_write_errors, require_free_disk_space
 
 #: Held while a merge base is recorded or loaded, so that a fetch waits for the record.
@@ -54,13 +54,13 @@ class Fetcher(Puller):
             file = self._files.get_merge_base_path(tree.name)
             MergeBase(file, self._files.locate(tree), since_ns, common_ns, copies, tombstones)
 
-    def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
+    def _pull_tree(self, tree: Tree, source: Source, queued: QueuedPass, result: PullResult) -> None:
         result.of = self._file_count(tree.name)
         common_ns = self.common_ns.get(tree.name, 0)
         # If no base was stored, each file that changed after the gateways were last equal counts as changed here.
         with _recording:
             base = MergeBase(self._files.get_merge_base_path(tree.name), tree, common_ns + 1, common_ns, {}, {})
-        self._begin(FetchPass, tree, source, result).merge(base, repair)
+        self._begin(FetchPass, tree, source, result).merge(base, queued.repair)
 
     def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
         """A fetch covers a whole tree. The only partial pass of an active gateway is for the peer's uploads."""

@@ -1,6 +1,6 @@
-"""One round of copying on the passive gateway: either the files that the peer has reported, or a whole directory.
+"""One round of copying on the passive gateway: the files that the peer has reported, a scope, or a whole directory.
 
-:mod:`.puller` runs it in the files worker. For a whole directory, a dry run comes first. It shows which files have only
+:mod:`.puller` runs it in the files worker. For the last two, a dry run comes first. It shows which files have only
 moved, and whether so many were deleted that an operator must approve.
 """
 
@@ -8,20 +8,24 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
 from ...core.linux.clock import boot_time_s
+from ..config import compile_exclusions, is_local_file, list_parents, select_outermost
 from ..transport import dry_run
 from ..transport.rsync import pull
+from ..transport.rsync_runner import FullPassNeeded
 from . import moves
 from .sync_pass import SyncPass, remove_staging_directories, require_free_disk_space
 
-#: Runs the command of a dry run, and returns the changes that it lists.
-DryRun = Callable[[list[str]], list[dry_run.RsyncItem]]
+#: Runs the command of a dry run with a scope as its input, and returns the changes that it lists.
+DryRun = Callable[[list[str], bytes], list[dry_run.RsyncItem]]
 
 
 class PullPass(SyncPass):
     """Replaces this gateway's files with the peer's, and archives those that only this gateway had."""
+
+    _undeleted = frozenset[bytes]()
 
     def pull_paths(self, paths: set[str]) -> None:
         """Copy only these files. Without any, the pass tests the connection and the free disk space."""
@@ -34,16 +38,36 @@ class PullPass(SyncPass):
             argv = pull(
                 self._rsync.program, self._source, self._tree, *self._get_rule_files(), paths=True, backup_dir=holding
             )
-            self._transfer_files(argv, self._tree, received, b"".join(name + b"\0" for name in names))
+            self._transfer_files(argv, self._tree, received, _join_paths(names))
+
+    def limit_to(self, scope: set[str], undeleted: Iterable[str]) -> None:
+        """Make :meth:`pull_tree` a scoped pass.
+
+        :param undeleted: the paths in the scope that the peer has not reported as deleted.
+        :raises FullPassNeeded: the scope has a path that a full pass would not reach.
+        """
+        paths = select_outermost(set(map(os.fsencode, scope)))
+        if not all(map(self._is_reachable, paths)):
+            raise FullPassNeeded
+        self._scope = _join_paths(paths)
+        self._undeleted = frozenset(map(os.fsencode, undeleted))
+
+    def _is_reachable(self, path: bytes) -> bool:
+        """rsync applies the rules to a named path, but not to its parents."""
+        if any(map(compile_exclusions(self._tree.exclude).fullmatch, path.split(b"/"))) or is_local_file(path):
+            return False
+        parents = (os.path.join(os.fsencode(self._tree.path), parent) for parent in list_parents(path))
+        return all(os.path.isdir(place) and not os.path.islink(place) for place in parents) and self._admit(path)
 
     def pull_tree(
         self, repair: bool, local_files: int, common_ns: int, is_unfetched: bool, awaits_approval: bool, run_dry: DryRun
     ) -> None:
-        """Make the whole tree a copy of the peer's.
+        """Make the whole tree, or the scope, a copy of the peer's.
 
         :param common_ns: the latest ``ctime`` of the files that both gateways have had; 0 if that is unknown.
         :param is_unfetched: this gateway was active, and the peer has not fetched its last changes.
         :param awaits_approval: the last pass has left deletions for the operator to approve.
+        :raises FullPassNeeded: a scoped pass has failed, or has found deletions that it must not make.
         """
         if not self._state.knows_arrivals and common_ns:
             # A moved file first arrives under its new name, and then loses its old one. The worker may have restarted
@@ -52,7 +76,7 @@ class PullPass(SyncPass):
         self._state.knows_arrivals = True
         arrived_before = self._state.arrived.copy()
         dry = self._build_dry_run_command(checksum=repair)
-        changes = self._select_admitted(run_dry(dry))
+        changes = self._select_admitted(run_dry(dry, self._scope))
         self._files.forget_merge_base(self._tree.name)
         # Set the permissions first, so that no new content lands in a file that too many users may read.
         mode_problem = self._apply_file_permissions(self._tree, changes)
@@ -70,7 +94,7 @@ class PullPass(SyncPass):
         if is_unfetched and not self._state.is_complete:
             files = (item for item in changes if not item.is_directory)
             self._state.archive.set_unfetched(bool(self._list_undelivered(files, common_ns)))
-        moved = self._pull_moves(changes, repair) if plan.deleted_files else {}
+        moved = self._pull_moves(changes, repair) if plan.deleted_files or (self._scope and plan.deletions) else {}
         # A moved file is not new, so deleting it later must still count towards a mass deletion.
         for old in moved.keys() - routine:
             self._state.new.pop(moved[old], None)
@@ -85,6 +109,8 @@ class PullPass(SyncPass):
                 self._state.count_recent_deletions(),
                 awaits_approval,
             )
+        if self._scope and (asks or any(map(self._may_have_left_scope, changes))):
+            raise FullPassNeeded
         if asks:
             self._result.asks = plan.deleted_files
             self._result.of = local_files
@@ -95,15 +121,21 @@ class PullPass(SyncPass):
             self._apply_file_permissions(self._tree, changes) if mode_problem or received or plan.files else ""
         )
         self._result.partly = self._result.partly or mode_problem
-        remove_staging_directories(self._tree)
+        if not self._scope:
+            remove_staging_directories(self._tree)
         if self._state.needs_first_pass:
             self._state.archive.record_listing(moves.list_files_changed_since(self._tree, 0))
         with self._state.lock:
             # These arrivals were no moves, or the dry run would have listed their old names as deleted.
-            if not moved and not asks:
+            if not moved and not asks and not self._scope:
                 self._state.arrived -= arrived_before | {item.path for item in changes}
             if not asks:
-                self._state.record_full_pass(min(self._result.deleted, plan.deleted_files))
+                self._state.record_comparing_pass(min(self._result.deleted, plan.deleted_files))
+
+    def _may_have_left_scope(self, item: dry_run.RsyncItem) -> bool:
+        """Return whether the peer lacks a file that it has not reported as deleted. It may have moved anywhere."""
+        is_missing = item.is_deleted and not item.is_directory
+        return is_missing and not self._undeleted.isdisjoint((item.path, *list_parents(item.path)))
 
     def _pull_moves(self, changes: list[dry_run.RsyncItem], repair: bool) -> dict[bytes, bytes]:
         """Remove the files whose content arrives under another name, and return the new path of each."""
@@ -134,7 +166,7 @@ class PullPass(SyncPass):
         displaced = [item.path for item in changes if item.update != "." and (deletions or not item.is_deleted)]
         self._prepare_archive(displaced)
         with self._archive_replaced_and_deleted_files() as (holding, received):
-            if any(item.update != "." for item in changes):
+            for scope, max_deletions in self._plan_transfers(changes, deletions):
                 rules, protected = self._get_rule_files()
                 argv = pull(
                     self._rsync.program,
@@ -142,13 +174,28 @@ class PullPass(SyncPass):
                     self._tree,
                     rules,
                     protected,
-                    max_deletions=deletions,
+                    scoped=bool(self._scope),
+                    max_deletions=max_deletions,
                     backup_dir=holding,
                     checksum=repair,
                     skipped=self._obstacles,
                 )
-                self._transfer_files(argv, self._tree, received)
+                self._transfer_files(argv, self._tree, received, scope)
         return received
+
+    def _plan_transfers(self, changes: list[dry_run.RsyncItem], deletions: int) -> Iterator[tuple[bytes, int]]:
+        """Yield the scope of each transfer, and how much it may delete.
+
+        A scoped pass deletes only what its dry run has listed, because another file may have left the scope since.
+        """
+        if not self._scope:
+            if any(item.update != "." for item in changes):
+                yield b"", deletions
+            return
+        if any(item.update != "." and not item.is_deleted for item in changes):
+            yield self._scope, 0
+        if deletions:
+            yield _join_paths(select_outermost({item.path for item in changes if item.is_deleted})), deletions
 
     def _list_routine_deletions(self, changes: Iterable[dry_run.RsyncItem], common_ns: int) -> set[bytes]:
         """Return the files whose deletion needs no approval.
@@ -166,3 +213,7 @@ class PullPass(SyncPass):
         """Return the paths that the peer lacks, and that are newer than the gateways' last common state."""
         lacking = (item.path for item in changes if item.is_deleted)
         return {path for path in lacking if moves.read_ctime_ns(self._tree.path, path) > common_ns}
+
+
+def _join_paths(paths: Iterable[bytes]) -> bytes:
+    return b"".join(path + b"\0" for path in sorted(paths))

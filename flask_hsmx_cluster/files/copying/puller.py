@@ -9,20 +9,22 @@ from __future__ import annotations
 import logging
 import os
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from typing import TypeVar
+from types import MappingProxyType
+from typing import NamedTuple, TypeVar
 
 from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.linux.clock import boot_time_s
 from ...errors import ClusterError, cause_of
 from ..config import Tree
+from ..peer_api import Scope
 from ..state_files import StateFiles
 from ..tracking.index import FileVersionStamp
 from ..transport import dry_run
 from ..transport.rsync import Source
-from ..transport.rsync_runner import RsyncRunner, SourceUnreachable, SyncPassAborted
+from ..transport.rsync_runner import FullPassNeeded, RsyncRunner, SourceUnreachable, SyncPassAborted
 from ..worker_api import PullProgress, PullResult, WorkerReport
 from .pull_pass import PullPass
 from .sync_pass import SyncPass, prepare_tree
@@ -36,6 +38,22 @@ MAX_PATHS = 2000
 MAX_CONCURRENT_PASSES = 4
 #: An aborted pass gets this many seconds to record what it has copied.
 ABORT_TIMEOUT_S = 0.5
+
+
+class QueuedPass(NamedTuple):
+    """A pass that can begin.
+
+    :param paths: the files to copy; None for a pass that compares.
+    :param repair: whether it compares contents.
+    :param scope: the only paths that it compares; None for the whole tree.
+    :param undeleted: those of them that the peer has changed, and not deleted.
+    """
+
+    tree: Tree
+    paths: set[str] | None
+    repair: bool = False
+    scope: set[str] | None = None
+    undeleted: Collection[str] = ()
 
 
 class Puller:
@@ -62,7 +80,8 @@ class Puller:
         self._states: dict[str, TreeState] = {}
         self._trees: dict[str, Tree] = {}
         self._sources: Sequence[Source] = ()
-        # The queued synchronisations, oldest first. Each key is the tree's name and whether the whole tree is covered.
+        # The queued passes, oldest first. Each key is the tree's name, and whether the pass compares. Its value has the
+        # files to copy, or the scope.
         self._queued: dict[tuple[str, bool], set[str] | None] = {}
         self._closed = False
         self._running: dict[str, PullProgress] = {}
@@ -99,13 +118,18 @@ class Puller:
                 state.approved = None
 
     def queue_sync_passes(
-        self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False
+        self,
+        sources: Sequence[Source],
+        trees: dict[str, list[str] | None],
+        repair: bool = False,
+        scopes: Mapping[str, Scope] = MappingProxyType({}),
     ) -> None:
         """Queue the synchronisation of some directory trees.
 
         :param trees: the changed paths by tree name. None requests the whole tree, and an empty list only tests the
             connection.
         :param repair: whether to compare checksums. This is needed if the trees differ although sizes and times match.
+        :param scopes: where those trees have changed that are requested whole, if that is known.
         """
         with self._lock:
             if not self._rsync.may_run:
@@ -114,7 +138,14 @@ class Puller:
             for name in trees.keys() & self._trees.keys():
                 # Reported files are copied separately, as a full pass misses changes that keep size and mtime.
                 paths = merge_queued_paths(self._queued.get((name, False), set()), trees[name])
-                self._queued[name, paths is None] = paths
+                if paths is not None:
+                    self._queued[name, False] = paths
+                elif trees[name] is None and self.RUNS_WHILE_PASSIVE and (scope := scopes.get(name)):
+                    paths = merge_queued_paths(self._queued.get((name, True), set()), scope["deleted"])
+                    self._queued[name, True] = merge_queued_paths(paths, scope["changed"])
+                    self._states[name].undeleted.update(scope["changed"] or ())
+                else:
+                    self._queued[name, True] = None
                 if repair:
                     self._states[name].needs_repair = True
             self._lock.notify_all()
@@ -152,16 +183,17 @@ class Puller:
     def run(self) -> None:
         """Run queued passes until :meth:`close`. May be called from several threads."""
         while queued := self._wait_for_queued_sync_pass():
-            tree, paths, repair = queued
-            name = tree.name
+            name = queued.tree.name
             state = self._states[name]
             began = boot_time_s()
-            result = PullResult(whole=paths is None)
+            result = PullResult(whole=self._running[name].whole)
             try:
-                self._run_sync_pass(tree, paths, repair, result)
+                self._run_sync_pass(queued, result)
                 state.pulled_at = max(began, state.pulled_at or began)
             except SyncPassAborted:
                 result.whole = False  # An aborted pass is recorded as incomplete, but not as an error.
+            except FullPassNeeded:
+                self.queue_sync_passes(self._sources, {name: None})
             except ClusterError as error:
                 result.error = error.message
                 result.remedy = error.remedy
@@ -181,27 +213,36 @@ class Puller:
                 self._lock.notify_all()
             self._on_done(name)
 
-    def _wait_for_queued_sync_pass(self) -> tuple[Tree, set[str] | None, bool] | None:
-        """Wait until a queued synchronisation can begin. Return its tree, paths, and whether to compare contents."""
+    def _wait_for_queued_sync_pass(self) -> QueuedPass | None:
+        """Wait until a queued pass can begin, and return it."""
         with self._lock:
             while not (due := [key for key in self._queued if key[0] not in self._running]):
                 if self._closed:
                     return None
                 self._lock.wait()
-            name = due[0][0]
+            name, compares = due[0]
             paths = self._queued.pop(due[0])
-            state = self._states[name]
-            if state.needs_first_pass and self.RUNS_WHILE_PASSIVE:
-                paths = None
-            if repair := paths is None and state.needs_repair:
+            tree, state = self._trees[name], self._states[name]
+            if not compares and not (state.needs_first_pass and self.RUNS_WHILE_PASSIVE):
+                queued = QueuedPass(tree, paths)
+            elif paths and not state.needs_full_pass:
+                queued = QueuedPass(tree, None, scope=paths, undeleted=state.undeleted)
+            else:
+                queued = QueuedPass(tree, None, state.needs_repair)
                 state.needs_repair = False
-            self._running[name] = PullProgress(name, whole=paths is None)
-            return self._trees[name], paths, repair
+            if compares:
+                state.undeleted = set()
+            self._running[name] = PullProgress(name, whole=queued.paths is None and queued.scope is None)
+            return queued
 
     def report(self) -> WorkerReport:
         """Return the state of the passes."""
         with self._lock:
-            queued = (name for name, whole in self._queued if whole)
+            queued = (
+                name
+                for (name, compares), scope in self._queued.items()
+                if compares and (scope is None or self._states[name].needs_full_pass)
+            )
             return WorkerReport(
                 results=dict(self.results),
                 progress=next(iter(self._running.values()), None),
@@ -213,17 +254,17 @@ class Puller:
                 complete=tuple(name for name, state in self._states.items() if state.is_complete),
             )
 
-    def _run_sync_pass(self, tree: Tree, paths: set[str] | None, repair: bool, result: PullResult) -> None:
+    def _run_sync_pass(self, queued: QueuedPass, result: PullResult) -> None:
         failures = []
-        tree = self._files.locate(tree)
+        tree = self._files.locate(queued.tree)
         for source in self._sources:
             try:
                 prepare_tree(tree)
                 result.host = source.host
-                if paths is None:
-                    self._pull_tree(tree, source, repair, result)
+                if queued.paths is None:
+                    self._pull_tree(tree, source, queued, result)
                 else:
-                    self._pull_paths(tree, source, paths, result)
+                    self._pull_paths(tree, source, queued.paths, result)
                 return
             except SourceUnreachable as error:  # The transfer is resumed over the next network link.
                 failures.append(join_sentences([source.host, error.message], ": "))
@@ -239,27 +280,32 @@ class Puller:
     def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
         self._begin(PullPass, tree, source, result).pull_paths(paths)
 
-    def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
-        self._begin(PullPass, tree, source, result).pull_tree(
-            repair,
+    def _pull_tree(self, tree: Tree, source: Source, queued: QueuedPass, result: PullResult) -> None:
+        pull = self._begin(PullPass, tree, source, result)
+        if queued.scope:
+            pull.limit_to(queued.scope, queued.undeleted)
+        pull.pull_tree(
+            queued.repair,
             local_files=self._file_count(tree.name),  # waits for the scan, which also writes the filter rules
             common_ns=self.common_ns.get(tree.name, 0),
             is_unfetched=tree.name in self.unfetched,
             awaits_approval=bool(self.results.get(tree.name, PullResult()).asks),
-            run_dry=lambda dry: self._dry_run(dry, tree, source, result),
+            run_dry=lambda dry, scope: self._dry_run(dry, scope, tree, source, result),
         )
 
-    def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> list[dry_run.RsyncItem]:
-        """Return the changes that a full synchronisation would make, as found by an rsync dry run.
+    def _dry_run(
+        self, dry: list[str], scope: bytes, tree: Tree, source: Source, result: PullResult
+    ) -> list[dry_run.RsyncItem]:
+        """Return the changes that a full or scoped pass would make, as found by an rsync dry run.
 
         Files that the peer reports as changed are still copied while the dry run is in progress.
         """
         if self._states[tree.name].needs_first_pass:
-            return list(dry_run.items(self._rsync.run(dry, b"", result)))
+            return list(dry_run.items(self._rsync.run(dry, scope, result)))
         key = (tree.name, False)
         named = set[bytes]()
         with ThreadPoolExecutor(1, "dry run") as executor:
-            lines = executor.submit(lambda: list(self._rsync.run(dry, b"", result)))
+            lines = executor.submit(lambda: list(self._rsync.run(dry, scope, result, bool(scope))))
             lines.add_done_callback(lambda _: self._wake())
             while not lines.done():
                 with self._lock:

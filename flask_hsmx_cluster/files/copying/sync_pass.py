@@ -56,6 +56,7 @@ class SyncPass:
         self._result = result
         self._shares_uploads = files.shares_uploads()
         self._obstacles: set[bytes] = set()
+        self._scope = b""  # the NUL-terminated paths of a scoped pass
 
     def _get_rule_files(self) -> tuple[str, str]:
         return (
@@ -70,6 +71,7 @@ class SyncPass:
             self._source,
             self._tree,
             *self._get_rule_files(),
+            scoped=bool(self._scope),
             dry=True,
             max_deletions=_ALL_DELETIONS,
             checksum=checksum,
@@ -167,7 +169,7 @@ class SyncPass:
     def _transfer_files(self, argv: list[str], tree: Tree, received: list[bytes], input_data: bytes = b"") -> None:
         """Run an rsync command, and add each file that arrives to ``received``."""
         try:
-            with contextlib.closing(self._rsync.run(argv, input_data, self._result)) as lines:
+            with contextlib.closing(self._rsync.run(argv, input_data, self._result, bool(self._scope))) as lines:
                 for line in lines:
                     if (counts := dry_run.progress(line)) is not None:
                         self._record_progress(tree, *counts)

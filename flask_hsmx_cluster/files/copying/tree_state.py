@@ -29,6 +29,7 @@ class TreeState:
         self.lock = lock
         self.needs_repair = False  #: the next full pass compares contents
         self.approved: int | None = None  #: the number of deletions that the operator has approved
+        self.undeleted: set[str] = set()  #: the paths in the queued scope that the peer has changed, and not deleted
         self.reset(needs_first_pass=False)
 
     def reset(self, needs_first_pass: bool) -> None:
@@ -43,6 +44,11 @@ class TreeState:
         # False until ``arrived`` is filled. The first full pass then rebuilds it from the times of the files.
         self.knows_arrivals = False
 
+    @property
+    def needs_full_pass(self) -> bool:
+        """Whether something is unsettled, so that a scoped pass would not do."""
+        return self.needs_first_pass or self.needs_repair or not self.is_complete or self.approved is not None
+
     def record_arrivals(self, paths: Iterable[bytes]) -> None:
         self.knows_arrivals = True
         self.arrived.update(paths)
@@ -53,8 +59,8 @@ class TreeState:
         self.knows_arrivals = True
         self.arrived -= {path for path in self.arrived if path in stamps}
 
-    def record_full_pass(self, deletions: int) -> None:
-        """Record a full pass that has left no deletion pending.
+    def record_comparing_pass(self, deletions: int) -> None:
+        """Record a full or scoped pass that has left no deletion pending.
 
         Its deletions count towards the limit for mass deletions, unless the operator has approved them.
         """

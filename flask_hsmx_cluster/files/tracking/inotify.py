@@ -37,6 +37,7 @@ _UNMOUNT = 0x2000
 _EXCL_UNLINK = 0x0400_0000
 _WANTED = _MODIFY | _ATTRIB | _CLOSE_WRITE | _MOVED_FROM | _MOVED_TO | _CREATE | _DELETE | _DELETE_SELF | _MOVE_SELF
 _EVENT = struct.Struct("iIII")
+_MOUNTS = "/proc/self/mountinfo"
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -50,7 +51,9 @@ class Changes:
     :param created: files that were newly created. A write usually follows.
     :param attributes: files whose mode, owner or timestamps have changed.
     :param ignored: the paths with ignored names that had an event. They do not count as a change.
-    :param whole: whether the whole tree needs a rescan, for example because a directory was added or removed.
+    :param directories: directories that were created, moved or deleted, or whose attributes have changed.
+    :param moved: files and directories that have lost their name by a move.
+    :param whole: whether the whole tree needs a rescan, for example because events were lost.
     """
 
     touched: set[bytes] = field(default_factory=set)
@@ -59,6 +62,8 @@ class Changes:
     created: set[bytes] = field(default_factory=set)
     attributes: set[bytes] = field(default_factory=set)
     ignored: set[bytes] = field(default_factory=set, compare=False)
+    directories: set[bytes] = field(default_factory=set)
+    moved: set[bytes] = field(default_factory=set, compare=False)
     whole: bool = False
 
 
@@ -117,7 +122,7 @@ class Inotify:
         # Open events have their own queue, so that files that are only read do not crowd out the change events.
         self._opens = _InotifyEventQueue(_OPEN)
         # inotify does not report a mount over a watched directory, so this file is polled for changes of the mounts.
-        self._mounts = os.open("/proc/self/mountinfo", os.O_RDONLY)
+        self._mounts = os.open(_MOUNTS, os.O_RDONLY)
         self._close_mounts = weakref.finalize(self, os.close, self._mounts)
         self._remounted = False
         #: Directories beyond the kernel's watch limit. Their changes are detected later.
@@ -156,10 +161,14 @@ class Inotify:
             self._remounted = False
             changes.whole = True
         for mask, name, path in self._changes.take():
+            if mask & _MOVED_FROM:
+                changes.moved.add(path)
             if name and self._ignored(path, bool(mask & _IS_DIR)):
                 changes.ignored.add(path)
-            elif mask & (_OVERFLOW | _UNMOUNT | _IS_DIR | _DELETE_SELF | _MOVE_SELF):
+            elif mask & (_OVERFLOW | _UNMOUNT) or not path:
                 changes.whole = True
+            elif mask & (_IS_DIR | _DELETE_SELF | _MOVE_SELF):
+                changes.directories.add(path.removesuffix(b"/"))
             elif mask & _CREATE:
                 changes.created.add(path)
             elif mask & _ATTRIB:

@@ -18,8 +18,10 @@ from dataclasses import replace
 from ...core.linux.clock import boot_time_s
 from ...errors import ClusterError
 from ..access import find_closed_parent
-from ..config import Tree
+from ..config import Tree, list_parents, select_changed_paths_for_peer, select_outermost
+from ..peer_api import Scope
 from ..state_files import StateFiles
+from ..transport.dry_run import ROUTINE_DELETIONS
 from ..worker_api import Summary
 from .index import FileVersionStamp
 from .inotify import Changes, Inotify
@@ -56,6 +58,14 @@ FREQUENT_SCAN_SHARE = 0.01
 MAX_SCAN_INTERVAL_S = 300.0
 #: The longest time that a scan is assumed to spend on one unchanged file, in seconds.
 MAX_STAT_S = 0.00005
+#: The peer's files do not count as different while they are as this gateway's were up to this many seconds ago.
+CATCH_UP_S = 3.0
+#: Many deletions are taken to be complete if nothing else changes for this many seconds.
+QUIET_S = 0.1
+
+#: Takes a tree's name, the files to copy, and a scope. None in place of the files asks for a comparison of the paths in
+#: the scope, or of the whole tree if that is None too.
+ChangeListener = Callable[[str, set[bytes] | None, Scope | None], None]
 
 
 class OpenFiles:
@@ -134,12 +144,9 @@ class OpenFiles:
 
 
 class Tracker:
-    """Tracks the changes of a tree.
+    """Tracks the changes of a tree."""
 
-    :param on_change: called with the tree's name and the changed files, or None if a full pass is needed.
-    """
-
-    def __init__(self, tree: Tree, state: StateFiles, on_change: Callable[[str, set[bytes] | None], None]) -> None:
+    def __init__(self, tree: Tree, state: StateFiles, on_change: ChangeListener) -> None:
         self._tree = tree
         self._state = state
         self._on_change = on_change
@@ -153,6 +160,8 @@ class Tracker:
         self._location: tuple[str, int, int] | None = None
         self._refusal: ClusterError | None = None
         self._ended = False
+        self._deferred: tuple[set[bytes], set[bytes]] | None = None  # the arguments of a report that waits
+        self._former_digests: dict[str, float] = {}  # the recent ones, each with the time at which it was replaced
         #: The peer's digest at the last comparison, if any.
         self.peer_digest = ""
         #: When the summary was last known to be current, in seconds on the boot clock.
@@ -186,19 +195,55 @@ class Tracker:
             if self._ended:
                 return False
             changes = self._watch.take()
-            whole = self._resolve_root() or changes.whole or now - self._read_at > self._compute_scan_interval_s()
+            whole = self._resolve_root() or changes.whole or now - self._read_at > self._compute_scan_interval_s(now)
+            whole |= bool(changes.directories and self._watch.unwatched)  # some watches may have become free
             if (shares_uploads := self._state.shares_uploads()) != self._manifest.shares_uploads:
                 self._manifest.shares_uploads = shares_uploads
                 whole = True
-            changed, new_modes = self._update(changes, now) if self._location else (set(), False)
+            digest = self.summary.digest
+            changed, new_modes = self._update(changes, now) if self._location else (set(), set())
             existing = set(filter(self._manifest.has_path, changed))
             if existing:
-                # Report single files first, because a full pass is slow and compares only sizes and times.
-                self._on_change(self._tree.name, self._manifest.select_shared(existing) - self._manifest.unreadable)
-            if (whole and self._scan(now)) or changed - existing or new_modes:  # deletions and modes need a full pass
-                self._on_change(self._tree.name, None)
+                # Report single files first, because a comparison is slower and goes only by sizes and times.
+                files = self._manifest.select_shared(existing) - self._manifest.unreadable
+                self._on_change(self._tree.name, files, None)
+            scope = changed - existing | new_modes  # deletions and modes need a comparison
+            if not whole and changes.directories and self._location:
+                scope |= self._scan_directories(select_outermost(changes.directories))
+            if whole and self._scan(now):
+                self._on_change(self._tree.name, None, None)
+            elif scope or self._deferred:
+                self._report_scope(scope, changes.moved)
+            if self.summary.digest != digest:
+                recent = {former: at for former, at in self._former_digests.items() if now - at < CATCH_UP_S}
+                self._former_digests = recent | {digest: now}
             self.checked_at = now
             return changes != Changes()
+
+    def _report_scope(self, paths: set[bytes], moved: set[bytes]) -> None:
+        """Have the peer compare these paths. It must count a whole mass deletion before it begins to repeat it.
+
+        So deletions that go on wait for the next batch. If they still go on then, the peer compares the whole tree.
+        """
+        count = len(self._select_deleted(paths, moved))
+        goes_on = count and self._watch.wait(QUIET_S if count > ROUTINE_DELETIONS else 0.0)
+        if goes_on and not self._deferred:
+            self._deferred = paths, moved
+            self._on_change(self._tree.name, set(), None)  # the gateways differ from now on
+            return
+        if self._deferred:
+            paths, moved = paths | self._deferred[0], moved | self._deferred[1]
+            self._deferred = None
+        deleted = self._select_deleted(paths, moved)
+        scope = Scope(
+            deleted=select_changed_paths_for_peer(select_outermost(deleted)),
+            changed=select_changed_paths_for_peer(select_outermost(paths - deleted)),
+        )
+        self._on_change(self._tree.name, None, None if goes_on or self._watch.unwatched else scope)
+
+    def _select_deleted(self, paths: set[bytes], moved: set[bytes]) -> set[bytes]:
+        gone = (path for path in paths if not self._manifest.has_path(path))
+        return {path for path in gone if moved.isdisjoint((path, *list_parents(path)))}
 
     def get_file_stamps_if_digest_matches(self, digest: str) -> dict[bytes, FileVersionStamp]:
         """Return the size and timestamps of each file, provided the tree has this digest. Never waits for a scan."""
@@ -232,15 +277,16 @@ class Tracker:
             self._state.write_rsyncd_configs()
         return True
 
-    def _compute_scan_interval_s(self) -> float:
-        if self._watch.unwatched or self.peer_digest not in ("", self.summary.digest):
+    def _compute_scan_interval_s(self, now: float) -> float:
+        is_catching_up = now - self._former_digests.get(self.peer_digest, float("-inf")) < CATCH_UP_S
+        if self._watch.unwatched or (self.peer_digest not in ("", self.summary.digest) and not is_catching_up):
             interval_s = max(FREQUENT_SCAN_INTERVAL_S, self._scan_cost_s / FREQUENT_SCAN_SHARE)
         else:
             interval_s = max(SCAN_INTERVAL_S, self._scan_cost_s / SCAN_SHARE)
         return min(interval_s, MAX_SCAN_INTERVAL_S)
 
-    def _update(self, changes: Changes, now: float) -> tuple[set[bytes], bool]:
-        """Rescan individual files; return those that were changed or deleted, and whether a mode has changed."""
+    def _update(self, changes: Changes, now: float) -> tuple[set[bytes], set[bytes]]:
+        """Rescan individual files; return those that were changed or deleted, and those with another mode."""
         manifest = self._manifest
         written = self._open.select_written_files_due_for_copy(changes, now)
         candidates = (
@@ -260,7 +306,7 @@ class Tracker:
         unreported = manifest.update(suspects)
         self._open.record_changed_open_files(unreported, now)
         changed |= unreported
-        new_modes = any(modes[path] != mode for path, mode in manifest.modes(modes).items())
+        new_modes = {path for path, mode in manifest.modes(modes).items() if mode != modes[path]}
         has_other_names = manifest.update_excluded(changes.ignored)
         if candidates or changed or has_other_names:  # update rsync's filter rules before the peer is notified
             self._write_rules()
@@ -273,15 +319,9 @@ class Tracker:
         manifest = self._manifest
         before = self.summary, manifest.list_sent_directories()
         began_s = time.thread_time()
-        known: set[bytes] = set()
         self._watch.unwatched.clear()
-        while self._location:  # repeat until no new directory appears
-            known |= manifest.directories | {b""}
-            for directory in known:
-                self._watch.add(directory)
-            manifest.read()
-            if manifest.directories <= known:
-                break
+        if self._location:
+            manifest.read(on_enter=self._watch.add)
         else:
             manifest.clear()
         self._write_rules()
@@ -291,6 +331,16 @@ class Tracker:
         self._scan_cost_s = min(time.thread_time() - began_s, self.summary.files * MAX_STAT_S)
         self.known.set()
         return (self.summary, manifest.list_sent_directories()) != before
+
+    def _scan_directories(self, directories: set[bytes]) -> set[bytes]:
+        """Scan only these paths and all inside them. Return the paths that the peer is to compare, if any."""
+        manifest = self._manifest
+        summary, sent = self.summary, manifest.list_sent_directories()
+        manifest.read(directories, on_enter=self._watch.add)
+        self._write_rules()
+        self.summary = self._update_tree_summary()
+        sent ^= manifest.list_sent_directories()  # a restricted folder above them may be sent now, or no longer
+        return directories | sent if sent or self.summary != summary else set()
 
     def _write_rules(self) -> None:
         folders = self._manifest.sort_out_restricted_folders()

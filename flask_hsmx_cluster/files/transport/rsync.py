@@ -107,6 +107,7 @@ def pull(
     protected: str,
     *,
     paths: bool = False,
+    scoped: bool = False,
     dry: bool = False,
     max_deletions: int = 0,
     backup_dir: str = "",
@@ -122,6 +123,7 @@ def pull(
     :param rules: the exclude file; local files that match it are kept.
     :param protected: the filter file of paths that may be replaced but not deleted.
     :param paths: only copy the NUL-terminated paths on standard input.
+    :param scoped: treat only those paths, and all inside them, as if they were the whole tree.
     :param dry: make a dry run.
     :param max_deletions: the maximum number of deletions.
     :param backup_dir: the backup directory for replaced and deleted files; empty for no backup.
@@ -158,6 +160,8 @@ def pull(
     if paths:
         # These files have changed, even if size and mtime (in seconds) have not.
         argv += ["--from0", "--files-from=-", "--ignore-missing-args", "--ignore-times"]
+    if scoped:
+        argv += ["--from0", "--files-from=-", "--delete-missing-args" if max_deletions else "--ignore-missing-args"]
     if max_deletions:
         argv += ["--delete-delay", f"--max-delete={max_deletions}"]
     if backup_dir and not dry:

@@ -23,6 +23,8 @@ _VANISHED = 24  # a file was deleted on the peer during the transfer
 _DELETE_LIMIT = 25  # --max-delete has stopped further deletions
 #: Exit codes for local errors (disk, arguments), which another link would not fix.
 _LOCAL_ERRORS = (1, 3, 4, 11, 13, 22)
+#: Exit codes for a connection that fails: a socket's error, two timeouts, and ssh's failure.
+_LINK_ERRORS = (10, 30, 35, 255)
 _MAX_LINE_LENGTH = 16384
 #: These rsync errors are harmless: a file truncated during the transfer (errno 61) is copied again later.
 #: Errors about the permissions of rsync's backup directories are harmless too.
@@ -38,6 +40,10 @@ class SourceUnreachable(ClusterError):
 
 class SyncPassAborted(ClusterError):
     """The pass was aborted because this gateway's role has changed."""
+
+
+class FullPassNeeded(Exception):
+    """A scoped pass has met something that only a full pass can deal with."""
 
 
 class RsyncRunner:
@@ -65,11 +71,14 @@ class RsyncRunner:
         if not self.may_run:
             raise SyncPassAborted("ended")
 
-    def run(self, argv: list[str], input_data: bytes, result: PullResult) -> Generator[str, None, None]:
+    def run(
+        self, argv: list[str], input_data: bytes, result: PullResult, is_scoped: bool = False
+    ) -> Generator[str, None, None]:
         """Run rsync and yield its output.
 
         :param result: gets rsync's message in ``partly`` if some files could not be copied.
         :raises SourceUnreachable: the peer cannot be reached over this link, but another link may work.
+        :raises FullPassNeeded: a scoped pass has failed otherwise, as it does if a path's parent has gone too.
         :raises ClusterError: rsync failed for a reason on this gateway.
         """
         with tempfile.TemporaryFile() as errors, tempfile.TemporaryFile() as stdin:
@@ -95,6 +104,8 @@ class RsyncRunner:
             complaints = errors.read(4000)
         message = _extract_error_text(complaints)
         self.abort_if_stopped()
+        if is_scoped and code not in (_OK, *_LINK_ERRORS):
+            raise FullPassNeeded(message)
         if code == _PARTIAL and not all(map(_HARMLESS.search, complaints.splitlines())):
             result.partly = message
         elif code in _LOCAL_ERRORS:

@@ -36,7 +36,7 @@ def portal(tmp_path: Path) -> Path:
 
 
 def scan(portal: Path) -> Summary:
-    tracker = Tracker(Tree("portal", str(portal)), StateFiles(str(portal.parents[1])), lambda _name, _paths: None)
+    tracker = Tracker(Tree("portal", str(portal)), StateFiles(str(portal.parents[1])), lambda *_change: None)
     tracker.process_pending_changes(0.0)
     return tracker.summary
 

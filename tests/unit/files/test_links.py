@@ -30,7 +30,7 @@ class Gateway:
         self._state._trees = [self.tree]
 
     def report(self) -> WorkerReport:
-        tracker = Tracker(self.tree, self._state, lambda _name, _paths: None)
+        tracker = Tracker(self.tree, self._state, lambda *_change: None)
         tracker.process_pending_changes(0.0)
         return WorkerReport({"portal": tracker.summary})
 

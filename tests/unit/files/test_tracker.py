@@ -34,7 +34,7 @@ class TrackedTree:
         self._reported: list[set[bytes] | None] = []
         tree = Tree("a", str(self.root))
         state_files = StateFiles(str(directory))
-        self._tracker = Tracker(tree, state_files, lambda _name, paths: self._reported.append(paths))
+        self._tracker = Tracker(tree, state_files, lambda _name, paths, _scope: self._reported.append(paths))
         self._tracker.polls = True
         assert self.reported() == [None]
 
