@@ -31,6 +31,8 @@ SELECT present.part, present.place, present.writer, staged.place AS source
 FROM ({staged}) AS staged LEFT JOIN ({present}) AS present USING (content, copy);
 ANALYZE {matched}
 """
+#: Selects one row if the matches save more time under the lock than it takes to check them.
+_MANY_MATCHES: Final = "SELECT FROM {matched} HAVING count(place) * 3 > count(*)"
 #: Stores the rows of either side that had no match, or have lost it since.
 _LIST_UNMATCHED: Final = """
 CREATE TABLE {unmatched} AS
@@ -93,9 +95,10 @@ class Difference:
         #: The number of rows to insert, update or delete. :meth:`compare` sets it.
         self.size = 0
         staged_bytes = fetch_first_value(owners.connection, _SIZE, get_staging_table(table).as_string())
-        self._is_matched = staged_bytes >= MIN_MATCHED_BYTES
-        if self._is_matched:
+        self._is_matched = False
+        if staged_bytes >= MIN_MATCHED_BYTES:
             self._execute(_MATCH, **self._select_sides())
+            self._is_matched = bool(self._execute(_MANY_MATCHES))
 
     def compare(self) -> None:
         """Find the differing rows. The table must be locked."""
