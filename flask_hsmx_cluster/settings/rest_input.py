@@ -11,11 +11,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import is_dataclass
 from difflib import SequenceMatcher
-from functools import cache, lru_cache
-from ipaddress import ip_address, ip_interface, ip_network
+from functools import cache, lru_cache, partial
+from ipaddress import ip_address, ip_network
 from itertools import islice
 from typing import Any, get_args, get_origin, get_type_hints
 
+from ..core import values
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
 from ..core.settings.model import NUMBERS
@@ -23,9 +24,10 @@ from ..core.settings.networks import MAX_ALIASES
 from ..errors import ChecksFailed, Finding
 from . import fields, parsing
 
+_read_interface: Callable[[str], object] = partial(values.read, values.Interface)
 #: The paths of addresses in the settings, each with a strict and a lenient parser. ``*`` matches every list entry.
 _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] = {
-    "interfaces.*.addresses.*.*": (ip_interface, fields.parse_address_with_prefix),
+    "interfaces.*.addresses.*.*": (_read_interface, fields.parse_address_with_prefix),
     "routes.*.destination": (ip_network, fields.parse_network),
     "routes.*.via": (ip_address, fields.parse_router),
     "networks.*.dns": (ip_address, fields.parse_address_without_prefix),
@@ -104,7 +106,7 @@ def _normalise_addresses_and_ports(
     """Normalise ``address`` and ``port`` of the entries at a path, in place."""
     for entry, _key, path in _find_strings_at_path(data, f"{pattern}.address"):
         with _report_errors_for_field(path):
-            if not _can_parse(ip_interface, entry["address"]):
+            if not _can_parse(_read_interface, entry["address"]):
                 _normalise_address(entry, needs_prefix="aliases" not in pattern)
     for entry, _key, path in _find_strings_at_path(data, f"{pattern}.port"):
         name = entry["port"]
@@ -116,9 +118,13 @@ def _expand_address_ranges(aliases: list[Any]) -> Iterator[Any]:
     """Expand each entry with an address range into one entry per address. Other entries are yielded unchanged."""
     for entry in aliases:
         parsed = None
-        if isinstance(entry, dict) and isinstance(entry.get("address"), str):
+        if (
+            isinstance(entry, dict)
+            and isinstance(text := entry.get("address"), str)
+            and not _can_parse(_read_interface, text)
+        ):
             with suppress(ValueError):  # an invalid address is reported later, with its field
-                parsed = parsing.parse_address(entry["address"])
+                parsed = parsing.parse_address(text)
         if parsed is None or parsed.first == parsed.last:
             yield entry
         else:

@@ -7,12 +7,12 @@ import socket
 import struct
 from dataclasses import dataclass
 from functools import cached_property
-from ipaddress import IPv4Network, IPv6Network, ip_interface
+from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
 
 from ...errors import NetworkError, cause_of
 from ..i18n.sentence import Sentence, replace_unprintable
-from ..values import Interface
+from ..values import Interface, read
 from .netlink import RequestSocket
 
 _IFF_NOARP = 0x80
@@ -58,7 +58,7 @@ def read_ports(requests: RequestSocket) -> list[Port]:
     addresses: dict[int, list[PortAddress]] = {}
     for message in requests.addresses():
         addresses.setdefault(message.device, []).append(
-            PortAddress(ip_interface((message.address, message.prefixlen)), message.valid_s)
+            PortAddress(read(Interface, f"{message.address}/{message.prefixlen}"), message.valid_s)
         )
     return [
         Port(
