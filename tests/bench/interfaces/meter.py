@@ -60,7 +60,7 @@ class Meter:
             ended = time.monotonic()
             after_s = processes.read_cpu_s()
         cpu_s = {
-            kind: (after_s[kind] - before_s[kind] - self.idle_s.get(kind, 0) * (ended - began)) / times
+            kind: max(0, after_s[kind] - before_s[kind] - self.idle_s.get(kind, 0) * (ended - began)) / times
             for kind in {*before_s, *after_s}
         }
         wait_s = self._find_longest_wait_s(began, ended)

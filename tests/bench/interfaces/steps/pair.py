@@ -12,8 +12,7 @@ from ...data_lab import TIDY_AFTER_S
 from ..meter import Meter
 from ..site import SALE_INTERVAL_S, Site
 
-#: The work that follows a first copy is over by then.
-_SETTLE_S = 5
+#: Long enough for the agents' periodic jobs.
 _IDLE_S = 10
 #: The pause of writes at a takeover is about as short as the usual time between two sales.
 _QUICK_SALE_INTERVAL_S = 0.02
@@ -31,12 +30,12 @@ def form(site: Site, meter: Meter) -> None:
 
 
 def idle(site: Site, meter: Meter) -> None:
-    """Measure the pair while it only sells. Later lines leave that out."""
-    time.sleep(_SETTLE_S)
+    """Measure the pair twice while it only sells: work may follow a change. Later lines leave out the lesser."""
     meter.idle_s = {}
-    with meter.measure("a second of the idle pair", _IDLE_S):
-        time.sleep(_IDLE_S)
-    meter.idle_s = meter.lines[-1].cpu_s
+    for title in ("a second of the pair just afterwards", "a second of the idle pair"):
+        with meter.measure(title, _IDLE_S):
+            time.sleep(_IDLE_S)
+    meter.idle_s = min((line.cpu_s for line in meter.lines[-2:]), key=lambda cpu_s: sum(cpu_s.values()))
 
 
 def fail_over(site: Site, meter: Meter) -> None:
