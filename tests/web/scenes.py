@@ -74,7 +74,7 @@ def list_successes() -> dict[str, object]:
         "restart": {"within_s": 15},
         "resolve_conflict": {"revision": 2},
         "discard": {"discarded": 1},
-        "reapply": {"made": True},
+        "reapply": {"made": True, "name": "voucher 1", "changes": 1},
         "aside_delete": replies.make_archive(),
         "file_archive_delete": replies.make_file_archive(),
         "files_sync": {"begun": True},

@@ -18,10 +18,12 @@ from .pages import find_texts, primary_buttons
 from .real_agent import RealAgent
 
 STATUSES = {status.pop("row"): status for status in map(json.loads, RECORDINGS.read_text().splitlines())}
+#: Some recordings lack this section.
+NOT_READY = {"ready": False, "reasons": [], "proofs": []}
 
 
 def replay(base: Any, row: Row) -> Any:
-    status = base | {"readiness": {"ready": False, "reasons": []}} | STATUSES[str(row)]  # older recordings lack it
+    status = base | {"readiness": NOT_READY} | STATUSES[str(row)]
     status["alarms"] = assign_root_causes(status["alarms"], status)
     status["verdict"] = judge(status)
     status["next_step"] = next_step(status)
