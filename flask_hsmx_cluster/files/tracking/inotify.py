@@ -8,6 +8,7 @@ from __future__ import annotations
 import ctypes
 import fcntl
 import os
+import re
 import select
 import struct
 import termios
@@ -53,6 +54,7 @@ class Changes:
     :param ignored: the paths with ignored names that had an event. They do not count as a change.
     :param directories: directories that were created, moved or deleted, or whose attributes have changed.
     :param moved: files and directories that have lost their name by a move.
+    :param mounts: the absolute paths at which a mount has come, gone or changed, anywhere on the machine.
     :param whole: whether the whole tree needs a rescan, for example because events were lost.
     """
 
@@ -64,6 +66,7 @@ class Changes:
     ignored: set[bytes] = field(default_factory=set, compare=False)
     directories: set[bytes] = field(default_factory=set)
     moved: set[bytes] = field(default_factory=set, compare=False)
+    mounts: set[str] = field(default_factory=set, compare=False)
     whole: bool = False
 
 
@@ -124,6 +127,7 @@ class Inotify:
         # inotify does not report a mount over a watched directory, so this file is polled for changes of the mounts.
         self._mounts = os.open(_MOUNTS, os.O_RDONLY)
         self._close_mounts = weakref.finalize(self, os.close, self._mounts)
+        self._mount_table = _read_mount_table()
         self._remounted = False
         #: Directories beyond the kernel's watch limit. Their changes are detected later.
         self.unwatched: set[bytes] = set()
@@ -159,7 +163,9 @@ class Inotify:
         self.wait(0.0)
         if self._remounted:
             self._remounted = False
-            changes.whole = True
+            former, self._mount_table = self._mount_table, _read_mount_table()
+            changes.mounts = set(map(_parse_mount_point, former ^ self._mount_table))
+            changes.whole = not changes.mounts  # a mount has come and gone again, and may have been anywhere
         for mask, name, path in self._changes.take():
             if mask & _MOVED_FROM:
                 changes.moved.add(path)
@@ -180,3 +186,13 @@ class Inotify:
                 changes.touched.add(path)
                 changes.open.discard(path)
         return changes
+
+
+def _read_mount_table() -> set[bytes]:
+    with open(_MOUNTS, "rb") as table:
+        return set(table)
+
+
+def _parse_mount_point(line: bytes) -> str:
+    """The kernel writes white space and backslashes in octal."""
+    return os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), line.split(b" ")[4]))

@@ -18,7 +18,7 @@ from dataclasses import replace
 from ...core.linux.clock import boot_time_s
 from ...errors import ClusterError
 from ..access import find_closed_parent
-from ..config import Tree, list_parents, select_changed_paths_for_peer, select_outermost
+from ..config import Tree, is_inside_directory, list_parents, select_changed_paths_for_peer, select_outermost
 from ..peer_api import Scope
 from ..state_files import StateFiles
 from ..transport.dry_run import ROUTINE_DELETIONS
@@ -197,6 +197,7 @@ class Tracker:
             changes = self._watch.take()
             whole = self._resolve_root() or changes.whole or now - self._read_at > self._compute_scan_interval_s(now)
             whole |= bool(changes.directories and self._watch.unwatched)  # some watches may have become free
+            whole |= any(map(self._is_affected_by_mount, changes.mounts))
             if (shares_uploads := self._state.shares_uploads()) != self._manifest.shares_uploads:
                 self._manifest.shares_uploads = shares_uploads
                 whole = True
@@ -276,6 +277,12 @@ class Tracker:
         with suppress(OSError):
             self._state.write_rsyncd_configs()
         return True
+
+    def _is_affected_by_mount(self, point: str) -> bool:
+        """Return whether a mount lies above or inside the tree, or a link's target. Most are for logins over ssh."""
+        places = os.path.realpath(self._tree.path), *self._manifest.left_out.values()
+        point = point.removesuffix("/")
+        return any(is_inside_directory(place, point) or is_inside_directory(point, place) for place in places)
 
     def _compute_scan_interval_s(self, now: float) -> float:
         is_catching_up = now - self._former_digests.get(self.peer_digest, float("-inf")) < CATCH_UP_S

@@ -40,7 +40,7 @@ Report = tuple[set[bytes] | None, Scope | None]
 
 @pytest.fixture(autouse=True)
 def run_as_in_the_worker() -> Iterator[None]:
-    """Use the worker's umask. Also hide the mounts of other programs, each of which would cause a scan."""
+    """Use the worker's umask. Also hide the mounts of other programs, some of which would cause a scan."""
     former = os.umask(0o002)
     with mock.patch.object(inotify, "_MOUNTS", os.devnull):
         yield
@@ -239,6 +239,7 @@ def test_scoped_pass_has_the_outcome_of_a_full_pass(tmp_path: Path, on_passive: 
         ("rm a/deep/1", "mv a y"),
         ("echo more >> 1; mv 1 x", "mv x y"),
         ("mv a/1 x; rm -r a", "mv x y"),
+        ("mv a/deep x; rm -r a", "mv x y"),
     ],
 )
 def test_file_that_has_moved_since_the_report_is_not_lost_until_the_next_one(
@@ -309,6 +310,37 @@ def test_peer_that_only_lags_behind_causes_no_scan(tmp_path: Path, is_former: bo
     with mock.patch.object(Manifest, "read") as read_all:
         pair.active.take_reports(tracker.FREQUENT_SCAN_INTERVAL_S + 1 + after_s)
     assert read_all.called == scans
+
+
+@pytest.mark.parametrize(
+    ("place", "scans"),
+    [
+        ("run/user/999", False),
+        ("the tree/there2", False),
+        ("the tree/there", True),
+        ("the tree/there/a/deep", True),
+        ("the tree", True),
+        ("/", True),
+        ("usb", True),
+        pytest.param(None, True, id="gone again"),
+    ],
+)
+def test_only_a_mount_that_may_concern_the_tree_causes_a_scan(tmp_path: Path, place: str | None, scans: bool) -> None:
+    root, state, table = tmp_path / "the tree/there", StateFiles(str(tmp_path)), tmp_path / "mountinfo"
+    for path in (root, state.directory):
+        path.mkdir(parents=True)
+    (root / "link").symlink_to(tmp_path / "usb/pictures")
+    before = "1 0 8:1 / / rw - ext4 /dev/sda1 rw\n"
+    point = str(tmp_path / (place or "")).replace(" ", "\\040")
+    table.write_text(before)
+    with mock.patch.object(inotify, "_MOUNTS", str(table)):
+        watched = Watched(root, state)
+        for mounts in (before + (f"2 1 0:9 / {point} rw - tmpfs tmpfs rw\n" if place else ""), before):
+            table.write_text(mounts)
+            watched.tracker._watch._remounted = True  # only the real table signals its changes
+            with mock.patch.object(Manifest, "read") as read_all:
+                watched.take_reports()
+            assert read_all.called == scans
 
 
 def test_folders_beyond_the_limit_of_watches_are_counted_and_still_copied(tmp_path: Path) -> None:
