@@ -77,7 +77,8 @@ class ChangeFeed(AgentPart):
             for name in trees.keys() & self._state.evidence.keys():
                 self._state.evidence[name].record_change(boot_time_s())
             due = {name: trees[name] for name in trees if not self._awaits_retry(name)}
-            self._offers.pull(due, scopes=request.scopes)
+            # A lost report may have named the copy of a file that this one reports as deleted.
+            self._offers.pull(due, scopes=None if missed else request.scopes)
             if missed:
                 self._offers.pull(
                     {name: None for name in self._state.names if name in trees or self._state.peer_digests.get(name)}
