@@ -19,6 +19,7 @@ from .scope.host_app import host_database
 def coverage() -> Output:
     """Show which tables and columns are shared.
 
+    Only --json lists every column.
     Without the agent, it shows what is declared, and cannot tell a view from a table.
     """
     return Output(host_database().coverage(), _print_coverage)
