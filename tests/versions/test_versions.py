@@ -27,6 +27,7 @@ SELECTED = (
     "tests/unit/node/test_node_store.py::test_store_is_thread_safe",
     "tests/unit/membership/test_pairing.py",
     "tests/unit/linux/test_packet_socket.py",
+    "tests/unit/settings/test_parsing.py::test_alias_file_reads_the_same_in_each_encoding",
     "tests/web/test_hosts.py",
     "tests/web/test_cli.py::test_create_forms_a_cluster_and_prints_a_pairing_code",
     "tests/web/test_cli.py::test_status_shows_both_gateways",
