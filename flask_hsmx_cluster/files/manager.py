@@ -199,7 +199,7 @@ class FilesManager(AgentPart, WorkerManager[FilesProcess]):
                             incarnation=message["incarnation"],
                             revision=message["revision"],
                             trees=message["trees"],
-                            scopes=message.get("scopes", {}),  # the worker may be of an older version
+                            scopes=message.get("scopes", {}),  # Only for 0.11: its worker sends none
                             shares_uploads=self._uploads.is_shared(),
                         )
                     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from ..core.rpc.request import ControlRequest, PeerRequest
 from ..replication.migration.api import Model
@@ -54,7 +54,7 @@ class ReportTurn(ControlRequest[None], name="upgrade_turn", changes=True):
 
 class Missing(TypedDict):
     columns: list[str]
-    tables: list[str]
+    tables: NotRequired[list[str]]  #: Only for 0.11: its agent omits this
 
 
 class FindMissing(ControlRequest[Missing], name="missing_columns", timeout_s=20):
