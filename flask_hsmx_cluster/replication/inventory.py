@@ -23,7 +23,8 @@ from .databases import Databases
 from .inventory_api import Amount, HostTable, Inventory, TablePart
 from .postgres import owner_rights, search_path
 from .postgres.catalog import Name, SharedTable, TableSpec, describe_tables
-from .postgres.connections import Connection, connect, fetch_first_value, nonblocking_transaction, translate_errors
+from .postgres.connections import Connection, connect, fetch_first_value, nonblocking_transaction
+from .postgres.failures import translate_errors
 from .postgres.names import PUBLICATIONS
 from .prepare import table_checks
 from .resync import keeping

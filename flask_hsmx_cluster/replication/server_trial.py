@@ -17,7 +17,8 @@ from ..errors import Finding
 from .checks.stream_monitor import StreamMonitor
 from .config import ReplicatorConfig
 from .failover import commit_mode, follower_monitor, promotion, timelines, write_fence
-from .postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
+from .postgres.connections import Connection, fetch_first_value
+from .postgres.failures import DatabaseFailure, translate_errors
 from .postgres.names import PUBLICATIONS
 from .scope.scope import Scope, TableScope
 from .storage import schema

@@ -18,7 +18,8 @@ from functools import partial
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.failover import follower_monitor
-from flask_hsmx_cluster.replication.postgres.connections import Gateways, connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.gateways import Gateways
 from flask_hsmx_cluster.replication.resync import follow
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.streams import subscriptions

@@ -10,7 +10,8 @@ from flask_hsmx_cluster.replication.api import RejoinSummary
 from flask_hsmx_cluster.replication.failover import promotion
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.catalog import read_shared_tables
-from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.gateways import Gateways
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, table_checks
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles

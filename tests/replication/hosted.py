@@ -8,7 +8,8 @@ from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.failover import timelines, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
-from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect
+from flask_hsmx_cluster.replication.postgres.connections import Connection, connect
+from flask_hsmx_cluster.replication.postgres.gateways import Gateways
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, table_checks
 from flask_hsmx_cluster.replication.resync import follow

@@ -8,7 +8,7 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.prepare.access import (
     MAX_ADDRESSES,
     grant_peer_access,

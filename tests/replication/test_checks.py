@@ -17,7 +17,8 @@ from flask_hsmx_cluster.replication.checks import checks, retained_wal, schema_c
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch, read_published_tables
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.prepare import table_checks
 from flask_hsmx_cluster.replication.prepare.preflight import DatabasePreflightReport
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles

@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.postgres import connections
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, translate_errors
+from flask_hsmx_cluster.replication.postgres import server_files
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure, translate_errors
 from flask_hsmx_cluster.replication.prepare.access import pin_certificate
 
 from .conftest import Pair
@@ -26,7 +27,7 @@ def test_server_file_is_replaced_atomically(tmp_path: Path) -> None:
     (tmp_path / "file.hsmx_cluster").write_text("left by a crash")
 
     def write(sent: bytes) -> int:
-        arguments = ["sh", "-euc", connections._WRITE, "sh", str(path), sha256(b"new content").hexdigest()]
+        arguments = ["sh", "-euc", server_files._WRITE, "sh", str(path), sha256(b"new content").hexdigest()]
         return subprocess.run(arguments, input=sent, capture_output=True).returncode
 
     assert write(b"bmV3IGNv") != 0
@@ -40,20 +41,20 @@ def test_server_file_is_replaced_atomically(tmp_path: Path) -> None:
 def test_server_files_can_be_written_read_and_removed(ready: PreparedServer) -> None:
     content = bytes(range(256)) * 500
     with ready.server.connect() as connection:
-        path = connections.resolve_server_file_path(connection, "it's a; $(touch x) file")
-        assert connections.read_file(connection, path) is None
+        path = server_files.resolve_server_file_path(connection, "it's a; $(touch x) file")
+        assert server_files.read_file(connection, path) is None
         for each in (content, b""):
-            connections.write_file(connection, path, each)
-            assert connections.read_file(connection, path) == each == Path(path).read_bytes()
+            server_files.write_file(connection, path, each)
+            assert server_files.read_file(connection, path) == each == Path(path).read_bytes()
         assert stat.S_IMODE(Path(path).stat().st_mode) == 0o600
         Path(path).unlink()
         with pytest.raises(DatabaseFailure, match="cannot write /nowhere/x"):
-            connections.write_file(connection, "/nowhere/x", b"")
+            server_files.write_file(connection, "/nowhere/x", b"")
         for bad in ("relative", "/a\nb", ""):
             with pytest.raises(RequestRefused):
-                connections.write_file(connection, bad, b"")
+                server_files.write_file(connection, bad, b"")
         with pytest.raises(RequestRefused, match="larger"):
-            connections.write_file(connection, path, bytes(connections.MAX_FILE_BYTES + 1))
+            server_files.write_file(connection, path, bytes(server_files.MAX_FILE_BYTES + 1))
 
 
 @pytest.mark.parametrize("pem", ["", "nonsense", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"])

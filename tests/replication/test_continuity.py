@@ -19,7 +19,8 @@ from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import continuity
 from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, DatabaseCondition
 from flask_hsmx_cluster.replication.handlers.installer import Installer
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope

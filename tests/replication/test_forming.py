@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.resync import follow
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
 from flask_hsmx_cluster.replication.streams import subscriptions

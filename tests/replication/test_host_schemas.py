@@ -19,7 +19,7 @@ from flask_hsmx_cluster.replication.checks import checks, schema_comparison
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import commit_mode, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
-from flask_hsmx_cluster.replication.postgres.connections import find_apply_remedy
+from flask_hsmx_cluster.replication.postgres.apply_errors import find_apply_remedy
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import table_checks
 from flask_hsmx_cluster.replication.prepare.table_checks import check_for_undeclared_data, check_tables

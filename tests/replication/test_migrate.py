@@ -13,7 +13,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.migration import migrator, set_aside
 from flask_hsmx_cluster.replication.migration.api import Model
 from flask_hsmx_cluster.replication.migration.worker_api import FindMisfits
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.migration_config import RENEW_TIMEOUT_S, SESSION_NAME
 from tests.support.waiting import wait_until

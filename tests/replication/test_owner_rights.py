@@ -13,7 +13,8 @@ from flask_hsmx_cluster.replication.checks import repair
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres import copy_in, owner_rights
-from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE
 from flask_hsmx_cluster.replication.prepare import access, row_counts
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles

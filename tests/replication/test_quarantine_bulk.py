@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.quarantine import bulk
 from flask_hsmx_cluster.replication.quarantine.worker_api import (
     SetTransactionStates,

@@ -11,7 +11,8 @@ import pytest
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import AGENT_ROLE
 from flask_hsmx_cluster.replication.prepare.prepare import prepare
 from flask_hsmx_cluster.replication.replicator import Replicator

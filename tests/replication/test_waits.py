@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
 from flask_hsmx_cluster.replication.streams import slots
 from tests.support.waiting import wait_until

@@ -11,7 +11,7 @@ from flask_hsmx_cluster.core.rpc.worker_api import Promote, RenewWriteLease, Set
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import commit_mode
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.postgres.pgoutput import lsn_to_int
 from flask_hsmx_cluster.replication.replicator import Replicator

@@ -18,7 +18,8 @@ from sqlalchemy.engine import make_url
 
 from ...core.database_address import parse_database_url
 from ...errors import ConfigError, RequestRefused
-from ..postgres.connections import Connection, DatabaseFailure, use_plain_cursors
+from ..postgres.connections import Connection, use_plain_cursors
+from ..postgres.failures import DatabaseFailure
 from ..storage import schema
 
 #: These settings replace the host's. Unlike the agent's sessions, this one keeps the host's search path, which the

@@ -23,7 +23,8 @@ from ...errors import ClusterError, Finding, blocking_first
 from ..api import LastAuditResult
 from ..config import PeerDatabase, ReplicatorConfig
 from ..failover.continuity import DatabaseReplacementDetector
-from ..postgres.connections import Connection, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import translate_errors
 from ..postgres.names import PEER_ROLE
 from ..prepare import access, drift, requirements
 from ..prepare.host_login import HostLogin

@@ -17,15 +17,10 @@ from ...errors import ClusterError, Finding, blocking_first
 from ..api import CheckResult
 from ..config import ReplicatorConfig
 from ..postgres import disk_space
+from ..postgres.apply_errors import find_apply_remedy, find_last_apply_error
 from ..postgres.catalog import Name
-from ..postgres.connections import (
-    Connection,
-    connect,
-    fetch_first_value,
-    find_apply_remedy,
-    find_last_apply_error,
-    translate_errors,
-)
+from ..postgres.connections import Connection, connect, fetch_first_value
+from ..postgres.failures import translate_errors
 from ..prepare.table_checks import check_tables
 from ..resync.new_tables import resync_recreated_tables, subscribe_new_tables
 from ..resync.verify import ComparedDatabases

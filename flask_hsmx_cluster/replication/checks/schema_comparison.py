@@ -11,7 +11,8 @@ from dataclasses import replace
 from ...core.i18n.sentence import Sentence, join_sentences
 from ...errors import Finding
 from ..postgres.catalog import SchemaMismatch, read_published_tables
-from ..postgres.connections import Connection, translate_errors
+from ..postgres.connections import Connection
+from ..postgres.failures import translate_errors
 from ..postgres.names import PUBLICATIONS
 from ..prepare import table_checks
 from ..scope.scope import Scope

@@ -15,7 +15,8 @@ from typing import Final, get_args
 from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.linux.clock import boot_time_s
 from ..api import Comparison, ComparisonMode, ComparisonProgress, ComparisonResult, TableComparison
-from ..postgres.connections import Connection, DatabaseFailure, translate_errors
+from ..postgres.connections import Connection
+from ..postgres.failures import DatabaseFailure, translate_errors
 from ..postgres.names import FOLLOWING
 from ..resync.keeping import MAX_QUARANTINED_ROWS
 from ..resync.verify import ComparedDatabases, VerifyResult, verify

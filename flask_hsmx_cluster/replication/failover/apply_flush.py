@@ -19,7 +19,8 @@ from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
 from ...core.logs import FailureLog
 from ...errors import ClusterError
-from ..postgres.connections import Connection, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import translate_errors
 from ..postgres.names import FOLLOWS, SUBSCRIPTION, WAITS
 from ..streams import subscriptions
 from . import timelines

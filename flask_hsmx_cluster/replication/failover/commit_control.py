@@ -20,7 +20,8 @@ from ...core.linux.clock import boot_time_s
 from ...core.logs import FailureLog
 from ...errors import ClusterError, Finding
 from ..api import CommitObservation
-from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import DatabaseFailure, translate_errors
 from ..postgres.names import SUBSCRIPTION
 from ..postgres.server_shell import run_test_on_server
 from . import commit_mode

@@ -15,7 +15,8 @@ import psycopg
 from psycopg.pq import ExecStatus
 
 from ...core.i18n.sentence import Sentence
-from ..postgres.connections import Connection, DatabaseFailure
+from ..postgres.connections import Connection
+from ..postgres.failures import DatabaseFailure
 from ..postgres.names import SUBSCRIPTION
 
 #: The application name of the session that makes test commits.

@@ -30,7 +30,8 @@ from ...core.logs import FailureLog
 from ...errors import cause_of
 from ..config import ReplicatorConfig
 from ..postgres import identity, owner_rights
-from ..postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value, nonblocking_transaction
+from ..postgres.connections import Connection, connect, fetch_first_value, nonblocking_transaction
+from ..postgres.failures import DatabaseFailure
 from ..prepare import row_counts, table_checks
 from ..storage import schema
 from ..streams import slots, subscriptions

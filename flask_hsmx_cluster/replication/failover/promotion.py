@@ -17,7 +17,8 @@ import psycopg
 
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import wait_until
-from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import DatabaseFailure, translate_errors
 from ..postgres.names import FOLLOWING, NOBODY, REVERSAL, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..scope.scope import Scope
 from ..storage.schema import PROMOTION_LOCK, is_writable

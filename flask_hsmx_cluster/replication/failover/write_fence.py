@@ -22,7 +22,8 @@ from psycopg import sql
 from ...core.i18n.sentence import Sentence
 from ..postgres import owner_rights
 from ..postgres.catalog import Relation, SharedTable
-from ..postgres.connections import Connection, table, translate_errors
+from ..postgres.connections import Connection, table
+from ..postgres.failures import translate_errors
 from ..postgres.names import SEQUENCE_TRIGGER
 from ..postgres.row_sql import join_identifiers
 from ..prepare import table_checks

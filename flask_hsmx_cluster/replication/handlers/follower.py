@@ -23,7 +23,8 @@ from ..failover import promotion, timelines
 from ..failover.apply_flush import ApplyFlushController
 from ..migration import set_aside
 from ..migration.migrator import Migrator
-from ..postgres.connections import FAST_KEEPALIVES, Connection, connect, fetch_first_value, translate_errors
+from ..postgres.connections import FAST_KEEPALIVES, Connection, connect, fetch_first_value
+from ..postgres.failures import translate_errors
 from ..postgres.names import FOLLOWING
 from ..resync.follow import CopyOrRejoinTask, ReplicationSource
 from ..reversal import Reversal

@@ -18,7 +18,8 @@ from ..checks.verify_task import ComparisonTask
 from ..databases import Databases
 from ..failover.condition import FINDINGS
 from ..migration.migrator import Migrator
-from ..postgres.connections import Connection, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import translate_errors
 from ..prepare.requirements import check_server_listens_on_links
 from ..storage import quarantine_store
 from ..streams import subscriptions

@@ -19,7 +19,8 @@ from ..databases import Databases
 from ..failover import promotion, timelines, write_fence
 from ..failover.commit_control import CommitControl
 from ..migration.migrator import Migrator
-from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import DatabaseFailure
 from ..reversal import Reversal
 from ..scope.scope import Scope
 from ..storage import schema

@@ -16,7 +16,8 @@ from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
 from ...errors import ClusterError, Finding, RequestRefused
 from ..postgres import search_path
-from ..postgres.connections import Connection, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import translate_errors
 from ..task import BackgroundTask, Failure
 
 VIEWS_SESSION: Final = "hsmx_cluster views"

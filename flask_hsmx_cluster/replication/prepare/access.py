@@ -23,20 +23,11 @@ from ...core.linux import file_io
 from ...core.values import Address
 from ...errors import RequestRefused
 from ..postgres.catalog import read_shared_tables
-from ..postgres.connections import (
-    CONNECT_TIMEOUT_S,
-    NO_FILE,
-    Connection,
-    DatabaseFailure,
-    fetch_first_value,
-    read_file,
-    reload_configuration,
-    resolve_server_file_path,
-    translate_errors,
-    write_file,
-)
+from ..postgres.connections import CONNECT_TIMEOUT_S, NO_FILE, Connection, fetch_first_value, reload_configuration
+from ..postgres.failures import DatabaseFailure, translate_errors
 from ..postgres.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE, PUBLICATIONS, SCHEMA
 from ..postgres.row_sql import join_identifiers
+from ..postgres.server_files import read_file, resolve_server_file_path, write_file
 
 #: The other gateway's certificate, in the data directory.
 PEER_CERTIFICATE = "hsmx_cluster_peer.crt"

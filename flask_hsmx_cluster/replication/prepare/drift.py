@@ -11,8 +11,9 @@ from typing import Final
 
 from ...core.i18n.sentence import Sentence
 from ...errors import Finding
-from ..postgres.connections import Connection, fetch_first_value, file_exists, resolve_server_file_path
+from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.names import PUBLICATIONS
+from ..postgres.server_files import file_exists, resolve_server_file_path
 from ..postgres.server_shell import run_test_on_server
 from . import server_certificate
 from .access import find_hba_error, parse_addresses

@@ -17,7 +17,8 @@ from .. import worker_api
 from ..api import ExpandedReplicationScope
 from ..peer_api import ServerInfo
 from ..postgres import identity, stored_tables
-from ..postgres.connections import Connection, connect, translate_errors
+from ..postgres.connections import Connection, connect
+from ..postgres.failures import translate_errors
 from ..scope.scope import Scope
 from . import row_counts, table_checks
 from .preflight import DatabasePreflightReport

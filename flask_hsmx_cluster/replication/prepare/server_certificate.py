@@ -19,15 +19,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import NameOID
 
 from ...errors import ClusterError
-from ..postgres.connections import (
-    Connection,
-    DatabaseFailure,
-    fetch_first_value,
-    file_exists,
-    read_file,
-    resolve_server_file_path,
-    write_file,
-)
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import DatabaseFailure
+from ..postgres.server_files import file_exists, read_file, resolve_server_file_path, write_file
 
 _SUBJECT: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "hsmx_cluster database")])
 _CONFIGURED: Final = """SELECT setting FROM pg_file_settings

@@ -15,7 +15,8 @@ from ...core.i18n.sentence import Sentence, join_sentences
 from ...errors import Finding
 from ..postgres import replica_identity, search_path, stored_tables
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables, read_published_tables
-from ..postgres.connections import Connection, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
 from ..rules import UNPUBLISHABLE, Local, format_declaration, rule_for
 from ..scope.patterns import is_local

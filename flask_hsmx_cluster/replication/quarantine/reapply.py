@@ -19,7 +19,7 @@ from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError, DataConflict, RequestRefused
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, TableSpec, describe_tables
-from ..postgres.connections import translate_errors
+from ..postgres.failures import translate_errors
 from ..scope.scope import Scope
 from ..streams.sequences import SharedSequences
 from .conflicts import Conflict, OverwriteConsent, is_transient

@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from ...core.i18n.sentence import Sentence
-from ..postgres.connections import Connection, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import translate_errors
 from ..postgres.names import SCHEMA
 from ..storage.quarantine_filter import RETENTION_DAYS, Filter, State
 from ..storage.quarantine_store import NEW_KEY, TRANSACTION, build_condition, count_rows

@@ -21,7 +21,8 @@ from psycopg.abc import Buffer
 from ..api import CopyOrRejoinStatus
 from ..postgres import copy_in, old_rows, owner_rights
 from ..postgres.catalog import SharedTable, describe_local_copies_of_peer_tables
-from ..postgres.connections import Connection, Gateways, Snapshot
+from ..postgres.connections import Connection
+from ..postgres.gateways import Gateways, Snapshot
 from ..postgres.row_sql import SharedRowsSql
 
 #: Number of parallel copy workers. Each has a connection to both databases.

@@ -9,7 +9,8 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ..postgres.catalog import SharedTable, read_shared_tables
-from ..postgres.connections import Connection, translate_errors
+from ..postgres.connections import Connection
+from ..postgres.failures import translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
 from ..prepare import access
 from ..scope.scope import Scope

@@ -14,7 +14,9 @@ from psycopg import sql
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import wait_until
 from ..postgres.catalog import Name, SharedTable
-from ..postgres.connections import SLOT_TIMEOUT_S, Connection, DatabaseFailure, fetch_first_value
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import DatabaseFailure
+from ..postgres.gateways import SLOT_TIMEOUT_S
 from ..postgres.pgoutput import Begin, Decoder, Delete, Insert, Truncate, Update
 from ..postgres.row_sql import Key
 from ..storage.quarantine_filter import Values

@@ -34,7 +34,9 @@ from ..postgres.catalog import (
     describe_local_copies_of_peer_tables,
     read_shared_tables,
 )
-from ..postgres.connections import Gateways, fetch_first_value, translate_errors
+from ..postgres.connections import fetch_first_value
+from ..postgres.failures import translate_errors
+from ..postgres.gateways import Gateways
 from ..postgres.names import PUBLICATIONS, REJOIN_LOCK
 from ..scope.scope import Scope
 from ..storage import local_data, migration_state

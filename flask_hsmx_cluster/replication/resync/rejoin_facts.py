@@ -11,7 +11,8 @@ from typing import Final
 
 from ..failover import timelines
 from ..failover.promotion import ForkPoint
-from ..postgres.connections import Connection, Gateways, fetch_first_value
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.gateways import Gateways
 from ..postgres.names import SUBSCRIPTION
 from ..scope.scope import Scope
 from ..storage import migration_state

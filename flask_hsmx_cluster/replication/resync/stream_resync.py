@@ -27,14 +27,9 @@ from ...core.i18n.sentence import Sentence
 from ..failover.promotion import ZERO_LSN, terminate_sessions
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, describe_local_copies_of_peer_tables, read_shared_tables
-from ..postgres.connections import (
-    SLOT_TIMEOUT_S,
-    DatabaseFailure,
-    Gateways,
-    export_snapshot,
-    fetch_first_value,
-    wait_for_peer_wal_flush,
-)
+from ..postgres.connections import fetch_first_value
+from ..postgres.failures import DatabaseFailure
+from ..postgres.gateways import SLOT_TIMEOUT_S, Gateways, export_snapshot, wait_for_peer_wal_flush
 from ..postgres.pgoutput import lsn_to_int
 from ..scope.scope import Scope
 from ..storage.quarantine_store import Source

@@ -31,7 +31,8 @@ from ...core.i18n.sentence import Sentence
 from ..api import ComparisonProgress
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable, describe_local_copies_of_peer_tables, read_shared_tables
-from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import DatabaseFailure, translate_errors
 from ..postgres.names import SUBSCRIPTION
 from ..postgres.row_sql import Key, SharedRowsSql, build_row_text_sql, build_value_as_text_sql, join_with_commas
 from ..scope.scope import Scope

@@ -14,7 +14,8 @@ from psycopg import InternalError, sql
 
 from ...core.i18n.sentence import Sentence
 from ..postgres import identity, replica_identity, search_path
-from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import DatabaseFailure, translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
 from ..postgres.row_sql import join_identifiers
 from . import (

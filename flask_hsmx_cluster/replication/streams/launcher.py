@@ -10,7 +10,8 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import Final
 
-from ..postgres.connections import Connection, DatabaseFailure
+from ..postgres.connections import Connection
+from ..postgres.failures import DatabaseFailure
 from .subscriptions import SubscriptionState
 
 log = logging.getLogger(__name__)

@@ -9,7 +9,8 @@ from typing import Final
 from psycopg import errors
 
 from ...core.linux.clock import wait_until
-from ..postgres.connections import SLOT_TIMEOUT_S, Connection
+from ..postgres.connections import Connection
+from ..postgres.gateways import SLOT_TIMEOUT_S
 
 _SUBSCRIPTION: Final = """pg_subscription WHERE subname = %(name)s
 AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())"""

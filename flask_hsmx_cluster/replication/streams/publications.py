@@ -14,7 +14,8 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ..postgres import replica_identity, search_path
-from ..postgres.connections import Connection, table, translate_errors
+from ..postgres.connections import Connection, table
+from ..postgres.failures import translate_errors
 from ..postgres.names import PUBLICATION, PUBLICATION_BULK, PUBLICATION_ROWS, PUBLICATIONS, PUBLISHED, SCHEMA
 from ..postgres.row_sql import join_identifiers
 from ..prepare import table_checks

@@ -11,7 +11,8 @@ import time
 from psycopg.errors import ObjectInUse
 
 from ...core.i18n.sentence import Sentence
-from ..postgres.connections import Connection, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import translate_errors
 from ..scope.scope import Scope
 from .subscriptions import get_slot_name, list_subscription_names
 

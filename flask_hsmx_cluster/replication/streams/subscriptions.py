@@ -13,7 +13,8 @@ from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
 
 from ...core.i18n.sentence import Sentence
-from ..postgres.connections import Connection, fetch_first_value, translate_errors
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.failures import translate_errors
 from ..postgres.names import PUBLICATION, PUBLICATION_BULK, PUBLICATION_ROWS, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..postgres.row_sql import join_identifiers
 from ..prepare.access import transfer_subscription_to_apply_role

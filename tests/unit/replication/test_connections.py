@@ -8,7 +8,8 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.core.i18n.sentence import Sentence, collect_translation_keys
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, translate_errors
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure, translate_errors
 
 FAILED = 'connection failed: connection to server at "192.0.2.2", port 5432 failed: '
 

@@ -10,7 +10,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from flask_hsmx_cluster.replication.events import derive_events
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.resync import follow
 from tests.support.waiting import within
 

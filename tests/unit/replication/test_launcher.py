@@ -7,7 +7,8 @@ from contextlib import AbstractContextManager, nullcontext
 from types import SimpleNamespace
 from typing import Any, cast
 
-from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure
+from flask_hsmx_cluster.replication.postgres.connections import Connection
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.streams.launcher import (
     LAUNCHER_RESTART_DELAY_S,
     LAUNCHER_TIMEOUT_S,

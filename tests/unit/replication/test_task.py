@@ -7,7 +7,7 @@ import pytest
 
 from flask_hsmx_cluster.replication.checks import verify_task
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.resync import follow, verify
 from tests.support.waiting import within
 

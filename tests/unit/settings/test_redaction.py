@@ -10,7 +10,7 @@ from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.core.redaction import redact, redact_output, remove_row_values
 from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.core.store.store import NodeStore
-from flask_hsmx_cluster.replication.postgres.connections import describe_apply_error
+from flask_hsmx_cluster.replication.postgres.apply_errors import describe_apply_error
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program
 
 SECRET = "hunter2hunter2"
