@@ -29,9 +29,8 @@ from .replicators import build_replicator
 
 NAMES = [f"item_{number}" for number in range(30)]
 SCOPE = Scope(tuple(TableScope("public", name, "shared") for name in (*NAMES, "traffic")))
-#: The tests scale these down, to need few tables.
-PER_QUERY, PER_TURN = 2, 4
-TURNS = len(SCOPE.tables) // PER_TURN + 1
+#: The tests scale this down, to need few tables.
+PER_QUERY = 2
 
 
 def build_tables_sql(partitions: int) -> str:
@@ -51,7 +50,6 @@ def build_partition_sql(number: int) -> str:
 @pytest.fixture
 def gateway(server: PostgresServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[GatewayDatabase]:
     monkeypatch.setattr(polling, "NUMBERS_PER_QUERY", PER_QUERY)
-    monkeypatch.setattr(polling, "KEYS_PER_TURN", PER_TURN)
     monkeypatch.setattr(catalog, "REMEMBERED_ABOVE", 0)
     with closing(GatewayDatabase(server, *NODE_IDS, SCOPE, build_tables_sql(8), guarded=False)) as gateway:
         gateway.connection.execute("VACUUM ANALYZE")  # otherwise autovacuum may do it at any time
@@ -121,12 +119,15 @@ def test_promotion_plans_only_the_neighbours_of_an_analysed_table(gateway: Gatew
     assert len(planned) <= PER_QUERY
 
 
-def test_idle_passive_gateway_reads_the_tables_in_turn(gateway: GatewayDatabase) -> None:
+def test_idle_passive_gateway_seldom_reads_the_tables_but_at_once_after_a_commit(gateway: GatewayDatabase) -> None:
     poll = partial(gateway.sequences.advance_ahead_of_peer, gateway.promoter)
-    poll()
+    for _ in range(2):  # the first poll commits
+        poll()
+    reads = [count_reads(gateway.promoter, poll, "^item_") for _ in range(polling.MAX_SKIPPED + 1)]
+    assert 0 < sum(map(bool, reads)) < len(reads) / 2
     for name in NAMES:
         gateway.connection.execute(f"INSERT INTO {name} VALUES (5000)".encode())
-    assert max(count_reads(gateway.promoter, poll, "^item_") for _ in range(TURNS)) <= 4 * PER_TURN
+    poll()
     assert {draw(gateway, name) for name in NAMES} == {5001 + SAFETY_MARGIN}
 
 
@@ -155,6 +156,17 @@ def test_promotion_passes_the_rows_of_every_table_and_of_a_new_partition(gateway
         gateway.connection.execute(f"INSERT INTO {table.table} VALUES (9500)".encode())
     gateway.sequences.move(gateway.promoter)
     assert {draw(gateway, table.table) for table in SCOPE.tables} == {9501 + SAFETY_MARGIN}
+
+
+def test_promotion_despite_a_lock_passes_the_rows_from_before_the_last_poll(gateway: GatewayDatabase) -> None:
+    gateway.sequences.advance_ahead_of_peer(gateway.promoter)
+    for name in NAMES:
+        gateway.connection.execute(f"INSERT INTO {name} VALUES (90000), (180000)".encode())
+    gateway.sequences.advance_ahead_of_peer(gateway.promoter)
+    with gateway.connection.transaction():
+        gateway.connection.execute("LOCK item_0")
+        gateway.sequences.move(gateway.promoter)
+    assert min(draw(gateway, name) for name in NAMES) > 180000
 
 
 def test_passive_gateway_follows_a_report_at_the_next_poll(gateway: GatewayDatabase) -> None:

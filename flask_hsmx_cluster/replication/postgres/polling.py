@@ -7,7 +7,7 @@ altered. So each query reads only a few tables. Their locks are released after i
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
@@ -18,8 +18,8 @@ from .connections import Connection
 
 #: How many numbers one query reads.
 NUMBERS_PER_QUERY: Final = 25
-#: How many keys a :class:`Rota` selects without a change.
-KEYS_PER_TURN: Final = 200
+#: How many polls in a row may be skipped. A VACUUM discards plans without a commit, and only a poll makes them again.
+MAX_SKIPPED: Final = 30
 _READ: Final = b"SELECT unnest(hsmx_cluster.read_each_as(%s::oid, %b::text[]))::int8[]"
 
 Key = TypeVar("Key")
@@ -69,21 +69,25 @@ def select_queries(queries: Iterable[NumberQuery[Key]], keys: Collection[Key]) -
     return [query for query in queries if any(key in keys for key in query.keys)]
 
 
-class Rota(Generic[Key]):
-    """Selects what a poll must read: whatever shows a sign of change, and some of the rest in turn."""
+class ChangeDetector:
+    """Lets a poll be skipped while the server commits nothing."""
 
     def __init__(self) -> None:
-        self._signs: Mapping[Key, object] = {}
-        self._next = 0
+        self._seen: object = None
+        self._skipped = 0
 
-    def select(self, signs: Mapping[Key, object]) -> set[Key]:
-        """Return the keys that are due, given a value for each that usually changes with what the poll reads."""
-        former, self._signs = self._signs, signs
-        start = self._next if self._next < len(signs) else 0
-        self._next = start + KEYS_PER_TURN
-        changed = (key for key, sign in signs.items() if key not in former or former[key] != sign)
-        return {*changed, *list(signs)[start : self._next]}
+    def is_poll_due(self, connection: Connection, state: object = None) -> bool:
+        """Return whether anything may have changed since the last poll that was due.
+
+        :param state: what can change without a commit.
+        """
+        now = connection.execute(b"SELECT pg_current_snapshot()::text", prepare=True).fetchall(), state
+        if now == self._seen and self._skipped < MAX_SKIPPED:
+            self._skipped += 1
+            return False
+        self._seen, self._skipped = now, 0
+        return True
 
     def reset(self) -> None:
-        """Make all keys due."""
-        self._signs = {}
+        """Make the next poll due."""
+        self._seen = None

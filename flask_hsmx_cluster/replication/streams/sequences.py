@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from functools import cached_property
@@ -290,8 +290,8 @@ class SharedSequences:
         self._all = list(_shared_sequences(self._rows, scope))
         self._position_queries: list[polling.NumberQuery[int]] = []
         self._tables: _NumberedTables | None = None
-        self._publishing: polling.Rota[int] = polling.Rota()
-        self._advancing: polling.Rota[int] = polling.Rota()
+        self._publishing = polling.ChangeDetector()
+        self._advancing = polling.ChangeDetector()
 
     def refreshed(self, connection: Connection) -> SharedSequences:
         """Return the current sequences: a migration may have created, renamed or dropped sequences or their columns."""
@@ -301,7 +301,6 @@ class SharedSequences:
         if (current._rows, current._children) != (self._rows, self._children):
             return current
         self._version, self._inheritance = current._version, current._inheritance
-        self.forget_polls()  # the change may have made PostgreSQL discard plans
         return self
 
     def forget_polls(self) -> None:
@@ -311,25 +310,25 @@ class SharedSequences:
 
     def publish_positions(self, connection: Connection) -> None:
         """On the active gateway, write the changed sequence positions to a table that is replicated to the peer."""
-        self._publish(connection, self._publishing.select)
+        if not self._all:
+            return
+        with contextlib.suppress(LockNotAvailable), self._polling(connection):
+            if self._publishing.is_poll_due(connection, _read_last_values(connection, self._all)):
+                self._publish(connection)
 
     def publish_final_positions(self, connection: Connection) -> None:
         """Publish the positions at a handover. The sequences are looked up again only if needed, which takes time."""
+        self.forget_polls()
         if all(sequence.numbering.visible for sequence in self._all):
             with contextlib.suppress(ProgrammingError, InternalError):  # as in move()
-                return self._publish(connection)
-        return self.refreshed(connection)._publish(connection)
+                return self.publish_positions(connection)
+        return self.refreshed(connection).publish_positions(connection)
 
     def advance_ahead_of_peer(self, connection: Connection) -> int:
-        """On the passive gateway: advance the sequences that are not far enough ahead, and return their number.
-
-        Those that neither gateway draws from take turns, which keeps the queries of a promotion planned.
-        """
+        """On the passive gateway: advance the sequences that are not far enough ahead, and return their number."""
         with contextlib.suppress(LockNotAvailable), self._polling(connection):
-            reported = _read_reported_positions(connection)
-            due = self._advancing.select({sequence.oid: reported.get(sequence.label) for sequence in self._all})
-            sequences = [each for each in self._all if each.oid in due or not each.numbering.all_shared]
-            return self._advance_sequences(connection, sequences, reported)
+            if self._advancing.is_poll_due(connection):
+                return self._advance_sequences(connection)
         return 0
 
     def move(self, connection: Connection) -> int:
@@ -401,48 +400,38 @@ class SharedSequences:
             self.forget_polls()
             raise
 
-    def _publish(self, connection: Connection, select: Callable[[dict[int, object]], set[int]] = set) -> None:
-        """Write the positions of the sequences that ``select`` picks by their signs of change."""
-        if not self._all:
-            return
-        with contextlib.suppress(LockNotAvailable), self._polling(connection):
-            connection.execute(_FORGET_TRIGGERED, prepare=True)  # first, so that what is read covers the deleted rows
-            # A sequence without a last value can still be moved, but that changes the snapshot.
-            [(snapshot,)] = connection.execute(b"SELECT pg_current_snapshot()::text", prepare=True).fetchall()
-            positions = _read_last_values(connection, self._all)
-            selected = select({oid: snapshot if value is None else value for oid, value in positions.items()})
-            due = [each for each in self._all if each.oid in selected or not each.numbering.visible]
-            if restarted := {each.oid for each in due if positions[each.oid] is None}:
-                self._position_queries = self._position_queries or _build_position_queries(connection, self._all)
-                positions |= polling.read_numbers(connection, polling.select_queries(self._position_queries, restarted))
-            report = [each.label for each in due], [positions[each.oid] for each in due]
-            connection.execute(_REPORT, report, prepare=True)
+    def _publish(self, connection: Connection) -> None:
+        connection.execute(_FORGET_TRIGGERED, prepare=True)  # first, so that what is read covers the deleted rows
+        positions = _read_last_values(connection, self._all)
+        if restarted := {oid for oid, value in positions.items() if value is None}:
+            self._position_queries = self._position_queries or _build_position_queries(connection, self._all)
+            positions |= polling.read_numbers(connection, polling.select_queries(self._position_queries, restarted))
+        report = [each.label for each in self._all], [positions[each.oid] for each in self._all]
+        connection.execute(_REPORT, report, prepare=True)
 
     def _advance_with_fallback(self, connection: Connection) -> int:
         try:
             with nonblocking_transaction(connection):
-                current = self
                 if read_catalog_version(connection, "pg_inherits") != self._inheritance:  # rows in a new partition
-                    current = SharedSequences(connection, self._scope)
-                return current._advance_sequences(connection, current._all, _read_reported_positions(connection))
+                    return SharedSequences(connection, self._scope)._advance_sequences(connection)
+                return self._advance_sequences(connection)
         except (LockNotAvailable, OutOfMemory):  # the latter: PostgreSQL has no room for more locks
             with connection.transaction():
-                return self._advance_sequences(connection, self._all, _read_reported_positions(connection), leap=True)
+                return self._advance_sequences(connection, leap=True)
 
-    def _advance_sequences(
-        self,
-        connection: Connection,
-        sequences: Sequence[_Sequence],
-        reported: Mapping[str, Sequence[int]],
-        leap: bool = False,
-    ) -> int:
-        own = _read_last_values(connection, sequences)
+    def _advance_sequences(self, connection: Connection, leap: bool = False) -> int:
+        if not self._all:
+            return 0
+        reported = _read_reported_positions(connection)
+        own = _read_last_values(connection, self._all)
         used: dict[int, list[int]] = {}
-        if sequences and not leap:
+        if not leap:
             self._tables = self._tables or _NumberedTables(connection, self._all, self._children)
-            used = self._tables.read_last_used(connection, sequences, reported)
+            used = self._tables.read_last_used(
+                connection, {each.oid for each in self._all if each.label not in reported}
+            )
         targets = {}
-        for sequence in sequences:
+        for sequence in self._all:
             numbering, own_value, positions = sequence.numbering, own[sequence.oid], reported.get(sequence.label, ())
             furthest = max if numbering.step > 0 else min
             last = highest = furthest(used.get(sequence.oid, ()), default=None)
@@ -492,14 +481,9 @@ class _NumberedTables:
         ]
         self._limited: dict[int, list[polling.NumberQuery[int]]] = {}
 
-    def read_last_used(
-        self, connection: Connection, sequences: Sequence[_Sequence], reported: Mapping[str, Sequence[int]]
-    ) -> dict[int, list[int]]:
-        """Return each table's last number, by sequence. Without an index, it is read only if there is no report."""
-        queries = [
-            *polling.select_queries(self._indexed, {sequence.oid for sequence in sequences}),
-            *polling.select_queries(self._unindexed, {each.oid for each in sequences if each.label not in reported}),
-        ]
+    def read_last_used(self, connection: Connection, unreported: Collection[int]) -> dict[int, list[int]]:
+        """Return each table's last number, by sequence. Without an index, it is read only for ``unreported`` ones."""
+        queries = [*self._indexed, *polling.select_queries(self._unindexed, unreported)]
         used: dict[int, list[int]] = defaultdict(list)
         for oid, number in polling.read_numbers(connection, queries):
             if number is not None:
@@ -565,7 +549,7 @@ def _read_position(connection: Connection, sequence: _Sequence) -> int | None:
 def _read_last_values(connection: Connection, sequences: Sequence[_Sequence]) -> dict[int, int | None]:
     """Return the last value of each sequence, or None if it has issued no number since its start or restart."""
     oids = [sequence.oid for sequence in sequences]
-    values = connection.execute(_LAST_VALUES, (oids,), prepare=True).fetchall()[0][0] if oids else ()
+    values = connection.execute(_LAST_VALUES, (oids,), prepare=True).fetchall()[0][0]
     return dict(zip(oids, values, strict=True))
 
 
