@@ -215,6 +215,16 @@ def test_view_replacing_a_sequence_is_read_with_the_owners_rights(database: Data
     assert spied.kinds() == {"view"}
 
 
+def test_superusers_partition_of_a_local_table_is_read_with_the_tables_rights(database: Database, pair: Pair) -> None:
+    database.app("""CREATE TABLE log (id serial PRIMARY KEY) PARTITION BY RANGE (id);
+                    CREATE FUNCTION shift() RETURNS int IMMUTABLE RETURN 0; CREATE INDEX ON log ((id + shift()))""")
+    database.agent.execute("CREATE TABLE public.log_1 PARTITION OF public.log DEFAULT")
+    database.app("CREATE OR REPLACE FUNCTION shift() RETURNS int IMMUTABLE RETURN spy('planner')")
+    spied = HostCodeLog(pair)
+    SharedSequences(database.agent, Scope((TableScope("public", "t", "shared"),))).move(database.agent)
+    assert spied.kinds() == {"planner"}
+
+
 def test_new_partition_does_not_get_a_host_trigger_that_imitates_the_write_fences_name(database: Database) -> None:
     database.app("CREATE TABLE usage (month int, mine int) PARTITION BY LIST (month)")
     scope = Scope((TableScope("public", "usage", "shared", columns=("month",)),))

@@ -468,8 +468,8 @@ class _NumberedTables:
         self._children: dict[int, list[TupleRow]] = defaultdict(list)
         for row in children:
             self._children[row[0]].append(row)
-        readers = owner_rights.group_by_reading_role(connection, (row[1] for row in children))
-        self._readable = set().union(*readers.values())
+        groups = owner_rights.group_by_reading_role(connection, {oid for row in children for oid in row[:2]})
+        self._readers = {oid: role for role, oids in groups.items() for oid in oids}
         self._columns = {sequence.oid: self._list_columns(sequence) for sequence in sequences}
         self._indexed = self._build_queries(connection, sequences, indexed=True)
         # Each of these reads whole tables, so it must not run for the sake of another sequence.
@@ -517,13 +517,16 @@ class _NumberedTables:
         return polling.build_queries(connection, numbers)
 
     def _list_columns(self, sequence: _Sequence) -> list[_SequenceColumn]:
-        """Return the columns that store a sequence's plain numbers, with each table apart whose reader may read it."""
+        """Return the columns that store a sequence's plain numbers, with each partition and inheriting table apart.
+
+        If one of those has another reader, which may be a superuser, all are read through their parent.
+        """
         columns = []
         for column in (each for each in sequence.columns if each.most is not None):
             descendants = list(self._children.get(column.table_oid, ()))
             for _, oid, *_ in descendants:
                 descendants += self._children.get(oid, ())
-            if not self._readable.issuperset(oid for _, oid, *_ in descendants):
+            if any(self._readers.get(oid) != self._readers.get(column.table_oid) for _, oid, *_ in descendants):
                 columns.append(column)
                 continue
             columns.append(replace(column, is_alone=True))
