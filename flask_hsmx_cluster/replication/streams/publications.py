@@ -23,7 +23,7 @@ from ..scope.scope import Scope, TableScope
 from ..storage import event_triggers, local_data, long_values, publication_checks
 from ..storage.schema import grant_read_to_owners
 from ..storage.schema import read_peer_id as recorded_peer_id
-from .sequences import SharedSequences
+from . import sequence_trigger
 from .slots import drop_slot
 from .subscriptions import PUBLICATIONS_OF, get_slot_name
 from .synced_tables import record_change_of_scope
@@ -97,7 +97,7 @@ def list_missing_setup_statements(connection: Connection, scope: Scope) -> list[
         *replica_identity.build_replica_identity_fixes(connection, tables),
         *search_path.build_set_search_path_statements(connection, tables),
         *long_values.build_trigger_statements(connection, tables),
-        *SharedSequences(connection, scope).changes(connection, tables),
+        *sequence_trigger.build_trigger_statements(connection, scope, tables),
     ]
 
 
