@@ -315,28 +315,30 @@ def test_too_many_tables_refuse_forming_but_stop_no_running_pair(server: Postgre
         assert gateway.connection.execute("INSERT INTO day_2000 DEFAULT VALUES").rowcount == 1
 
 
-def test_forming_is_refused_until_there_is_room_for_the_locks(servers_directory: Path) -> None:
+def test_forming_warns_of_scarce_room_for_locks_and_is_refused_until_there_is_enough(servers_directory: Path) -> None:
     settings = {"max_locks_per_transaction": "10", "max_connections": "10", "fsync": "off"}
     server = PostgresServer(servers_directory / "locks", addresses=(), settings=settings)
 
-    def list_remedies() -> list[str]:
+    def list_remedies(blocking: bool) -> list[str]:
         with connect(server.dsn) as connection:
             findings = requirements.survey_database(connection, SCOPE, []).findings
-        return [finding.remedy for finding in findings if finding.key == "database_locks" and finding.blocking]
+        return [each.remedy for each in findings if (each.key, each.blocking) == ("database_locks", blocking)]
 
     try:
         server.create()
         server.start()
         with server.connect() as connection:
             connection.execute(build_tables_sql(0))
-            assert list_remedies() == []
-            for number in range(100):
+            assert list_remedies(blocking=True) == list_remedies(blocking=False) == []
+            for number in range(200):
                 connection.execute(build_partition_sql(number))
-            [remedy] = list_remedies()
+                if number == 80:
+                    assert len(list_remedies(blocking=False)) == 1
+            [remedy] = list_remedies(blocking=True)
             [value] = re.findall(r"max_locks_per_transaction to (\d+)", remedy)
             connection.execute(f"ALTER SYSTEM SET max_locks_per_transaction = {value}")
         server.stop()
         server.start()
-        assert list_remedies() == []
+        assert list_remedies(blocking=True) == list_remedies(blocking=False) == []
     finally:
         server.remove()

@@ -22,10 +22,12 @@ _PROCESSES: Final = """
 SELECT sum(setting::int) FROM pg_settings WHERE name IN (
     'max_connections', 'max_prepared_transactions', 'max_worker_processes', 'max_wal_senders', 'autovacuum_max_workers')
 """
+#: PostgreSQL puts further locks into spare shared memory. Up to this factor the copy usually works, so it only warns.
+_OVERDRAFT: Final = 1.5
 
 
-def check_table_limits(connection: Connection, declared: Scope) -> Iterator[Finding]:
-    """Yield a finding if there are too many shared tables for the pair's messages, or for PostgreSQL's locks."""
+def check_table_count(connection: Connection, declared: Scope) -> Iterator[Finding]:
+    """Yield a finding if there are too many shared tables for the pair's messages."""
     present = table_checks.restrict_scope_to_existing_tables(connection, declared)
     count = max(len(present.shared()), len(table_checks.expand_patterns(connection, declared).digests()))
     if count > MAX_TABLES:
@@ -34,7 +36,10 @@ def check_table_limits(connection: Connection, declared: Scope) -> Iterator[Find
             Sentence("%(count)s tables are shared, and the limit is %(most)s.", count=count, most=MAX_TABLES),
             Sentence("Drop the tables that you no longer need, or declare them local."),
         )
-        return
+
+
+def check_room_for_locks(connection: Connection, present: Scope) -> Iterator[Finding]:
+    """Yield a finding if the initial copy needs more locks than PostgreSQL promises."""
     tables = table_checks.describe_existing_shared_tables(connection, present)
     needed = fetch_first_value(connection, _RELATIONS, [part.oid for table in tables for part in table.relations])
     processes = fetch_first_value(connection, _PROCESSES)
@@ -52,4 +57,5 @@ def check_table_limits(connection: Connection, declared: Scope) -> Iterator[Find
                 "Set max_locks_per_transaction to %(value)s or more, and restart PostgreSQL.",
                 value=2 * needed // processes,  # with room to grow
             ),
+            blocking=needed > _OVERDRAFT * available,
         )
