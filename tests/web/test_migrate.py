@@ -8,7 +8,7 @@ import shlex
 import shutil
 import sys
 from collections.abc import Iterator
-from itertools import count, repeat
+from itertools import repeat
 from pathlib import Path
 from typing import Any
 
@@ -252,7 +252,7 @@ def test_failed_migration_program_ends_the_migration_and_tells_the_operator_what
 def test_failed_takeover_restores_the_maintenance_that_it_has_ended(
     app: Flask, steps: Agent, monkeypatch: pytest.MonkeyPatch, before_s: float | None, after_s: int | None
 ) -> None:
-    monkeypatch.setattr(cli, "boot_time_s", count(step=10).__next__)
+    monkeypatch.setattr(cli, "FAILOVER_TIMEOUT_S", -1.0)
     monkeypatch.setattr(cli, "POLL_INTERVAL_S", 0.0)
     steps.node["maintenance_left_s"] = before_s
     steps.refusals["failover"] = RequestRefused("A failover would not work now.")

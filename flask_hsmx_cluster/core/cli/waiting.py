@@ -48,7 +48,7 @@ def _is_lasting(error: ClusterError) -> bool:
 def retry(
     attempt: Callable[[], _Result],
     timeout_s: float,
-    interval_s: float,
+    interval_s: float = 0.2,
     for_spare: bool = False,
     is_lasting: Callable[[ClusterError], bool] = _is_lasting,
 ) -> _Result:

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.core.cli import waiting
+from flask_hsmx_cluster.core.linux import clock
 from flask_hsmx_cluster.core.node.api import FailOver, GetStatus, RestartAgent, SetMaintenance
 from flask_hsmx_cluster.errors import AgentUnavailable, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.installation import machine
@@ -84,7 +84,7 @@ class Gateway:
         """Run the command, and return its last line."""
         self.steps.clear()
         self._wheel = release, head, code or self.code
-        clock = count(1)
+        now = count(1).__next__
         for module, name, value in (
             (machine, "UPGRADE_DIRECTORY", self.root),
             (procedure, "send", self._answer),
@@ -97,9 +97,7 @@ class Gateway:
             (procedure, "select_running", self._select_running),
             (procedure, "take_fingerprint", lambda _directory: self.code),
             (procedure, "_read_units", lambda: self.units),
-            (procedure, "POLL_INTERVAL_S", 0),
-            (procedure, "boot_time_s", lambda: next(clock)),
-            (waiting, "boot_time_s", lambda: next(clock)),
+            (clock, "time", SimpleNamespace(sleep=lambda _s: None, clock_gettime=lambda _id: now(), CLOCK_BOOTTIME=0)),
         ):
             self.monkeypatch.setattr(module, name, value)
         self.root.mkdir(exist_ok=True)
@@ -174,7 +172,7 @@ class Gateway:
             for program in restarts:
                 self._run(program)
             if mode == "lead" and self.head != "one":
-                procedure._retry(before_failover, 60)
+                procedure.retry(before_failover, 60)
                 self._answer(SetMaintenance(on=False))
                 self._answer(FailOver())
             return {"mode": mode}
