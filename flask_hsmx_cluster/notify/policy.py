@@ -289,8 +289,9 @@ class TargetState:
 
     def due(self, now: float) -> tuple[Notice, ...]:
         """Return the notices that are due to be sent now."""
-        is_due = now >= max(self.next_at, self.waits_since + BATCH_DELAY_S) and not self.verdict.is_settling(now)
-        return tuple(self.waiting) if is_due else ()
+        has_critical_alarm = any(notice.is_critical and notice.kind == "raised" for notice in self.waiting)
+        is_due = now >= max(self.next_at, self.waits_since + BATCH_DELAY_S)
+        return tuple(self.waiting) if is_due and not self.verdict.is_settling(now, has_critical_alarm) else ()
 
     def delivered(self, sent: Sequence[Notice], now: float) -> None:
         """Record that notices were delivered."""

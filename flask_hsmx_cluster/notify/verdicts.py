@@ -79,9 +79,13 @@ class VerdictTracker:
         self.state = state
         self._changed_at = now
 
-    def is_settling(self, now: float) -> bool:
-        """Return whether messages wait, because a second one would soon have to correct the verdict."""
-        return now < self._trial_ends_at or (self._lacks_proofs and now - self._changed_at < SETTLE_S)
+    def is_settling(self, now: float, has_critical_alarm: bool = False) -> bool:
+        """Return whether messages wait, because a second one would soon have to correct the verdict.
+
+        :param has_critical_alarm: one is queued. It awaits no proofs, because its end gets a second message anyway.
+        """
+        awaits_proofs = self._lacks_proofs and not has_critical_alarm and now - self._changed_at < SETTLE_S
+        return now < self._trial_ends_at or awaits_proofs
 
     @property
     def has_bad_news(self) -> bool:

@@ -65,6 +65,20 @@ def test_a_planned_failover_is_one_message(pair: Pair) -> None:
     assert pair.post.subjects == ["[B] EVENT (Guests are online and protected): Became active"]
 
 
+def test_a_critical_alarm_does_not_wait_for_the_proofs_of_a_spare(pair: Pair) -> None:
+    """The second turn of a migration follows at once: its maintenance hides the alarm, and a restart its end."""
+    pair.restart("A")
+    run(pair, 1, "unprotected", "not_following")
+    pair.maintenance = True
+    run(pair, 12, "unprotected")
+    pair.maintenance = False
+    run(pair, 90, "protected")
+    assert pair.post.subjects == [
+        f"[A] ALARM ({HEADLINES['unprotected']}): not_following is wrong.",
+        f"[A] OVER ({HEADLINES['protected']}): not_following is wrong.",
+    ]
+
+
 def test_a_verdict_that_changes_without_an_alarm_reaches_a_target_for_critical_alarms(pair: Pair) -> None:
     current = pair.world.a.service.settings()
     target = TARGET.as_dict() | {"least": "critical"}
