@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from ..core.cli.waiting import Lasting
 from ..replication.rules import format_declaration
 from ..sharing.api import ANSWER_COMMAND, Difference, Questions, describe, name_data, shorten_name
+from .api import LAST_TURN_FILE
 from .options import Options
 from .release import Release
 
@@ -115,13 +116,15 @@ class Advice:
         return Outcome(" ".join([state, *left, choice]), changed)
 
     def for_other_code(self, release: Release, is_ahead: bool, changed: bool, left: Sequence[str]) -> Outcome:
+        name, place = ("This gateway", "here") if is_ahead else (self.peer, f"on {self.peer}")
         state = (
-            f"{'This gateway' if is_ahead else self.peer} has other code than before, under the same version "
-            f"{release}. Give each release its own firmware_version. No role was moved."
+            f"{name} has other code than before, under the same version {release}. Give each release its own "
+            "firmware_version. No role was moved."
         )
-        step = f"Run `hsmx-cluster failover`, and then this on {self.peer}: {self.options.format()}"
-        behind = "This gateway still has the former code, so repeat the command with that release."
-        return Outcome(" ".join([state, *left, step if is_ahead else behind]), changed)
+        accept = f"If this was no release, delete {LAST_TURN_FILE} in the agent's state directory {place}."
+        step = f"Otherwise run `hsmx-cluster failover`, and then this on {self.peer}: {self.options.format()}"
+        behind = "Otherwise repeat the command with that release, because this gateway still has the former code."
+        return Outcome(" ".join([state, *left, accept, step if is_ahead else behind]), changed)
 
     # -- the command does not begin -----------------------------------------------------------------------------
 

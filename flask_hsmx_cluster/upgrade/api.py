@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import NotRequired, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from ..core.rpc.request import ControlRequest, PeerRequest
 from ..replication.migration.api import Model
@@ -12,6 +12,8 @@ from .release import Release
 
 #: The ids of processes, by the name of their systemd unit.
 Units = dict[str, list[int]]
+#: The agent keeps what :class:`ReportTurn` tells it in this file of its state directory.
+LAST_TURN_FILE: Final = "last-upgrade.json"
 
 
 @dataclass(frozen=True)
@@ -73,6 +75,7 @@ class AskFrontPage(ControlRequest[FrontPage], name="front_page", timeout_s=20, s
     """Ask this gateway's web app for its front page."""
 
     resumes: bool = False  # wait for the pending answer instead
+    only_probes: bool = False  # see whether the app answers at all, and leave the page alone
 
 
 class AnnounceUpgrade(ControlRequest[None], name="announce_upgrade", changes=True):

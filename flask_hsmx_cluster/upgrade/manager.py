@@ -46,7 +46,7 @@ class UpgradeHandlers(AgentPart):
         super().__init__(agent)
         self._worker = agent.find(ReplicatorProcess)
         self._sharing = agent.get(SharingManager)
-        self._last_turn_file = Path(self._config.state_dir, "last-upgrade.json")
+        self._last_turn_file = Path(self._config.state_dir, api.LAST_TURN_FILE)
         self._page_lock = threading.Lock()
         self._page_request: PageRequest | None = None
         self._page_asked_at = float("-inf")
@@ -83,7 +83,7 @@ class UpgradeHandlers(AgentPart):
             if not (request.resumes and self._page_request):
                 self._end_page_request()
                 self._page_request = self._build_page_request()
-            self._page_asked_at = boot_time_s()
+            self._page_asked_at = float("-inf") if request.only_probes else boot_time_s()
             page = self._page_request.await_answer() if self._page_request else NO_APP
             if not page["is_pending"]:
                 self._end_page_request()

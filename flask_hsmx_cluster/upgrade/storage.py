@@ -21,7 +21,7 @@ from ..installation import machine
 from .api import Running, Units
 
 _SHOW_INTERVAL_S = 0.1
-PageAnswer = Literal["worked", "failed", "silent"]
+PageAnswer = Literal["worked", "failed", "hung", "silent"]
 
 
 @dataclass(frozen=True)
@@ -38,6 +38,7 @@ class Progress(JsonConfig):
     :param leads: whether the operator has answered that it is this gateway's.
     :param older: the app's processes that ran when the installer ended.
     :param former_code: the fingerprint of the code before the first installer, and ``code`` that after the last.
+        It is empty once a release with another version was installed.
     """
 
     former: Running

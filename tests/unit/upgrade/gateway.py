@@ -47,6 +47,7 @@ class Killed(BaseException):
 class Gateway:
     """:param faults: what happens at a step instead of it, once.
     :param pages: the status of the front page by the firmware's version, if it is not 200. It hangs for 0.
+    :param fetched: the versions whose front page was fetched.
     :param differs: whether the gateways differ in the data that :data:`.SHARING` shares.
     :param workers: the app's further processes.
     """
@@ -66,6 +67,7 @@ class Gateway:
     missing: dict[str, list[str]] = field(default_factory=dict)
     served: Release = FORMER
     pages: dict[str, int | None] = field(default_factory=dict)
+    fetched: set[str] = field(default_factory=set)
     differs: bool = True
     leads: bool = False
     undecided: tuple[str, ...] = ()
@@ -204,7 +206,11 @@ class Gateway:
                 self.outdated, self.fingerprints = request.outdated, request.fingerprints
             case RestartAgent():
                 self._run(["agent", "restart"])
+            case AskFrontPage(only_probes=True):
+                is_app_up = self.pages.get(self.served.firmware, 200) is not None
+                return {"status": None, "is_app_up": is_app_up, "is_pending": False}
             case AskFrontPage():
+                self.fetched.add(self.served.firmware)
                 status = self.pages.get(self.served.firmware, 200)
                 return {"status": status or None, "is_app_up": status is not None, "is_pending": status == 0}
             case ListDataAtStake():

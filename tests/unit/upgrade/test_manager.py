@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+from unittest.mock import Mock
+
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
@@ -27,6 +30,15 @@ def test_an_app_that_answers_on_no_link_has_no_front_page(world: World) -> None:
     handlers.probe = lambda *_: False
     assert handlers.ask_front_page(AskFrontPage()) == {"status": None, "is_app_up": False, "is_pending": False}
     with pytest.raises(RequestRefused):
+        handlers.require_page_request()
+
+
+@pytest.mark.parametrize("only_probes", [False, True])
+def test_the_app_may_fetch_its_page_unless_it_is_only_probed(world: World, only_probes: bool) -> None:
+    handlers = world.a.agent.get(UpgradeHandlers)
+    handlers._build_page_request = lambda: Mock(await_answer=lambda: {"is_pending": True})
+    handlers.ask_front_page(AskFrontPage(only_probes=only_probes))
+    with pytest.raises(RequestRefused) if only_probes else nullcontext():
         handlers.require_page_request()
 
 

@@ -12,6 +12,8 @@ from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
 from flask_hsmx_cluster.replication.migration.api import Model
 from flask_hsmx_cluster.upgrade import advice
 from flask_hsmx_cluster.upgrade.advice import Outcome, Stop
+from flask_hsmx_cluster.upgrade.api import LAST_TURN_FILE
+from flask_hsmx_cluster.upgrade.fingerprint import Fingerprints
 from flask_hsmx_cluster.upgrade.installed_app import NotLoaded, UnknownRevision
 from flask_hsmx_cluster.upgrade.release import Release, Table
 
@@ -167,6 +169,24 @@ def test_other_code_under_the_former_version_is_not_done_until_both_have_it(
     assert [run(first, code) for code in ("second", "third", "second")] == [(False, True), (True, False), (True, True)]
 
 
+def test_what_a_given_up_release_leaves_behind_is_no_release(first: Gateway) -> None:
+    first.pages = {"2.0": 500}
+    first.stops(PLAIN, code="second")
+    for _repeat in range(2):
+        assert "as before" in first.upgrade(FORMER, code="first, with a library of the second")
+        assert (first.outcome.done, first.role) == (True, "passive")
+
+
+def test_a_difference_that_no_turn_removes_can_be_accepted(first: Gateway, second: Gateway) -> None:
+    first.upgrade(FORMER, code="first, with a further library")
+    first.take_over()
+    assert f"delete {LAST_TURN_FILE} in the agent's state directory on A" in second.upgrade(FORMER)
+    assert not second.outcome.done
+    first.fingerprints = Fingerprints()
+    second.upgrade(FORMER)
+    assert second.outcome.done
+
+
 def test_gateways_with_different_files_are_done_with_one_release(first: Gateway, second: Gateway) -> None:
     second.code = "first, with other settings"
     first.upgrade(PLAIN, code="second")
@@ -224,9 +244,10 @@ def test_a_release_whose_front_page_hangs_gets_no_guests(first: Gateway) -> None
     assert (first.role, "has not answered" in stop.message, "regardless" in stop.message) == ("passive", True, True)
 
 
-def test_a_front_page_that_has_hung_before_is_not_awaited(first: Gateway) -> None:
+def test_a_front_page_that_has_hung_before_keeps_no_worker_busy_at_the_takeover(first: Gateway) -> None:
     first.pages = {"1.0": 0, "2.0": 0}
     assert "This gateway serves" in first.upgrade(PLAIN)
+    assert first.fetched == {"1.0"}
 
 
 def test_a_serving_gateway_names_a_front_page_that_fails(first: Gateway, second: Gateway) -> None:
