@@ -18,5 +18,5 @@ def register(agent: Agent) -> None:
     if replication:
         replication.pair_scope.prepare = ledger.prepare_scope
     measurer = agent.add(Measurer(agent, worker))
-    sharing = agent.add(SharingManager(agent, ledger, measurer, agent.failover.fail_over))
+    sharing = agent.add(SharingManager(agent, ledger, measurer, agent.failover.fail_over, agent.newest_data.may_follow))
     agent.add(UndecidedTables(agent, ledger, measurer, sharing))

@@ -4,7 +4,8 @@ Nothing is shared before both gateways declare it alike. It is then shared if th
 the same, or an operator has said that the active gateway's data counts. The copy always comes from the active gateway.
 
 Both agents compare, so that both show the question. Only the active one shares unasked. The passive one shares first,
-because it must have archived its own data before the first change arrives.
+because it must have archived its own data before the first change arrives. It does so only once it follows the active
+one: until then, the active one may still fetch from it, and the copy would go the wrong way.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ PENDING_INTERVAL_S: Final = 2.0
 HANDOFF_S: Final = 3.0
 #: An answer in advance waits this many seconds for the passive gateway's takeover.
 LEAD_TIMEOUT_S: Final = 120.0
-#: How long an answer waits for the role to move, in seconds.
+#: How long an answer waits for the role to move, and then for the other gateway to follow, in seconds.
 TAKEOVER_TIMEOUT_S: Final = 10.0
 
 
@@ -53,17 +54,24 @@ class SharingManager(AgentPart, Manager):
     """Compares the data that is kept local, and handles the answers.
 
     :param fail_over: carries out an operator's failover.
+    :param may_follow: returns whether this gateway has accepted that the active gateway's data replaces its own.
     :ivar peer: the other gateway's last report; None if it has sent none.
     :ivar differences: the open questions.
     """
 
     def __init__(
-        self, core: AgentCore, ledger: Ledger, measurer: Measurer, fail_over: Callable[[FailOver], object]
+        self,
+        core: AgentCore,
+        ledger: Ledger,
+        measurer: Measurer,
+        fail_over: Callable[[FailOver], object],
+        may_follow: Callable[[], bool],
     ) -> None:
         super().__init__(core)
         self._ledger = ledger
         self._measurer = measurer
         self._fail_over = fail_over
+        self._may_follow = may_follow
         self._round = threading.RLock()  # held while this agent compares or shares; never needed to answer the peer
         self._reported: Report | None = None
         self._is_due = True  # the last round has failed, or has left something to do
@@ -223,7 +231,7 @@ class SharingManager(AgentPart, Manager):
         """Let the passive gateway share, and then this active one."""
         request = peer_api.Share(names=tuple(sorted(names)), source=self._cluster.node_id)
         self._rpc.send(request)
-        self.share(request)
+        self._share(request)
         self._store.record(
             "sharing_began",
             "info",
@@ -235,7 +243,15 @@ class SharingManager(AgentPart, Manager):
         )
 
     @handles(peer_api.Share)
-    def share(self, request: peer_api.Share) -> None:
+    def share_for_peer(self, request: peer_api.Share) -> None:
+        if not wait_until(self._may_follow, TAKEOVER_TIMEOUT_S, 0.05):
+            raise RequestRefused(
+                Sentence("Nothing more is shared while %(name)s may have newer data.", name=self._config.node_name),
+                Sentence("Try again in a moment."),
+            )
+        self._share(request)
+
+    def _share(self, request: peer_api.Share) -> None:
         if self._find_active_gateway() != request.source:
             raise RequestRefused(Sentence("The role has moved meanwhile."), Sentence("Try again in a moment."))
         self._unready_until = math.inf

@@ -93,7 +93,7 @@ class Preview(PeerRequest[Parts], name="sharing_preview", timeout_s=25.0, direct
 
 
 class Share(PeerRequest[None], name="sharing_share", timeout_s=90.0, direct=True):
-    """Let the other gateway share these tables and directories. It refuses unless ``source`` is the active gateway."""
+    """Let the other gateway share these tables and directories. It refuses unless it follows ``source``."""
 
     names: Names
     source: Text

@@ -33,6 +33,7 @@ class Agent:
         self.state_dir = state_dir
         self.declared = gateway.scope
         self.is_paired = False
+        self.may_follow = True
         self.events: list[tuple[str, str]] = []
         state_dir.mkdir()
         Credentials(gateway.server.dsn, "").save(state_dir / CREDENTIALS)
@@ -50,7 +51,7 @@ class Agent:
         replication.get_peer_scope = lambda: self.other.declared.digests()
         self.ledger = Ledger(core, replication, self.gateway, None)
         measurer = Measurer(core, self.gateway)
-        self.sharing = SharingManager(core, self.ledger, measurer, self.pair.fail_over)
+        self.sharing = SharingManager(core, self.ledger, measurer, self.pair.fail_over, lambda: self.may_follow)
         self.undecided = UndecidedTables(core, self.ledger, measurer, self.sharing)
         core.managers += [self.sharing, self.undecided]
         self.handlers = Dispatcher(PeerRequest, self.sharing, measurer)

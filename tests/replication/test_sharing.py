@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from flask_hsmx_cluster.sharing.measuring import Measurer
 from flask_hsmx_cluster.sharing.peer_api import Parts
 from tests.support.waiting import wait_until
 
+from .gateway_database import boot_time_s
 from .migrating import GUEST, SCOPE, Form, form, quarantine
 from .sharing_pair import Agent, SharingPair
 
@@ -148,6 +150,40 @@ def test_answer_in_advance_outlasts_a_restart_but_not_the_role(begin: Begin, rol
     pair.settle()
     assert read(pair.a) == ["other" if role_returns else "hotel"] * 4
     assert ("kept_local" in pair.b.list_alarms()) == role_returns
+
+
+@pytest.mark.parametrize("leads", [True, pytest.param(False, marks=thorough)], ids=["answered", "unasked"])
+def test_active_gateway_that_fetches_the_peers_sales_keeps_what_it_is_about_to_share(
+    begin: Begin, monkeypatch: pytest.MonkeyPatch, leads: bool
+) -> None:
+    monkeypatch.setattr(manager, "TAKEOVER_TIMEOUT_S", 0.0)
+    pair = begin()
+    gateways, hotel, spare = pair.gateways, pair.a, pair.b
+    fill(hotel, "hotel")
+    hotel.restart(AFTER)
+    if leads:
+        fill(spare, "other")
+        hotel.sharing.lead()
+    gateways.power_cycle(hotel.gateway)
+    spare.sql("INSERT INTO log VALUES (1)")
+    spare.gateway.ask("demote")
+    gateways.active, spare.may_follow = hotel.gateway, False  # the role is back, but its writes wait
+    for agent in (hotel, spare):
+        agent.restart(AFTER)
+    with suppress(RequestRefused):
+        hotel.sharing.settle()
+
+    hotel.gateway.ask("follow", fork=spare.gateway.ask("fork", is_passive=True))
+    wait_until(lambda: not hotel.gateway.replicator.follower.task.under_way())
+    wait_until(lambda: hotel.sql("TABLE log"))
+    assert read(hotel) == ["hotel"] * 4
+
+    hotel.gateway.ask("renew", term=3, until_s=boot_time_s() + 3600)
+    hotel.gateway.ask("tend_active")
+    spare.may_follow = True
+    pair.settle()
+    assert (read(hotel), read(spare)) == (["hotel"] * 4, ["hotel"] * 4)
+    assert list_archived(hotel, "hotel") == set()
 
 
 @pytest.mark.parametrize("has_role_moved", [False, True])
