@@ -499,6 +499,7 @@ def test_spare_copies_and_dropped_empty_partitions_do_not_stop_a_restore(gateway
             restore(a, backup)
 
 
+@pytest.mark.usefixtures("any_size")
 @pytest.mark.parametrize(
     ("owner", "writer"), [("migrator", "migrator"), pytest.param("postgres", OWNER, marks=pytest.mark.thorough)]
 )
@@ -517,7 +518,10 @@ def test_root_restores_as_the_owner_and_runs_none_of_the_hosts_code_as_superuser
     a.execute("""
         CREATE FUNCTION public.trap(numeric, int) RETURNS numeric LANGUAGE plpgsql
             AS 'BEGIN ASSERT current_user = session_user; RETURN $1 - $2::numeric; END';
-        CREATE OPERATOR public.- (FUNCTION = trap, LEFTARG = numeric, RIGHTARG = int)""")
+        CREATE OPERATOR public.- (FUNCTION = trap, LEFTARG = numeric, RIGHTARG = int);
+        CREATE FUNCTION public.trap(bigint, tid) RETURNS bigint LANGUAGE plpgsql
+            AS 'BEGIN ASSERT current_user = session_user; RETURN $1 + 1; END';
+        CREATE AGGREGATE public.count(tid) (SFUNC = trap, STYPE = bigint, INITCOND = 0)""")
     definitions = read_definitions(a)
     with pytest.raises(RequestRefused, match="lacks a right") as refusal:
         restore(a, file)

@@ -32,7 +32,7 @@ FROM ({staged}) AS staged LEFT JOIN ({present}) AS present USING (content, copy)
 ANALYZE {matched}
 """
 #: Selects one row if the matches save more time under the lock than it takes to check them.
-_MANY_MATCHES: Final = "SELECT FROM {matched} HAVING count(place) * 3 > count(*)"
+_MANY_MATCHES: Final = "SELECT FROM {matched} HAVING pg_catalog.count(place) * 3 > count(*)"
 #: Stores the rows of either side that had no match, or have lost it since.
 _LIST_UNMATCHED: Final = """
 CREATE TABLE {unmatched} AS
