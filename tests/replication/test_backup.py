@@ -279,6 +279,26 @@ def test_restore_undoes_the_writes_between_matching_and_locking(
     assert "link" not in written
 
 
+def test_restore_does_not_scan_once_for_each_row_if_the_statistics_are_old(gateways: TwoGateways, file: Path) -> None:
+    a = gateways.a
+    a.execute("ALTER TABLE note SET (autovacuum_enabled = off); DELETE FROM ONLY note")
+    a.execute("ANALYZE note")
+    a.execute("INSERT INTO note SELECT n, 'old' FROM generate_series(1, 6000) n")
+    back_up(a, file)
+    a.execute("INSERT INTO note SELECT n, 'new' FROM generate_series(6001, 6500) n")
+    scans = []
+
+    @contextmanager
+    def count_scans() -> Iterator[None]:
+        yield
+        query = "SELECT max(seq_scan) FROM pg_stat_xact_all_tables WHERE relname ^@ 'hsmx_unmatched'"
+        scans.extend(login.connection.execute(query).fetchone())
+
+    with closing(Login(get_url(a.server))) as login:
+        assert restoring.restore_backup(login, file, SCOPE, while_locking=count_scans).written == {"note": 500}
+    assert scans[0] < 10
+
+
 @pytest.mark.parametrize("version", list(read_releases())[3:])  # 0.4.0 is the first with the command
 def test_backup_of_a_released_version_is_restored(gateways: TwoGateways, file: Path, version: str) -> None:
     program = """import sys, flask, sqlalchemy, flask_hsmx_cluster

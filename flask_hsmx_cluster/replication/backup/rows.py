@@ -107,9 +107,12 @@ class Difference:
             sides = self._select_sides(
                 "(tableoid, ctid) IN (SELECT part, place FROM {})", "ctid IN (SELECT source FROM {})"
             )
+            # Old statistics can make a large table seem empty. A nested loop over it would take quadratic time.
+            self._owners.connection.execute("SET LOCAL enable_nestloop = off")
+            self.size = self._execute(_COMPARE, **sides)
+            self._owners.connection.execute("SET LOCAL enable_nestloop TO DEFAULT")
         else:
-            sides = self._select_sides()
-        self.size = self._execute(_COMPARE, **sides)
+            self.size = self._execute(_COMPARE, **self._select_sides())
 
     def write(self) -> None:
         """Write the differing rows. New rows get the defaults of the local columns."""
