@@ -40,4 +40,4 @@ def test_only_a_planned_handover_waits_for_the_bulk_tables(
     monkeypatch.setattr(database, "post", record)
     world._send_event(world.machines["a"], events.FailoverRequested(motive, forced=forced))
     world.run(0.2)
-    assert ("bulk" in sent["yield"]) == waits
+    assert sent["yield"]["bulk"] == waits

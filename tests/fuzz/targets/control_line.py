@@ -88,6 +88,7 @@ _SAMPLES: dict[str, Any] = {
     "why": "The data is behind.",
     "remedy": "Try again.",
     "resumes": True,
+    "only_probes": False,
     "outdated": {"billing.service": [7]},
     "fingerprints": {"own": "b", "common": "a", "followed": ""},
 }
