@@ -6,5 +6,5 @@ from ..core.i18n.sentence import Sentence
 EVENT_TITLES.update(
     sharing_began=Sentence("Local data is now shared"),
     tables_decided=Sentence("New tables decided"),
-    tables_left_behind=Sentence("Tables are not replicated"),
+    tables_left_behind=Sentence("Tables are not replicated"),  # version 0.12 has stored such events
 )

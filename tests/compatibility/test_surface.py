@@ -17,11 +17,7 @@ from .surface import KEY, describe_public_interface, make_example_settings, read
 
 RELEASED = read_interfaces()
 #: The last release's entries that are gone on purpose, each with the reason why no site misses it.
-WITHDRAWN: dict[str, str] = {"python -m flask_hsmx_cluster.network.announce": "Only the agent of 0.1.0 started it."}
-#: Only for 0.11: it promised every name of these modules.
-NAME_IN_PROMISED_MODULE = re.compile(
-    r"flask_hsmx_cluster\.(errors|signals|models|config|control|extension|hooks|replication\.rules|firewall\.\w+)\.\w+"
-)
+WITHDRAWN: dict[str, str] = {}
 #: Interface entries whose value is English prose. They must exist, but may be reworded.
 PROSE = {"flask_hsmx_cluster.errors.Replaced(message)", "flask_hsmx_cluster.errors.Replaced(remedy)", "webhook.text"}
 #: The explanation in a rule for a table is prose, too.
@@ -30,8 +26,7 @@ WHY = re.compile(r"""why=('[^']*'|"[^"]*")""")
 
 @pytest.fixture(scope="module")
 def present() -> dict[str, str]:
-    promised = {match[0] for match in map(NAME_IN_PROMISED_MODULE.match, RELEASED) if match}
-    return describe_public_interface(read_stable_names() | promised)
+    return describe_public_interface(read_stable_names())
 
 
 def is_compatible(name: str, before: str, now: str | None) -> bool:

@@ -1,4 +1,4 @@
-"""One wheel brings this version, and a release that shares more. The last released version has kept no record."""
+"""One wheel brings this version, and a release that shares more."""
 
 from __future__ import annotations
 
@@ -14,21 +14,19 @@ from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.privileges import REPOSITORY
 from tests.support.waiting import wait_until
 
-from ..compatibility.installation import Installation, extract_release, read_releases
+from ..compatibility.installation import Installation, extract_last_release
 from .hotel import alarms, connect, needs_postgres, put, wait_for_ready_pair
 from .stand_ins import service_manager
 
 pytestmark = needs_postgres
 FIRMWARE = Path(__file__).with_name("sharing_firmware.py")
-#: Only for 0.11: it is the last version without a record of what is shared. Then begin with the last release.
-WITHOUT_RECORD = "0.11.0"
 
 
 @pytest.fixture
 def released() -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="sharing-") as directory:
         os.chmod(directory, 0o755)  # the gateways' users read it
-        yield extract_release(read_releases()[WITHOUT_RECORD], Path(directory, WITHOUT_RECORD))
+        yield extract_last_release(Path(directory))
 
 
 @pytest.fixture

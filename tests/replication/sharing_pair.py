@@ -48,7 +48,6 @@ class Agent:
         core = self._build_core()
         self._scope = PairScope(self.declared, Mock())
         replication = Mock(pair_scope=self._scope, set_up=self.set_up)
-        replication.get_peer_scope = lambda: self.other.declared.digests()
         self.ledger = Ledger(core, replication, self.gateway, None)
         measurer = Measurer(core, self.gateway)
         self.sharing = SharingManager(core, self.ledger, measurer, self.pair.fail_over, lambda: self.may_follow)
@@ -56,12 +55,6 @@ class Agent:
         core.managers += [self.sharing, self.undecided]
         self.handlers = Dispatcher(PeerRequest, self.sharing, measurer)
         self.set_up()
-
-    def go_back(self, declared: Scope) -> None:
-        """Start an agent of version 0.11, which shares all that is declared."""
-        self.declared = declared
-        self.handlers = Dispatcher(PeerRequest)
-        self.gateway.install(declared)
 
     def set_up(self) -> None:
         self.ledger.prepare_scope()
@@ -98,7 +91,7 @@ class Agent:
 class SharingPair:
     """Gateway ``a`` is active at first.
 
-    :param keeps_record: False for a pair that version 0.11 has formed. Its agents start with :meth:`Agent.restart`.
+    :param keeps_record: False for a pair that has no record yet. Its agents start with :meth:`Agent.restart`.
     """
 
     def __init__(self, gateways: MigratingPair, directory: Path, keeps_record: bool = True) -> None:

@@ -246,16 +246,6 @@ def test_table_of_a_pattern_that_the_spare_lacks_is_not_kept_local_in_silence(be
     assert pair.b.sql("TABLE bill_2027") == [(1,)]
 
 
-def test_alarm_names_what_stays_local_while_an_older_peer_declares_it_too(begin: Begin) -> None:
-    pair = begin()
-    pair.a.go_back(BEFORE)
-    pair.b.restart(AFTER)
-    pair.b.sharing.settle()
-    assert pair.b.list_alarms() == {}
-    pair.a.go_back(AFTER)
-    assert "guest, plate, port, radius" in pair.b.list_alarms()["kept_local"]
-
-
 def test_column_that_is_compared_during_a_rejoin_is_still_copied(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
     pair = begin()
     pair.a.sql("UPDATE guest SET seen = 'hotel'")
@@ -401,20 +391,3 @@ def test_replacement_gateway_asks_about_a_table_that_was_new_and_empty_when_it_j
     pair.b.sql("INSERT INTO job VALUES (1); INSERT INTO radius VALUES ('there at forming')")
     pair.settle()
     assert list_undecided(pair.a) == {"public.job": True}
-
-
-def test_upgrade_keeps_the_former_guesses_and_names_those_with_rows_once(begin: Begin) -> None:
-    pair = begin(keeps_record=False)
-    run_on_both(
-        pair,
-        """CREATE TABLE license_plate (guest int REFERENCES guest); INSERT INTO license_plate VALUES (1);
-        CREATE TABLE license (key text); INSERT INTO license VALUES ('x'); CREATE TABLE empty (n int)""",
-    )
-    pair.b.sql("INSERT INTO radius VALUES ('x'); INSERT INTO plate VALUES ('x')")
-    by_name = (TableScope("public", name, "local", why=rule_why("a licence")) for name in ("license", "license_plate"))
-    pair.install(Scope((*BEFORE.tables, *by_name)))
-    pair.move_role()
-    pair.install(pair.a.declared)
-    [(kind, text)] = pair.a.events + pair.b.events
-    assert kind == "tables_left_behind" and "model: license_plate, radius." in text
-    assert pair.a.list_alarms() == pair.b.list_alarms() == {}

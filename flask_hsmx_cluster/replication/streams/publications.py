@@ -57,11 +57,12 @@ def publish(connection: Connection, scope: Scope) -> None:
         record_change_of_scope(connection, scope)
         # Drop and create in one transaction: a row written while a publication is missing would block the slot for
         # good.
-        with local_data.record_local_parts(connection), _compare_widened_tables(connection):
+        with _compare_widened_tables(connection):
             unpublish(connection)
             _create_publication(connection, PUBLICATION, [*map(_published_tables_sql, whole), *ours], _ALL)
             _create_publication(connection, PUBLICATION_ROWS, [*map(_published_tables_sql, some)], _WITHOUT_TRUNCATE)
             _create_publication(connection, PUBLICATION_BULK, [*map(_published_tables_sql, bulk)], _ALL)
+        local_data.record_local_parts(connection)
         publication_checks.record_publications(connection)
         event_triggers.record_local_columns(connection, scope)
         grant_read_to_owners(connection)

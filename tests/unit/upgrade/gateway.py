@@ -183,17 +183,10 @@ class Gateway:
 
     # -- the agent
 
-    @property
-    def _keeps_record(self) -> bool:
-        return self.running.extension != "0.11.0"
-
     def _answer(self, request: object) -> Any:
         self._meet_fault("request")
         if not self.has_agent:
             raise AgentUnavailable("The agent does not answer.")
-        is_new = isinstance(request, AskFrontPage | ReportTurn) or ".sharing." in type(request).__module__
-        if is_new and not self._keeps_record:
-            raise RequestRefused("The agent does not know this request.")
         match request:
             case GetStatus():
                 return self._build_status()
@@ -201,7 +194,7 @@ class Gateway:
                 if (gateway := self.peer if on_peer else self) is None or gateway.role == "unknown":
                     raise PeerUnavailable("The other gateway does not answer.")
                 outdated = gateway._select_running(gateway.outdated)
-                return Running(gateway.running, gateway.revision, outdated, gateway.fingerprints, gateway._keeps_record)
+                return Running(gateway.running, gateway.revision, outdated, gateway.fingerprints)
             case ReportTurn():
                 self.outdated, self.fingerprints = request.outdated, request.fingerprints
             case RestartAgent():

@@ -369,12 +369,6 @@ def test_a_peer_that_cannot_be_asked_stops_the_release(first: Gateway, second: G
     assert APP not in first.steps
 
 
-def test_an_agent_without_the_record_is_renewed_before_it_is_asked(first: Gateway, second: Gateway) -> None:
-    first.running = second.running = replace(FORMER, extension="0.11.0")
-    assert "--lead" in first.stops(SHARING, "two", **MIGRATE).remedy
-    assert first.steps == [*INSTALL, *AGENT, "maintenance on"]
-
-
 def test_an_undecided_table_refuses_the_first_gateway_before_its_installer(first: Gateway, second: Gateway) -> None:
     first.undecided = ("public.notes",)
     assert ("`share`" in first.stops(PLAIN).message, first.steps) == (True, [])
