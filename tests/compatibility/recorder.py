@@ -103,8 +103,9 @@ def record(version: str, tests: list[str]) -> None:
     with tempfile.TemporaryDirectory(prefix="release-") as directory:
         source = Path(directory)
         source.chmod(0o755)  # the gateways' users must be able to read the directory
-        archive = subprocess.check_output(["git", "-C", REPOSITORY, "archive", read_releases()[version]])
-        subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+        # Tests that begin with a former release need the history.
+        subprocess.run(["git", "clone", "-q", "--shared", "--no-checkout", REPOSITORY, source], check=True)
+        subprocess.run(["git", "-C", source, "checkout", "-q", "--detach", read_releases()[version]], check=True)
         write_entry_points(source, source)
         for name, (module, *arguments) in PRINTERS.items():
             printed = run_module(source, f"tests.compatibility.{module}", *arguments, stdout=subprocess.PIPE).stdout
