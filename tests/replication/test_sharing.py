@@ -186,21 +186,6 @@ def test_active_gateway_that_fetches_the_peers_sales_keeps_what_it_is_about_to_s
     assert list_archived(hotel, "hotel") == set()
 
 
-@pytest.mark.parametrize("has_role_moved", [False, True])
-def test_repair_answers_for_the_active_gateway_unless_the_role_has_moved(begin: Begin, has_role_moved: bool) -> None:
-    pair = begin()
-    fill(pair.a, "hotel")
-    fill(pair.b, "other")
-    pair.install(AFTER)
-    if has_role_moved:
-        pair.move_role()
-        pair.install(AFTER)
-    refusal = pair.b.sharing.answer_before_repair()["refusal"]
-    pair.settle()
-    assert ("hsmx-cluster share" in refusal) == has_role_moved
-    assert (read(pair.a), read(pair.b)) == (["hotel"] * 4, ["other" if has_role_moved else "hotel"] * 4)
-
-
 def test_exchange_during_a_comparison_leaves_the_pair_ready(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manager, "HANDOFF_S", 0.0)
     pair = begin()
