@@ -25,7 +25,15 @@ RECORDED = read_messages()
 #: The sender adds this key to a message that has texts, and the receiver turns it into translatable ones.
 TRANSLATION_KEYS = "sentences"
 #: The fields that the last release sends and this version ignores, such as ``"peer uplink": {"reply.fit"}``.
-IGNORED: dict[str, set[str]] = {"peer uplink": {"arguments.report.paths[].fit", "reply.paths[].fit"}}
+IGNORED: dict[str, set[str]] = {
+    "peer proofs": {"reply.untested"},
+    "peer sharing_report": {
+        f"{part}.{name}"
+        for part in ("arguments.report", "reply")
+        for name in ("has_told", "kept_since_role_moved", "left_behind")
+    },
+    "replication configure": {"arguments.setup.commit_events", "arguments.setup.scope"},
+}
 
 
 def list_lost_fields(recorded: Any, written: Any, path: str = "") -> Iterator[str]:
