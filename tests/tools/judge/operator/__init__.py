@@ -1,0 +1,1 @@
+"""The judge as an operator: random releases, answers, restores and faults, and an audit of the rows after each."""

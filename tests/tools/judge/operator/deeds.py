@@ -1,0 +1,443 @@
+"""What the operator does, as the manual says, and what that means for the hotel's rows."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import time
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, replace
+
+from flask_hsmx_cluster.errors import ClusterError
+from sample_app.lab import Gateway
+from sample_app.lab.forming import join
+from sample_app.lab.gateway import CommandFailed
+
+from .audit import Rows, Sight, Violation, accept, list_violations
+from .guests import Guests
+from .hotel import LOG, SALES, Hotel, Release, Table
+from .site import TIMEOUT_S, TROUBLE, Site, define_partition, define_table, define_tax, until
+
+#: A fault lasts until the next sale, or for so many seconds.
+FAULT_S = 8.0
+_REBUILD = """CREATE TABLE rebuilt (LIKE {0} INCLUDING ALL); INSERT INTO rebuilt TABLE {0};
+ALTER SEQUENCE {1} OWNED BY rebuilt.id; DROP TABLE {0}; ALTER TABLE rebuilt RENAME TO {0};"""
+
+
+class Violated(Exception):
+    """The pair has broken a rule, which ends the episode."""
+
+    def __init__(self, *violations: Violation) -> None:
+        super().__init__("; ".join(f"{each.name}: {each.text}" for each in violations))
+        self.name = violations[0].name
+
+
+@dataclass(frozen=True)
+class Copy:
+    """What a gateway had when its backup or snapshot was made."""
+
+    gateway: Gateway
+    rows: Rows
+    shared: frozenset[str]
+    months: tuple[int, ...]
+
+
+class Operator:
+    """Each kind of step is a method, whose arguments are the step's words.
+
+    :param patience_s: how long the pair may take to settle.
+    :param tell: takes a line for the episode's log.
+    :ivar sight: the pair when it last settled.
+    :ivar former: the releases that the running one has replaced.
+    :ivar withdrawn: the release that was taken back.
+    :ivar snapshot: it is given up when the firmware, the schema or the pair changes.
+    """
+
+    def __init__(
+        self, site: Site, hotel: Hotel, guests: Guests, patience_s: float, tell: Callable[[str], None]
+    ) -> None:
+        self.hotel = hotel
+        self.sight = Sight({}, {}, is_protected=False)
+        self.former: list[Release] = []
+        self.withdrawn: Release | None = None
+        self.backup: Copy | None = None
+        self.snapshot: Copy | None = None
+        self._site = site
+        self._lab = site.lab
+        self._guests = guests
+        self._patience_s = patience_s
+        self._tell = tell
+        self._numbers = itertools.count(2)
+
+    # The audit
+
+    def settle(self) -> None:
+        """Wait until nothing is wrong, let the hotel write, and wait again."""
+        self.hotel.note_declarations()
+        self._await_order()
+        for name in [name for name, table in self.hotel.tables.items() if table.is_in_use]:
+            self._write(name, 1)
+        self._await_order()
+
+    def _await_order(self) -> None:
+        found: list[Violation] = []
+
+        def is_in_order() -> bool:
+            due = {name: table.due.copy() for name, table in self.hotel.tables.items()}
+            try:
+                self.sight = self._site.look()
+            except TROUBLE as error:
+                found[:] = [Violation("not whole", str(error))]
+                return False
+            found[:] = list_violations(self.hotel, due, self.sight)
+            if not found:
+                accept(self.hotel, due, self.sight)
+            return not found
+
+        deadline = time.monotonic() + self._patience_s
+        until(self._site.is_ready, self._patience_s)
+        if not (is_in_order() or until(is_in_order, deadline - time.monotonic())):
+            raise Violated(*found)
+
+    def _insist(self, what: str, deed: Callable[[], object]) -> None:
+        """Repeat what a settled pair must allow."""
+        errors: list[Exception] = []
+
+        def is_done() -> bool:
+            try:
+                deed()
+            except TROUBLE as error:
+                errors.append(error)
+                return False
+            return True
+
+        if not until(is_done, self._patience_s):
+            raise Violated(Violation("refused", f"{what}: {errors[-1]}"))
+        if errors:
+            self._tell(f"{what} was refused at first: {errors[0]}")
+
+    def _write(self, name: str, count: int, role: str = "active") -> None:
+        self._insist(f"a write to {name}", lambda: self._guests.write(self._site.find(role), name, count))
+
+    def _command(self, gateway: Gateway, *words: str) -> None:
+        self._insist(" ".join(words), lambda: gateway.cli(*words, timeout_s=TIMEOUT_S))
+
+    def _prefer(self, rows: Rows, names: Collection[str]) -> None:
+        """Note that these rows count. The tables' other rows may be set aside."""
+        for name in names:
+            self.hotel.tables[name].may_be_set_aside = self.hotel.tables[name].due - rows.get(name, set())
+
+    def _list_uncopied(self) -> list[str]:
+        return [name for name, table in self.hotel.tables.items() if self.hotel.is_shared(name) and not table.is_copied]
+
+    def excuse_copies(self) -> None:
+        """Note that a fault may move the role during a copy, so that the other gateway's data counts."""
+        self._prefer({}, self._list_uncopied())
+
+    # Releases
+
+    def release(self, name: str, how: str, way: str) -> None:
+        self.former.append(self.hotel.release)
+        self._install(replace(self.hotel.release.declare(name, how), number=next(self._numbers)), way)
+
+    def take_back(self, way: str) -> None:
+        self.withdrawn = self.hotel.release
+        self._install(self.former.pop(), way)
+
+    def install_again(self, way: str) -> None:
+        assert self.withdrawn is not None
+        self.former.append(self.hotel.release)
+        release, self.withdrawn = self.withdrawn, None
+        self._install(release, way)
+
+    def _install(self, release: Release, way: str, migration: str = "") -> None:
+        """Install by the ``command``, by a ``restart`` that keeps the role, or by ``systemctl``, which moves it."""
+        is_new = release is not self.hotel.release  # else only the key has changed
+        self.hotel.release, self.snapshot = release, None
+        active = self._site.find("active")
+        if way == "command":
+            self._upgrade(active, migration)
+            return
+        for gateway in (self._lab.other(active), active):
+            self._site.unpack(gateway)
+            if is_new:
+                self._site.restart_web(gateway)
+            self._site.restart_agent(gateway, keeps_role=way == "restart")
+            if migration:
+                self._insist("the migration", lambda gateway=gateway: self._site.execute(gateway, migration))
+
+    def _upgrade(self, active: Gateway, migration: str) -> None:
+        """Begin on the passive gateway. If the command asks, the hotel's data is on the active one."""
+        passive = self._lab.other(active)
+        served = self.sight.served
+        is_done, said = self._site.upgrade(passive, migration)
+        if not is_done and "--lead" in said:
+            self._tell(said)
+            self._prefer(served, self._list_uncopied())
+            self._take_turn(active, migration, lead=True)
+            self._take_turn(passive, migration)
+            return
+        if not is_done:
+            raise Violated(Violation("refused", f"upgrade on {passive.node_name}: {said}"))
+        for name, rows in self._site.read_rows(self._site.find("active")).items():
+            if self.hotel.is_shared(name) and (missing := served[name] - rows):
+                raise Violated(Violation("rows not served", f"{len(missing)} rows of {name}, after the first turn"))
+        self._take_turn(active, migration)
+
+    def _take_turn(self, gateway: Gateway, migration: str, lead: bool = False) -> None:
+        is_done, said = self._site.upgrade(gateway, migration, lead)
+        if not is_done:
+            raise Violated(Violation("refused", f"upgrade on {gateway.node_name}: {said}"))
+
+    # Tables
+
+    def _change_schema(self, statements: str, first: str = "passive") -> None:
+        self.snapshot = None
+        gateway = self._site.find(first)
+        for each in (gateway, self._lab.other(gateway)):
+            self._insist(statements, lambda each=each: self._site.execute(each, statements))
+
+    def _rewrite_releases(self, change: Callable[[Release], Release]) -> Release:
+        """Let the way back suit the new schema too, and return the next release."""
+        self.former = list(map(change, self.former))
+        self.withdrawn = self.withdrawn and change(self.withdrawn)
+        return replace(change(self.hotel.release), number=next(self._numbers))
+
+    def create(self, name: str) -> None:
+        self._change_schema(define_table(name))
+        self.hotel.tables[name] = Table()
+
+    def fill(self, name: str, role: str) -> None:
+        self._write(name, 30 if role == "active" else 5, role)
+        self.hotel.tables[name].is_in_use |= role == "active"
+
+    def rename(self, old: str, new: str, way: str) -> None:
+        hotel, migration = self.hotel, f"ALTER TABLE {old} RENAME TO {new}"
+        needs_release = hotel.release.mentions(old) or old in hotel.key or way == "command"
+        release = self._rewrite_releases(lambda each: each.rename(old, new))
+        hotel.tables[new] = hotel.tables.pop(old)
+        self.sight = replace(self.sight, served={**self.sight.served, new: self.sight.served[old]})
+        if old in hotel.key:
+            hotel.key = hotel.key - {old} | ({new} if self._site.has_key else set())
+        if needs_release:
+            self._install(release, way, migration)
+        else:
+            self._change_schema(migration)
+
+    def rebuild(self, name: str) -> None:
+        """Copy the rows into a new table that takes the old one's place, as a batch migration does."""
+        with self._site.connect(self._site.find("active")) as connection:
+            query = "SELECT pg_get_serial_sequence(%s, 'id')"
+            [(sequence,)] = connection.execute(query, (name,))
+        migration = _REBUILD.format(name, sequence)
+        if name in self.sight.published:
+            self._install(replace(self.hotel.release, number=next(self._numbers)), "command", migration)
+        else:
+            self._change_schema(migration)
+
+    def drop(self, name: str) -> None:
+        needs_release = self.hotel.release.mentions(name) or (name in self.hotel.key and self._site.has_key)
+        release = self._rewrite_releases(lambda each: each.declare(name, "nothing"))
+        self.hotel.key.discard(name)
+        if needs_release:
+            self._install(release, "restart")
+        self._change_schema(f"DROP TABLE {name}", first="active")
+        del self.hotel.tables[name]
+
+    # Answers
+
+    def share(self, name: str) -> None:
+        self.hotel.key.add(name)
+        self.hotel.tables[name].is_kept_local = False
+        if self._site.has_key:
+            self._install(self.hotel.release, "restart")
+        else:  # Only for 0.12: it has no key
+            self._command(self._site.find("active"), "share", name)
+
+    def unshare(self, name: str) -> None:
+        """Take a table out of the key, and leave the question open."""
+        self.hotel.key.discard(name)
+        if self._site.has_key:
+            self._install(self.hotel.release, "restart")
+        else:  # Only for 0.12: it takes only the other answer
+            self.keep_local(name)
+
+    def keep_local(self, name: str) -> None:
+        self._command(self._site.find("active"), "share", "--keep-local", name)
+        self.hotel.tables[name].is_kept_local = True
+
+    def choose(self, role: str) -> None:
+        """Say whose data counts."""
+        self._prefer(self.sight.served if role == "active" else self.sight.spare, self.sight.disputed)
+        self._command(self._site.find(role), "share")
+        for name in self.sight.disputed:
+            self.hotel.tables[name].is_copied = True
+
+    # Backups and snapshots
+
+    def _note_copy(self, gateway: Gateway) -> Copy:
+        return Copy(gateway, self._site.read_rows(gateway), self.sight.published, tuple(self.hotel.months))
+
+    def back_up(self, role: str) -> None:
+        gateway, file = self._site.find(role), self._site.backups / "hotel.dump"
+        self.backup = self._note_copy(gateway)
+        file.unlink(missing_ok=True)
+        self._command(gateway, "database", "backup", str(file))
+
+    def restore(self) -> None:
+        """Restore the shared tables. That may be refused if tables or partitions have come or gone since."""
+        backup, tables, active = self.backup, self.hotel.tables, self._site.find("active")
+        assert backup is not None
+        words = ("database", "restore", str(self._site.backups / "hotel.dump"), "--yes")
+        if backup.rows.keys() == tables.keys() and list(backup.months) == self.hotel.months:
+            self._command(active, *words)
+        else:
+            try:
+                active.cli(*words, timeout_s=TIMEOUT_S)
+            except CommandFailed as refusal:
+                self._tell(str(refusal))
+                return
+        if lacking := backup.shared - tables.keys():
+            raise Violated(Violation("restored in part", f"it has succeeded without {', '.join(sorted(lacking))}"))
+        with self._guests.pause:
+            now = self._site.read_rows(active)
+            for name in self.sight.published & backup.rows.keys():
+                if name in backup.shared or now[name] != self.sight.served[name]:
+                    table, rows = tables[name], backup.rows[name]
+                    rows = rows - table.deleted if name == LOG and backup.months[0] not in self.hotel.months else rows
+                    # The backup may have the sales that were made while it ran.
+                    table.deleted = set() if name == SALES else (table.deleted | table.due) - rows
+                    table.due = set(rows)
+
+    def take_snapshot(self, role: str) -> None:
+        gateway = self._site.find(role)
+        self.snapshot = self._note_copy(gateway)
+        self._site.take_snapshot(gateway)
+
+    def restore_snapshot(self, peer: str) -> None:
+        """Put the snapshot back while the other gateway is ``on``, or is ``off`` until the restored one has sold."""
+        snapshot, self.snapshot = self.snapshot, None
+        assert snapshot is not None
+        gateway, other = snapshot.gateway, self._lab.other(snapshot.gateway)
+        self._lose(gateway, but=snapshot.rows)
+        for name, table in self.hotel.tables.items():
+            table.is_copied &= name in snapshot.shared
+            if peer == "off":
+                table.deleted.clear()
+        self._site.restore_snapshot(gateway)
+        if peer == "on":
+            self._site.power_on(gateway)
+            return
+        self._guests.await_sale(FAULT_S)
+        with self._guests.pause:
+            self._lab.faults.power_off(other)
+            shared = [name for name in self.hotel.tables if self.hotel.is_shared(name) or name in self.sight.published]
+            self._prefer({}, shared)
+        self._site.power_on(gateway)
+
+        def sells() -> bool:
+            with contextlib.suppress(ClusterError):
+                gateway.call("take_over")
+            return self._guests.await_sale(1.0)
+
+        self._tell(f"the restored gateway {'sells' if until(sells, self._patience_s) else 'does not sell'}")
+        self._site.power_on(other)
+        with self._guests.pause:  # either gateway's data may count
+            self._prefer({}, shared)
+
+    # The pair
+
+    def _lose(self, gateway: Gateway, but: Rows) -> None:
+        """End a gateway once the other one has all sales. What only it has is gone with its disk, but for some rows."""
+        with self._guests.pause:
+            self._await_order()
+            self._lab.faults.power_off(gateway)
+            for name, rows in self._site.read_rows(self._lab.other(gateway)).items():
+                self.hotel.tables[name].due &= rows | but.get(name, set())
+
+    def form_again(self) -> None:
+        """Both leave, the passive gateway first. The one that was active forms the new pair."""
+        self.snapshot = None
+        active = self._site.find("active")
+        self._prefer(self.sight.served, self._list_uncopied())
+        for gateway in (self._lab.other(active), active):
+            self._insist("leave", lambda gateway=gateway: gateway.call("leave"))
+            until(lambda gateway=gateway: gateway.role() == "standalone")
+        self._site.form(active)
+        self.hotel.note_forming()
+
+    def replace(self, role: str) -> None:
+        """A gateway dies, and a new machine joins. What only the dead one had is lost."""
+        self.snapshot = None
+        dead = self._site.find(role)
+        survivor = self._lab.other(dead)
+        self._lose(dead, but={})
+        self.hotel.tax[dead.name] = self.hotel.tax[survivor.name]
+        self._site.find("active")
+        self._insist("replace", lambda: survivor.call("replace"))
+        self._site.renew(dead)
+        self._insist("join", lambda: join(self._lab, dead, survivor.call("pairing_code")["code"]))
+
+    # Changes on one gateway
+
+    def hotfix(self, role: str) -> None:
+        """Change a function on one gateway, or repeat the other one's change there."""
+        self.snapshot = None
+        gateway, tax = self._site.find(role), self.hotel.tax
+        own, others = tax[gateway.name], tax[self._lab.other(gateway).name]
+        tax[gateway.name] = others if own != others else own + 1
+        self._site.execute(gateway, define_tax(tax[gateway.name]))
+
+    def add_partition(self) -> None:
+        self.snapshot = None
+        month = self.hotel.months[-1] + 1
+        self._insist("a partition", lambda: self._site.execute(self._site.find("active"), define_partition(month)))
+        self.hotel.months.append(month)
+        self._write(LOG, 5)
+
+    def drop_partition(self) -> None:
+        self.snapshot = None
+        active, name = self._site.find("active"), f"{LOG}_{self.hotel.months.pop(0)}"
+        rows = self._site.read_rows(active, [name])[name]
+        self._insist(f"dropping {name}", lambda: self._site.execute(active, f"DROP TABLE {name}"))
+        self.hotel.tables[LOG].due -= rows
+        self.hotel.tables[LOG].deleted |= rows
+
+    # Faults
+
+    def fail_over(self) -> None:
+        self._insist("failover", lambda: self._site.find("active").call("failover"))
+
+    def power_cut(self, role: str) -> None:
+        gateway = self._site.find(role)
+        self._lab.faults.power_off(gateway)
+        self._guests.await_sale(FAULT_S)
+        self._site.power_on(gateway)
+
+    def reboot(self, role: str) -> None:
+        gateway = self._site.find(role)
+        assert gateway.agent is not None
+        gateway.agent.terminate()
+        gateway.agent.wait(TIMEOUT_S)
+        gateway.agent = None
+        self._lab.faults.reboot(gateway)
+        gateway.wait_until_ready(TIMEOUT_S)
+
+    def kill_agent(self, role: str) -> None:
+        gateway = self._site.find(role)
+        self._lab.faults.kill_agent(gateway)
+        gateway.start_agent()
+        gateway.wait_until_ready(TIMEOUT_S)
+
+    def kill_database(self, role: str) -> None:
+        server = self._site.find(role).postgres_in_place()
+        server.kill_postmaster()
+        server.start()
+
+    def pull(self, cable: str, role: str) -> None:
+        """Pull a cable until the pair has noticed it."""
+        gateway = self._site.find(role)
+        self._lab.faults.pull(gateway, cable)
+        until(lambda: gateway.call("status")["verdict"]["state"] != "protected", FAULT_S)
+        self._guests.await_sale(FAULT_S)
+        self._lab.faults.plug(gateway, cable)

@@ -1,0 +1,320 @@
+"""The lab's pair, and what an operator can do at it. The judge stands in for systemd."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import uuid
+from collections.abc import Callable, Collection, Iterator
+from pathlib import Path
+from typing import Any
+
+import psycopg
+
+from flask_hsmx_cluster.errors import ClusterError
+from sample_app.lab import Gateway, Lab, LabError
+from sample_app.lab.forming import create, ends, join
+from sample_app.lab.gateway import lose_memory
+from sample_app.lab.namespace import run
+from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
+from tests.compatibility.installation import PACKAGE, Installation, extract_release
+
+from .audit import Sight
+from .hotel import LOG, Hotel
+
+KEY = "HSMX_CLUSTER_SHARED_TABLES"
+#: A command, a start or a takeover gets this long, in seconds.
+TIMEOUT_S = 240.0
+POLL_S = 0.3
+#: What a gateway raises while it starts, stops or changes its role.
+TROUBLE = (ClusterError, LabError, psycopg.Error)
+#: Slow heartbeats let a busy machine keep its roles.
+_TIMING = ("--heartbeat-ms", "400", "--lease-s", "6")
+_SET_ASIDE = """SELECT format('SELECT name FROM %I.%I', table_schema, table_name) FROM information_schema.columns
+WHERE table_schema ^@ 'hsmx_cluster_aside' AND column_name = 'name'"""
+_QUARANTINE = "SELECT new_row ->> 'name' FROM hsmx_cluster.quarantine"
+_PUBLISHED = """SELECT relname FROM pg_publication_rel JOIN pg_class ON pg_class.oid = prrelid
+WHERE relnamespace = 'public'::regnamespace"""
+
+
+def until(condition: Callable[[], object], timeout_s: float = TIMEOUT_S) -> bool:
+    """Wait for a condition, and return whether it came true. A gateway that does not answer is asked again."""
+    deadline = time.monotonic() + timeout_s
+    while time.monotonic() < deadline:
+        with contextlib.suppress(*TROUBLE):
+            if condition():
+                return True
+        time.sleep(POLL_S)
+    return False
+
+
+def define_table(name: str) -> str:
+    return f"CREATE TABLE {name} (id serial PRIMARY KEY, name text);"
+
+
+def define_partition(month: int) -> str:
+    return f"CREATE TABLE {LOG}_{month} PARTITION OF {LOG} FOR VALUES IN ({month});"
+
+
+def define_tax(rate: int) -> str:
+    return f"CREATE OR REPLACE FUNCTION tax() RETURNS int LANGUAGE sql RETURN {rate};"
+
+
+@contextlib.contextmanager
+def open_site(hotel: Hotel, commit: str = "") -> Iterator[Site]:
+    """Give two gateways that have the hotel's firmware and tables, and are not started.
+
+    :param commit: whose package they run; empty for the working tree's.
+    """
+    with tempfile.TemporaryDirectory(prefix="operator-") as name:
+        directory = Path(name)
+        directory.chmod(0o755)  # the gateways' users read it
+        programs = shutil.copytree(Path(__file__).with_name("programs"), directory / "programs")
+        source = extract_release(commit, directory / "source") if commit else REPOSITORY
+        lab = Lab(app="shop:create_app", postgres=True)
+        site = Site(lab, hotel, directory, has_key=KEY in (source / PACKAGE / "config.py").read_text())
+        for gateway in lab.gateways:
+            package = directory / f"package-{gateway.name}" if commit else REPOSITORY
+            if commit:
+                gateway.environment["PYTHONPATH"] = str(package)
+                Installation(gateway).begin(source)
+            release = site.home(gateway) / "app" / "release.json"
+            release.parent.mkdir(parents=True)
+            path = f"{package}{os.pathsep}{programs}"
+            gateway.environment |= {"PYTHONPATH": path, "RELEASE": str(release), "FLASK_APP": lab.a.app}
+            site.unpack(gateway)
+        site.backups.mkdir()
+        os.chown(site.backups, WEB_UID, GROUP)
+        with lab:
+            for gateway in lab.gateways:
+                site.create_tables(gateway)
+            yield site
+
+
+class Site:
+    """Two gateways. They get their firmware and their tables from what the hotel is at that moment.
+
+    :param has_key: the package shares a table without a model by :data:`KEY`, and not by an answer.
+    """
+
+    def __init__(self, lab: Lab, hotel: Hotel, directory: Path, has_key: bool) -> None:
+        self.lab = lab
+        self.has_key = has_key
+        self.backups = directory / "backups"
+        self._hotel = hotel
+        self._directory = directory
+
+    def home(self, gateway: Gateway) -> Path:
+        return self._directory / gateway.name
+
+    def find(self, role: str) -> Gateway:
+        """Return the ``active`` or the ``passive`` gateway."""
+        found: list[Gateway] = []
+
+        def has_one_active() -> bool:
+            found[:] = [gateway for gateway in self.lab.gateways if gateway.role() == "active"]
+            return len(found) == 1
+
+        if not until(has_one_active):
+            raise LabError(f"the active gateways are {found}")
+        return found[0] if role == "active" else self.lab.other(found[0])
+
+    # The databases
+
+    def connect(self, gateway: Gateway, user: str = "hsmx") -> psycopg.Connection[Any]:
+        return gateway.postgres_in_place().connect(user=user, options="-c statement_timeout=30s")
+
+    def execute(self, gateway: Gateway, statements: str) -> None:
+        """Run statements as the app's user, in one transaction."""
+        with self.connect(gateway) as connection:
+            connection.execute(statements)
+
+    def create_tables(self, gateway: Gateway) -> None:
+        hotel = self._hotel
+        gateway.postgres_in_place().start()
+        log = (
+            f"CREATE TABLE {LOG} (id serial, name text, month int, PRIMARY KEY (month, id)) PARTITION BY LIST (month);"
+        )
+        others = map(define_table, hotel.tables.keys() - {LOG})
+        parts = (log, *map(define_partition, hotel.months), *others, define_tax(hotel.tax[gateway.name]))
+        self.execute(gateway, "".join(parts))
+
+    def read_rows(self, gateway: Gateway, tables: Collection[str] = ()) -> dict[str, set[str]]:
+        with self.connect(gateway, "postgres") as connection:
+            return {name: _select(connection, f"SELECT name FROM {name}") for name in tables or self._hotel.tables}
+
+    def is_ready(self) -> bool:
+        """Return whether a failover would work. That costs far less than a look."""
+        return all(gateway.call("status")["readiness"]["ready"] for gateway in self.lab.gateways)
+
+    def look(self) -> Sight:
+        """Read the spare first, so that it has no sale that the active gateway lacks."""
+        statuses = {gateway: gateway.call("status") for gateway in self.lab.gateways}
+        by_role = {status["node"]["role"]: gateway for gateway, status in statuses.items()}
+        if by_role.keys() != {"active", "passive"}:
+            raise LabError(f"the roles are {', '.join(status['node']['role'] for status in statuses.values())}")
+        questions = by_role["active"].call("sharing_questions", is_fresh=False)
+        spare, served = self.read_rows(by_role["passive"]), self.read_rows(by_role["active"])
+        set_aside: set[str] = set()
+        published: set[str] = set()
+        obstacles = []
+        for gateway, status in statuses.items():
+            with self.connect(gateway, "postgres") as connection:
+                set_aside |= _select(connection, " UNION ".join((_QUARANTINE, *_select(connection, _SET_ASIDE))))
+                published |= _select(connection, _PUBLISHED)
+            if not status["readiness"]["ready"]:
+                failed = [each["text"] for each in status["readiness"]["proofs"] if each["state"] != "ok"]
+                obstacles.append(f"{gateway.node_name} is not ready: {' '.join(failed)}")
+        return Sight(
+            served,
+            spare,
+            statuses[by_role["active"]]["verdict"]["state"] == "protected",
+            set_aside,
+            frozenset(published),
+            *(
+                frozenset(each["name"].removeprefix("public.") for each in questions[kind])
+                for kind in ("kept_local", "undecided")
+            ),
+            obstacles,
+        )
+
+    # Releases
+
+    def unpack(self, gateway: Gateway, path: Path | None = None) -> None:
+        """Give a gateway the hotel's release and key, or write them to another file."""
+        release = self._hotel.release
+        config = {"HSMX_CLUSTER_FIRMWARE_VERSION": f"hotel-{release.number}.0"}
+        if self.has_key:
+            config[KEY] = " ".join(sorted(self._hotel.key))
+        content = {"config": config, "models": sorted(release.models), "scope": dict(sorted(release.scope.items()))}
+        (path or Path(gateway.environment["RELEASE"])).write_text(json.dumps(content))
+
+    def restart_web(self, gateway: Gateway) -> None:
+        gateway.stop_web()
+        gateway.start_web()
+
+    def restart_agent(self, gateway: Gateway, keeps_role: bool = True) -> None:
+        """Do what ``flask cluster agent restart`` does, or else ``systemctl restart``."""
+        agent = gateway.agent
+        assert agent is not None
+        if keeps_role:
+            if not until(lambda: gateway.call("restart", within_s=60)):
+                raise LabError(f"the agent of {gateway.node_name} refuses to restart")
+        else:
+            agent.terminate()
+        agent.wait(TIMEOUT_S)
+        gateway.start_agent()
+        gateway.wait_until_ready(TIMEOUT_S)
+
+    def upgrade(self, gateway: Gateway, migration: str = "", lead: bool = False) -> tuple[bool, str]:
+        """Install the hotel's release with ``hsmx-cluster upgrade``. Return whether that worked, and its last line."""
+        home, wheel = self.home(gateway), self._directory / "wheel.json"
+        self.unpack(gateway, wheel)
+        dsn = f"host={gateway.postgres_in_place().directory} user=hsmx dbname=hsmx"
+        arguments = {
+            "home": str(home),
+            "uid": WEB_UID,
+            "group": GROUP,
+            "installer": ["cp", str(wheel), gateway.environment["RELEASE"]],
+            "migrate": ["psql", "-X", dsn, "-c", migration] if migration else [],
+            "lead": lead,
+        }
+        command = [sys.executable, "-m", "upgrade_turn", json.dumps(arguments)]
+        with (gateway.directory / "upgrade.log").open("ab") as log, gateway.namespace.entered():
+            turn = subprocess.Popen(
+                command,
+                cwd=home / "app",
+                env=gateway._environment(),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+
+        def serve() -> bool:
+            if gateway.agent is not None and gateway.agent.poll() is not None:
+                gateway.start_agent()
+            for unit, restart in (("web", self.restart_web), ("agent", self.restart_agent)):
+                if (request := home / f"restart-{unit}").exists():
+                    restart(gateway)
+                    request.unlink()
+            return turn.poll() is not None
+
+        if not until(serve):
+            os.killpg(turn.pid, signal.SIGKILL)
+        return turn.wait() == 0, gateway.log("upgrade").splitlines()[-1]
+
+    # Machines
+
+    def form(self, first: Gateway) -> None:
+        created = create(first, "--virtual-ip", f"{Lab.virtual_ip}/24@lan0", *ends(self.lab, first), *_TIMING)
+        join(self.lab, self.lab.other(first), created["code"])
+
+    def power_on(self, gateway: Gateway) -> None:
+        self.lab.faults.power_on(gateway)
+        gateway.wait_until_ready(TIMEOUT_S)
+
+    def renew(self, gateway: Gateway) -> None:
+        """Put a new machine in the place of one that is off, and start it."""
+        gateway.remove_postgres()
+        lose_memory(gateway.state)
+        run(["find", str(gateway.state), "-mindepth", "1", "-delete"])
+        shutil.rmtree(self.home(gateway) / "upgrade", ignore_errors=True)
+        (gateway.state / "machine-id").write_text(f"{uuid.uuid4().hex}\n")
+        self.lab.faults.power_on(gateway, start=False)
+        gateway.install_postgres()
+        self.create_tables(gateway)
+        gateway.start()
+        gateway.wait_until_ready(TIMEOUT_S)
+
+    def take_snapshot(self, gateway: Gateway) -> None:
+        """Copy a gateway's database and state while its processes stand still."""
+        snapshot = self._directory / "snapshot"
+        shutil.rmtree(snapshot, ignore_errors=True)
+        snapshot.mkdir()
+        stopped: set[int] = set()
+        try:
+            while running := set(gateway.namespace.pids()) - stopped:
+                stopped |= running
+                _signal(running, signal.SIGSTOP)
+            run(["cp", "-a", str(gateway.state), str(gateway.postgres_in_place().data), str(snapshot)])
+        finally:
+            _signal(stopped, signal.SIGCONT)
+
+    def restore_snapshot(self, gateway: Gateway) -> None:
+        """Put the snapshot back into a gateway that is off."""
+        lose_memory(gateway.state)
+        server = gateway.postgres_in_place()
+        for path in (gateway.state, server.data):
+            shutil.rmtree(path)
+            shutil.move(self._directory / "snapshot" / path.name, path)
+        server.reap()
+
+    def read_logs(self) -> Iterator[tuple[str, str]]:
+        """Yield the name and the text of each log."""
+        for gateway in self.lab.gateways:
+            for name in ("agent", "web", "upgrade"):
+                yield f"{gateway.name}-{name}.log", gateway.log(name)
+            with contextlib.suppress(*TROUBLE):
+                yield f"{gateway.name}-postgres.log", gateway.postgres_in_place().log()
+                for request in ("status", "sharing_questions", "events"):
+                    yield f"{gateway.name}-{request}.json", json.dumps(gateway.call(request), indent=1)
+            with contextlib.suppress(OSError):
+                yield f"{gateway.name}-sharing.json", (gateway.state / "sharing.json").read_text()
+
+
+def _select(connection: psycopg.Connection[Any], query: str) -> set[str]:
+    return {value for (value,) in connection.execute(query)}
+
+
+def _signal(pids: Collection[int], number: signal.Signals) -> None:
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, number)

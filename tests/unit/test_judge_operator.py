@@ -1,0 +1,84 @@
+"""The judge's operator without a pair: its audit of made-up sights, its drawing and its shrinking."""
+
+from __future__ import annotations
+
+import itertools
+import random
+from collections.abc import Sequence
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from tests.tools.judge.operator.audit import Sight, accept, list_violations
+from tests.tools.judge.operator.deeds import Operator
+from tests.tools.judge.operator.hotel import Hotel, Release, Table, open_hotel
+from tests.tools.judge.operator.play import Outcome, shrink
+from tests.tools.judge.operator.steps import KINDS, draw, is_possible, split
+
+NAME = "license_plate"
+DUE = {NAME: {"1a"}}
+ASKED = frozenset([NAME])
+
+
+def build_hotel(how: str, **table: Any) -> Hotel:
+    return Hotel(Release(1, frozenset(), {}).declare(NAME, how), {NAME: Table({"1a"}, **table)})
+
+
+def see(served: str, spare: str, is_protected: bool = True, **more: Any) -> Sight:
+    return Sight({NAME: set(served.split())}, {NAME: set(spare.split())}, is_protected, **more)
+
+
+@pytest.mark.parametrize(
+    ("hotel", "sight", "expected"),
+    [
+        (build_hotel("shared"), see("1a", "1a"), []),
+        (build_hotel("shared"), see("1a unconfirmed", "1a"), []),
+        (build_hotel("local"), see("", ""), ["rows lost"]),
+        (build_hotel("shared", may_be_set_aside={"1a"}), see("", ""), ["rows lost"]),
+        (build_hotel("shared"), see("", "", set_aside={"1a"}), ["rows set aside"]),
+        (build_hotel("shared", may_be_set_aside={"1a"}), see("", "", set_aside={"1a"}), []),
+        (build_hotel("shared"), see("", "1a"), ["rows not served", "spare differs"]),
+        (build_hotel("shared"), see("", "1a", False, disputed=ASKED), []),
+        (build_hotel("shared", is_copied=True), see("1a", "", False, disputed=ASKED), ["needless question"]),
+        (build_hotel("shared", deleted={"2a"}), see("1a 2a", "1a 2a"), ["deleted rows served"]),
+        (build_hotel("shared", was_local=True), see("1a", ""), ["spare differs"]),
+        (build_hotel("model"), see("1a", ""), ["spare differs"]),
+        (build_hotel("model"), see("1a", "", False, undecided=ASKED), []),
+        (build_hotel("model"), see("1a", "", undecided=ASKED), ["wrongly protected"]),
+        (build_hotel("model", was_local=True), see("", "1a"), []),
+        (build_hotel("nothing", is_kept_local=True), see("", "1a"), []),
+        (build_hotel("local"), see("", "1a"), []),
+        (build_hotel("shared"), see("1a", "1a", False), ["not whole"]),
+        (build_hotel("shared"), see("1a", "1a", obstacles=["behind"]), ["not whole"]),
+    ],
+)
+def test_audit_excuses_only_what_the_manual_does(hotel: Hotel, sight: Sight, expected: list[str]) -> None:
+    assert [each.name for each in list_violations(hotel, DUE, sight)] == expected
+
+
+def test_table_that_was_shared_once_is_no_longer_local_since_forming() -> None:
+    hotel = build_hotel("shared", was_local=True)
+    accept(hotel, DUE, see("1a", "1a", published=ASKED))
+    hotel.release = hotel.release.declare(NAME, "model")
+    hotel.note_declarations()
+    assert [each.name for each in list_violations(hotel, DUE, see("1a", ""))] == ["spare differs"]
+
+
+def test_drawn_steps_are_possible_and_repeatable_and_lack_the_kinds_left_out() -> None:
+    operator = Operator(Mock(), open_hotel(), Mock(), 0, print)
+    first, second = (list(itertools.islice(draw(operator, random.Random(1), ["reboot"]), 200)) for _ in range(2))
+    assert first == second
+    assert all(is_possible(operator, step) for step in first)
+    assert "reboot" not in {words[0] for step in first for words in split(step)}
+    assert not is_possible(operator, "restore")
+    assert all(callable(getattr(operator, kind)) for kind in KINDS)
+
+
+def test_shrinking_keeps_only_what_the_same_violation_needs() -> None:
+    def replay(steps: Sequence[str]) -> Outcome:
+        kinds = [split(step)[0][0] for step in steps]
+        return Outcome(list(steps), "" if "share" not in kinds else "rows lost" if "drop" in kinds else "not whole")
+
+    steps = ["fill", "share+reboot", *["fill"] * 9, "drop", "fill", "form_again"]
+    assert shrink(replay(steps), replay).steps == ["share", "drop", "form_again"]
