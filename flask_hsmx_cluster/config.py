@@ -27,6 +27,7 @@ from .core.settings.addressing import PORT_NAME
 from .dhcp.config import declare_client
 from .errors import ClusterError, ConfigError
 from .files.config import Files, Tree, check_tree_conflicts, parse_tree
+from .replication.scope.site_tables import name_table
 from .services.config import GuestCheck, Hook, Service, parse_guest_check, parse_hook, parse_service
 
 T = TypeVar("T")
@@ -98,6 +99,9 @@ class ConfigVars:
     #: Which interfaces have per-machine rows in the host's tables: ``wan`` or ``lan``. Default ``wan``. The same on
     #: both gateways.
     LOCAL_INTERFACES = "HSMX_CLUSTER_LOCAL_INTERFACES"
+    #: Tables to share that have no model, or that are local only by their names: see docs/sharing.md. The value is
+    #: a list of ``table`` or ``schema.table``, or these separated by spaces. Default: none. The same on both gateways.
+    SHARED_TABLES = "HSMX_CLUSTER_SHARED_TABLES"
     #: A monitor's bearer token, of 16 to 200 base64 characters. Default: none.
     METRICS_TOKEN = "HSMX_CLUSTER_METRICS_TOKEN"
     #: Whether ``/ready``, ``/health`` and ``/role`` need no login. Default False.
@@ -160,6 +164,7 @@ class Config:
     pppd: Path
     own_addresses: str
     local_interfaces: str
+    shared_tables: tuple[str, ...]
     metrics_token: str
     public_health: bool
     firewall: str
@@ -215,6 +220,7 @@ class Config:
             pppd=read_path(values, ConfigVars.PPPD, "/usr/sbin/pppd"),
             own_addresses=_read_choice(values, ConfigVars.OWN_ADDRESSES, "agent", "host"),
             local_interfaces=_read_choice(values, ConfigVars.LOCAL_INTERFACES, "wan", "lan"),
+            shared_tables=_read_shared_tables(values),
             metrics_token=_read_metrics_token(values),
             public_health=_read_bool(values, ConfigVars.PUBLIC_HEALTH, False),
             firewall=_read_choice(values, ConfigVars.FIREWALL, "off", "table"),
@@ -414,6 +420,18 @@ def _read_arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
             raise build_config_error(name, f"is not set, but {key} is.", "Give the path of its PEM file.")
     ca, certificate, secret = (str(read_path(values, name, "")) for name in files)
     return ArbiterConfig(tuple(endpoints), ca, certificate, secret, required)
+
+
+def _read_shared_tables(values: Mapping[str, Any]) -> tuple[str, ...]:
+    key = ConfigVars.SHARED_TABLES
+    names = _read_list(values, key)
+    if not isinstance(names, list | tuple) or not all(isinstance(name, str) and "*" not in name for name in names):
+        problem = f"must be a list of tables without patterns, not {values[key]!r:.60}."
+        raise build_config_error(key, problem, "For example: minibar spa.booking")
+    try:
+        return tuple(name_table(name, "").name for name in names)
+    except ConfigError as error:
+        raise build_config_error(key, f"cannot be used: {error.message}", error.remedy) from None
 
 
 def _read_uids(values: Mapping[str, Any]) -> tuple[int, ...]:

@@ -211,6 +211,7 @@ class HSMXCluster:
             declarations=self._scopes.begin_app(),
             configured_url=config.database_url,
             local_interfaces=config.local_interfaces,
+            shared_tables=config.shared_tables,
         )
         client = ControlClient(config.control_socket)
         roles = RoleCache(config.control_socket)

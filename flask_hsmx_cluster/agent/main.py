@@ -267,7 +267,11 @@ def run(
     log.info("Agent is stopping")
     watchdog.notify(watchdog.STOPPING)
     if not leaving.is_set():
-        left_s = loop.deliver_writes(agent.newest_data.are_files_under_way)
+        left_s = loop.deliver_writes(
+            lambda since: (
+                agent.newest_data.are_files_under_way(since) or any(each.is_copying() for each in agent.managers)
+            )
+        )
         agent.newest_data.prepare_stop(left_s)
     jobs.begin_shutdown()
     if leaving.is_set():

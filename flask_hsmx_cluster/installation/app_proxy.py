@@ -117,7 +117,7 @@ def make_proxy_app(child: AppProcess) -> Flask:
         config=config,
         agent_config=lambda: AgentConfig.from_json(child.ask(Answers.agent_config)),
         parts=(
-            _Database(None, None, {}, None, config.local_interfaces, child),
+            _Database(None, None, {}, None, config.local_interfaces, config.shared_tables, child),
             config.files,
             HostFirewall([partial(child.ask, Answers.firewall_rules)]),
         ),

@@ -82,17 +82,6 @@ class ExpandScope(RequestWithDsnAndScope, WorkerRequest[ExpandedReplicationScope
     """Expand the name patterns in a declaration of shared tables to the tables that match them."""
 
 
-class TableNames(TypedDict):
-    tables: list[str]
-
-
-class ListStillShared(RequestWithDsnAndScope, WorkerRequest[TableNames], name="still_shared"):
-    """List the tables that are local by today's default rules, but that this pair of gateways still shares."""
-
-    node_id: str
-    peer_id: str
-
-
 # -- the configuration ----------------------------------------------------------------------------------------
 
 

@@ -1,5 +1,5 @@
-"""Decides when data that was local begins to be shared, and asks about new tables that nobody has declared.
+"""Decides when data that was local begins to be shared, and asks about tables that nothing declares.
 
-A firmware only declares what it wants shared. Each agent keeps a record of what it has shared so far (:mod:`.record`),
-and replicates no more than that until it is safe, or an operator has answered (:mod:`.manager`).
+Declarations only say what is to be shared. Each agent records what was local (:mod:`.record`), and keeps that out of
+replication until it is safe, or an operator has answered (:mod:`.states`).
 """

@@ -1,13 +1,13 @@
 """The two questions about what is shared, and their answers.
 
-One asks whose data counts, if a firmware shares what each gateway has kept for itself. The other asks whether a new
-table is shared, if only a guess would keep it local.
+One asks whose data counts, if a firmware shares what each gateway has kept for itself. The other asks whether a table
+is shared, if only a guess keeps it local.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Annotated, Final, Literal, TypedDict
+from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from ..core.health.alarm_kinds import AlarmKind, declare_alarms
 from ..core.i18n.sentence import Sentence, join_sentences
@@ -25,7 +25,6 @@ MAX_NAMED: Final = 20
 #: The name of a table with its schema, or that of a directory.
 Name = Annotated[str, printable(140)]
 Names = Annotated[tuple[Name, ...], max_length(MAX_TABLES)]
-Answer = Literal["shared", "local"]
 _Declarations = Annotated[str, max_length(MAX_JSON)]
 
 
@@ -42,13 +41,14 @@ class Difference(TypedDict):
 
 class Undecided(TypedDict):
     name: str
-    can_be_shared: bool
+    can_be_shared: bool  #: both gateways have it, and PostgreSQL can replicate it
 
 
 class Questions(TypedDict):
     kept_local: list[Difference]
     undecided: list[Undecided]
-    answers: dict[str, Answer]  #: the recorded answers that no declaration has replaced
+    answers: dict[str, str]  #: Only for 0.12: its commands require this key, which is always empty
+    advice: NotRequired[str]  #: how to share the undecided tables
     refusal: str  #: why a failover on request is refused, and what to do; empty if no table is undecided
 
 
@@ -61,6 +61,7 @@ class GetQuestions(ControlRequest[Questions], name="sharing_questions", timeout_
 class Chosen(TypedDict):
     gateway: str
     names: list[str]
+    is_copying: NotRequired[bool]  #: the wait for the copy has run out, and the copy goes on
 
 
 class ChooseData(ControlRequest[Chosen], name="choose_data", changes=True, timeout_s=120, slow=True):
@@ -71,10 +72,11 @@ class ChooseData(ControlRequest[Chosen], name="choose_data", changes=True, timeo
 
 
 class DecideTables(ControlRequest[None], name="decide_tables", changes=True, timeout_s=60, slow=True):
-    """Share tables that no declaration covers, or keep them local."""
+    """Keep tables local that no declaration covers. The answer ``shared`` is refused, with the way to declare them."""
 
     names: Names
-    answer: Answer
+    answer: Literal["shared", "local"]
+    is_asked: bool = False  #: refuse unless each of them is still a question
 
 
 class Lead(ControlRequest[None], name="lead", changes=True):
@@ -146,7 +148,9 @@ declare_alarms(
     #: The firmware shares data that was local, and the gateways differ in it. It stays local. Fix: Say whose data
     #: counts, on the page *What is shared* or with ``hsmx-cluster share``.
     AlarmKind("kept_local", Sentence("whose data counts?"), is_shared=True, is_threat=True),
-    #: A new table has had rows for ten minutes, and is local only by its name or for lack of a model. Fix: Share it or
-    #: keep it local, on the page *What is shared* or with ``hsmx-cluster share``.
-    AlarmKind("undecided_tables", Sentence("new tables are not replicated"), is_shared=True, is_threat=True),
+    #: The gateways differ in a table that is local only by its name or for lack of a model. It is new, or was shared.
+    #: Fix: Add it to ``HSMX_CLUSTER_SHARED_TABLES``, or keep it local with ``hsmx-cluster share --keep-local``.
+    AlarmKind("undecided_tables", Sentence("tables are not replicated"), is_shared=True, is_threat=True),
+    #: A table is shared only because it has been so far. Fix: Add it to ``HSMX_CLUSTER_SHARED_TABLES``.
+    AlarmKind("scopes_kept", Sentence("undeclared tables are still shared")),
 )

@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from typing import Final
 
 import click
 
-from ..core.cli.base import Output, command, send
-from ..errors import ConfigError
+from ..core.cli.base import Output, command, echo, send
+from ..core.cli.waiting import retry
+from ..core.node.api import GetStatus
+from ..errors import ConfigError, RequestRefused
 from ..replication.inventory_api import LARGE_OBJECTS
 from . import api
+
+#: How long the command waits for a large copy, in seconds. The copy goes on without it.
+COPY_TIMEOUT_S: Final = 3600.0
 
 
 @command()
@@ -20,32 +26,38 @@ def share(gateway: str, keep_local: bool, names: Sequence[str]) -> Output:
     """Answer a question about what is shared.
 
     If a firmware shares data that was local, this says whose data counts: in all open questions, or in those about
-    NAMES. A passive gateway takes over first, and the other one's data is archived.
+    NAMES. A passive gateway takes over first, and the other one's data is archived. It returns when the copy is done.
 
-    If NAMES are tables that are local only by their names or for lack of a model, this shares them or keeps them local.
+    If NAMES are tables that are local only by their names or for lack of a model, --keep-local leaves them so. Without
+    it, this prints the line that shares them, and exits with 1.
     """
     if keep_local and (gateway or not names):
         raise ConfigError("--keep-local takes the names of tables, and no --from.", "`hsmx-cluster status` names them.")
     asked = _list_asked() if names else {}
-    wanted = [asked.get(name) or _qualify(name) for name in names]
+    wanted = tuple(asked.get(name) or _qualify(name) for name in names)
     if keep_local:
-        send(api.DecideTables(names=tuple(wanted), answer="local"))
-        return Output({"local": wanted}, f"Kept local: {_join(wanted)}.")
-    lines = []
-    if tables := [name for name in wanted if name not in asked.values()]:
-        send(api.DecideTables(names=tuple(tables), answer="shared"))
-        lines.append(f"Shared from now on: {_join(tables)}.")
-        now_asked = [name for name in tables if name in _list_asked().values()]
-        wanted = [name for name in wanted if name not in tables or (gateway and name in now_asked)]
-        if now_asked and not gateway:
-            lines.append(
-                f"Each gateway has its own rows in {_join(now_asked)}, so nothing is copied yet. "
-                f"Run `{api.ANSWER_COMMAND}` on the gateway whose rows count."
+        send(api.DecideTables(names=wanted, answer="local"))
+        return Output({"local": list(wanted)}, f"Kept local: {_join(wanted)}.")
+    if tables := tuple(name for name in wanted if name not in asked.values()):
+        send(api.DecideTables(names=tables, answer="shared"))  # its refusal has the line
+    chosen = send(api.ChooseData(gateway=gateway, names=wanted))
+    if chosen.get("is_copying"):
+        retry(_require_copy, COPY_TIMEOUT_S, interval_s=1.0)
+    text = f"The data of {chosen['gateway']} counts: {_join(chosen['names'])}. The other one's is archived."
+    return Output({"shared": [], "chosen": {"gateway": chosen["gateway"], "names": chosen["names"]}}, text)
+
+
+def _require_copy() -> None:
+    status = send(GetStatus())
+    for alarm in status["alarms"]:
+        if alarm["key"].removeprefix("peer_").startswith("files_asks_"):  # the copy waits for the operator
+            echo(f"{alarm['text']} {alarm['remedy']}", err=True)
+            return
+    for proof in status["readiness"]["proofs"]:
+        if proof["key"] in ("kept_local", "report") and proof["state"] != "proven":
+            raise RequestRefused(
+                proof["text"], "The copy goes on. Don't shut a gateway down before the pair is protected."
             )
-    chosen = send(api.ChooseData(gateway=gateway, names=tuple(wanted))) if wanted or not names else None
-    if chosen:
-        lines.append(f"The data of {chosen['gateway']} counts: {_join(chosen['names'])}. The other one's is archived.")
-    return Output({"shared": tables, "chosen": chosen}, "\n".join(lines))
 
 
 def _list_asked() -> dict[str, str]:

@@ -5,6 +5,7 @@ from ..core.i18n.sentence import Sentence
 
 EVENT_TITLES.update(
     sharing_began=Sentence("Local data is now shared"),
+    sharing_ended=Sentence("Tables are no longer shared"),
     tables_decided=Sentence("New tables decided"),
     tables_left_behind=Sentence("Tables are not replicated"),  # version 0.12 has stored such events
 )

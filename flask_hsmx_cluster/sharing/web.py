@@ -33,6 +33,7 @@ def _build_context() -> dict[str, object]:
             "questions": {
                 "active": get_active_gateway(send(GetStatus())) if differences else None,
                 "gateways": gateways,
+                "advice": questions.get("advice", ""),
                 "kept_local": [
                     {**each, "label": api.name_data(each), "amounts": [api.format_count(each, of) for of in gateways]}
                     for each in differences
@@ -57,19 +58,21 @@ def choose_data() -> PageResponse:
     choice = api.ChooseData(gateway=request.form.get("gateway", ""), names=tuple(request.form.getlist("name")))
 
     def choose() -> str:
-        return _("The data of %(name)s counts. The other gateway's is archived.", name=send(choice)["gateway"])
+        chosen = send(choice)
+        if chosen.get("is_copying"):
+            return _(
+                "The data of %(name)s is still being copied. Don't shut it down meanwhile.", name=chosen["gateway"]
+            )
+        return _("The data of %(name)s counts. The other gateway's is archived.", name=chosen["gateway"])
 
     return handover.run_action_that_may_fail_over(choose, ".coverage")
 
 
 @requires_permission("administer")
 def decide_table() -> PageResponse:
-    """Share an undecided table, or keep it local."""
+    """Keep an undecided table local, unless somebody has answered since the page was shown."""
     require_valid_form(forms.ActionForm())
     name, is_shared = request.form.get("name", ""), request.form.get("answer") == "shared"
-    send(api.DecideTables(names=(name,), answer="shared" if is_shared else "local"))
-    if is_shared:
-        show_message(_("These tables are shared from now on: %(tables)s.", tables=api.shorten_name(name)))
-    else:
-        show_message(_("These tables stay local: %(tables)s.", tables=api.shorten_name(name)))
+    send(api.DecideTables(names=(name,), answer="shared" if is_shared else "local", is_asked=True))
+    show_message(_("These tables stay local: %(tables)s.", tables=api.shorten_name(name)))
     return redirect(url_for(".coverage"), 303)

@@ -84,7 +84,7 @@ class Advice:
         names = [name_data(each) for each in questions["kept_local"] if each["is_declared_by_both"]]
         choose = f"Run `{ANSWER_COMMAND}` on the gateway whose data counts, of {', '.join(names)}."
         tables = [shorten_name(each["name"]) for each in questions["undecided"]]
-        decide = f"Share these new tables with `{ANSWER_COMMAND} TABLE`, or add --keep-local: {', '.join(tables)}."
+        decide = f"Declare these tables, or run `{ANSWER_COMMAND} --keep-local TABLE`: {', '.join(tables)}."
         return [text for text, subjects in ((restart, units), (choose, names), (decide, tables)) if subjects]
 
     def for_first(self, release: Release, changed: bool, left: Sequence[str], way_back: Release | None) -> Outcome:

@@ -1,11 +1,11 @@
-"""One wheel brings this version, and a release that shares more."""
+"""What is shared through an upgrade from the last release, and the way back."""
 
 from __future__ import annotations
 
 import os
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -42,12 +42,13 @@ def lab(released: Path) -> Iterator[Lab]:
             gateway.postgres_in_place().start()
             with connect(gateway) as connection:
                 connection.execute("CREATE TABLE sale (id int PRIMARY KEY); CREATE TABLE plate (name text PRIMARY KEY)")
+                connection.execute("CREATE TABLE minibar (id serial PRIMARY KEY)")
         lab.start()
         form(lab)
         yield lab
 
 
-def install(lab: Lab, source: Path, release: str) -> None:
+def install(lab: Lab, source: Path, release: str, after_each: Callable[[], None] = lambda: None) -> None:
     """Install on the passive gateway, and then on the active one without a failover."""
     active = wait_for_ready_pair(lab)
     for gateway in (lab.other(active), active):
@@ -58,6 +59,7 @@ def install(lab: Lab, source: Path, release: str) -> None:
         with service_manager(gateway):
             gateway.call("restart", within_s=60)
         assert wait_for_ready_pair(lab) is active
+        after_each()
 
 
 def read_own_data(gateway: Gateway) -> list[str]:
@@ -95,8 +97,35 @@ def test_local_data_outlasts_an_upgrade_and_the_way_back_until_one_answer(lab: L
     wait_for_question(lab)
 
     assert lab.a.cli("share", "--from", lab.b.node_name)["chosen"]["gateway"] == lab.b.node_name
-    wait_until(lambda: read_own_data(lab.a) == ["b"] * 3, lambda: f"{read_own_data(lab.a)}, {alarms(lab.a)}")
+    assert read_own_data(lab.a) == ["b"] * 3, "the command returns only after the copy"
     assert wait_for_ready_pair(lab) is lab.b
     wait_until(lambda: lab.b.call("status")["verdict"]["state"] == "protected")
     assert {path.name for path in lab.a.state.glob("files/aside/*/*/a.*")} == {"a.jpg", "a.pdf"}
     assert "public.plate" in str(lab.a.call("aside"))
+
+
+@pytest.mark.parametrize("key", ["", pytest.param("minibar", marks=pytest.mark.thorough)], ids=["no key", "key"])
+def test_table_that_an_answer_has_shared_replicates_all_along(lab: Lab, released: Path, key: str) -> None:
+    def require_replication() -> None:
+        active = wait_for_ready_pair(lab)
+        with connect(active) as connection:
+            [row] = connection.execute("INSERT INTO minibar DEFAULT VALUES RETURNING id")
+        with connect(lab.other(active)) as connection:
+            wait_until(lambda: row in connection.execute("TABLE minibar").fetchall(), lambda: str(alarms(active)))
+        assert not {"kept_local", "undecided_tables", "scopes_differ"} & {*alarms(lab.a), *alarms(lab.b)}
+
+    wait_for_ready_pair(lab).cli("share", "minibar")
+    require_replication()
+    for gateway in lab.gateways:
+        gateway.environment["HSMX_CLUSTER_SHARED_TABLES"] = key
+    install(lab, REPOSITORY, "1", require_replication)
+    wait_until(lambda: ("scopes_kept" in alarms(lab.a)) == (not key))
+
+    for gateway in (lab.b, lab.a):
+        gateway.cli("leave", "--yes")
+        wait_until(lambda gateway=gateway: gateway.role() == "standalone")
+    with connect(lab.a) as connection:
+        connection.execute("INSERT INTO minibar DEFAULT VALUES")
+    form(lab)
+    require_replication()
+    install(lab, released, "1", require_replication)

@@ -318,7 +318,7 @@ def render_hsmx() -> str:
         any Flask firmware. The table follows that page, in this project's words. HSMX's *primary node* is the *active
         gateway* here. The tests are in `tests/lab/test_manual.py`.""",
         """That page can be read in two ways: either the WAN interfaces stay local, or all the others do. The first is
-        the default, and [a key](../data.md#default-rules) selects the second.""",
+        the default, and [a key](../sharing.md#default-rules) selects the second.""",
         render_table(["requirement", "page", "command", "test"], list(read_requirements())),
     )
 

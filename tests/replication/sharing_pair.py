@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 from flask_hsmx_cluster.core.node.api import FailOver
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import PeerRequest
 from flask_hsmx_cluster.core.values import write
+from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.config import CREDENTIALS, Credentials
 from flask_hsmx_cluster.replication.pair_scope import PairScope
 from flask_hsmx_cluster.replication.scope.scope import Scope
@@ -19,6 +21,7 @@ from flask_hsmx_cluster.sharing.ledger import Ledger
 from flask_hsmx_cluster.sharing.manager import SharingManager
 from flask_hsmx_cluster.sharing.measuring import Measurer
 from flask_hsmx_cluster.sharing.undecided import UndecidedTables
+from tests.support.waiting import wait_until
 
 from .migrating_pair import Gateway, MigratingPair
 
@@ -46,7 +49,7 @@ class Agent:
         """Start a new agent, perhaps with another firmware's declarations."""
         self.declared = declared or self.declared
         core = self._build_core()
-        self._scope = PairScope(self.declared, Mock())
+        self._scope = PairScope(self.declared)
         replication = Mock(pair_scope=self._scope, set_up=self.set_up)
         self.ledger = Ledger(core, replication, self.gateway, None)
         measurer = Measurer(core, self.gateway)
@@ -128,6 +131,22 @@ class SharingPair:
         self.active.sharing.check_requested_failover()
         self.active.undecided.check_failover_command()
         self.move_role()
+
+    def answer(self, gateway: str = "") -> None:
+        """Say whose data counts. While that waits for the copy, the replication's jobs run."""
+
+        def require_replicated_data() -> None:
+            try:
+                self.active.gateway.migrations.require_replicated_data()
+            except RequestRefused:
+                self.gateways.settle()
+                raise
+
+        with ExitStack() as stack:
+            for agent in (self.a, self.b):
+                stack.enter_context(patch.object(agent.undecided, "require_replicated_data", require_replicated_data))
+            self.a.sharing.choose_data(api.ChooseData(gateway=gateway))
+            wait_until(lambda: self.active.sharing.settle() and not self.active.sharing.is_copying())
 
     def move_role(self) -> None:
         """Move the role as a shutdown does, which asks nobody."""

@@ -7,18 +7,22 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.replication import inventory
 from flask_hsmx_cluster.replication.inventory_api import LARGE_OBJECTS, Amount
-from flask_hsmx_cluster.replication.rules import rule_why
+from flask_hsmx_cluster.replication.rules import IN_KEY, rule_why
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.site_tables import add_site_tables
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE
 from flask_hsmx_cluster.replication.streams import synced_tables
 from flask_hsmx_cluster.sharing import api, ledger, manager, measuring, record
 from flask_hsmx_cluster.sharing.measuring import Measurer
 from flask_hsmx_cluster.sharing.peer_api import Parts
+from flask_hsmx_cluster.sharing.states import State
 from tests.support.waiting import wait_until
 
 from .gateway_database import boot_time_s
@@ -44,6 +48,7 @@ Begin = Callable[..., SharingPair]
 def begin(form: Form, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Begin:
     """Return a function that forms a pair, in which a new table with rows is a question at once."""
     monkeypatch.setattr(ledger, "UNDECIDED_DELAY_S", 0.0)
+    monkeypatch.setattr(manager, "HANDOFF_S", 0.0)
 
     def begin(keeps_record: bool = True) -> SharingPair:
         gateways, _history = form()
@@ -81,6 +86,16 @@ def with_table(scope: Scope, name: str) -> Scope:
     return Scope((*scope.tables, TableScope("public", name, "shared")))
 
 
+def with_key(scope: Scope, *names: str) -> Scope:
+    return add_site_tables(scope, names, IN_KEY)
+
+
+def is_replicated(pair: SharingPair, table: str) -> bool:
+    [(value,)] = pair.active.sql(f"INSERT INTO {table} VALUES (gen_random_uuid()) RETURNING name")
+    assert pair.gateways.caught_up()
+    return (value,) in pair.active.other.sql(f"TABLE {table}")
+
+
 def run_on_both(pair: SharingPair, statements: str) -> None:
     for agent in (pair.b, pair.a):
         agent.sql(statements)
@@ -114,7 +129,8 @@ def test_differing_data_stays_local_until_one_answer_and_the_other_is_archived(
     assert (read(hotel), read(hotel.other)) == (["hotel"] * 4, ["other"] * 4)
     assert all(ALL_FOUR in agent.list_alarms()["kept_local"] for agent in (pair.a, pair.b))
 
-    pair.a.sharing.choose_data(api.ChooseData(gateway=home))
+    pair.answer(home)
+    assert read(hotel.other) == ["hotel"] * 4, "the answer has returned only after the copy"
     pair.settle()
     assert (pair.active, read(hotel), read(hotel.other)) == (hotel, ["hotel"] * 4, ["hotel"] * 4)
     assert list_archived(hotel.other, "other") == {"guest", "plate", "port", "radius"}
@@ -187,14 +203,13 @@ def test_active_gateway_that_fetches_the_peers_sales_keeps_what_it_is_about_to_s
 
 
 def test_exchange_during_a_comparison_leaves_the_pair_ready(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(manager, "HANDOFF_S", 0.0)
     pair = begin()
     fill(pair.b, "hotel")
     pair.install(AFTER)
     pair.a.restart()
     assert list(pair.a.sharing.proofs()), "nothing has been compared yet"
     measure = Measurer.measure
-    monkeypatch.setattr(Measurer, "measure", lambda *arguments: pair.b.sharing.exchange() or measure(*arguments))
+    monkeypatch.setattr(Measurer, "measure", lambda *arguments: pair.b.sharing.exchange() and measure(*arguments))
     pair.a.sharing.settle()
     assert not list(pair.a.sharing.proofs())
 
@@ -252,20 +267,71 @@ def test_column_that_is_compared_during_a_rejoin_is_still_copied(begin: Begin, m
     assert read(pair.b) == ["hotel"]
 
 
-def test_missing_model_erases_no_record_and_seeds_were_never_local(begin: Begin) -> None:
+def test_seeds_were_never_local(begin: Begin) -> None:
     pair = begin()
     pair.install(AFTER)
-    pair.a.sql("INSERT INTO plate VALUES ('hotel')")
-    pair.install(Scope(tuple(table for table in AFTER.tables if table != PLATE)))
-    pair.a.sql("UPDATE plate SET name = 'changed'")
     run_on_both(pair, "CREATE TABLE spa (at text PRIMARY KEY); INSERT INTO spa VALUES (clock_timestamp())")
     release = with_table(AFTER, "spa")
     assert pair.b.list_at_stake(release) == ""
     pair.b.restart(release)
     pair.a.sharing.check_requested_failover()
     pair.install(release)
-    assert (pair.b.sql("TABLE plate"), pair.b.sql("TABLE spa")) == ([("changed",)], pair.a.sql("TABLE spa"))
+    assert pair.b.sql("TABLE spa") == pair.a.sql("TABLE spa")
     assert pair.a.list_alarms() == {}
+
+
+def test_release_that_is_taken_back_asks_nothing_until_the_gateways_differ(begin: Begin) -> None:
+    pair = begin()
+    pair.a.sql("INSERT INTO radius VALUES ('first')")
+    pair.install(AFTER)
+    pair.install(BEFORE)
+    for agent in (pair.a, pair.b):
+        [text] = [text for kind, text in agent.events if kind == "sharing_ended"]
+        assert (text.endswith(": radius."), agent.list_alarms()) == (True, {})
+    pair.fail_over()
+    pair.b.sql("INSERT INTO radius VALUES ('since')")
+    wait_until(lambda: list_undecided(pair.b) == {"public.radius": True})
+    assert pair.a.list_at_stake(AFTER) == "radius (a: 1, b: 2)"
+
+    pair.a.restart(AFTER)
+    assert list_undecided(pair.a) == list_undecided(pair.b) == {}, "the releases differ"
+    pair.move_role()
+    pair.install(AFTER)
+    assert (api.describe(pair.a.sharing.differences), len(pair.b.sql("TABLE radius"))) == ("radius (a: 1, b: 2)", 2)
+
+
+@pytest.mark.parametrize("has_served", [False, True])
+def test_model_that_only_the_spare_has_lacked_is_a_question_only_if_it_has_served(
+    begin: Begin, has_served: bool
+) -> None:
+    pair = begin()
+    pair.install(AFTER)
+    pair.b.restart(Scope(AFTER.tables[:-1]))
+    pair.settle()
+    if has_served:
+        pair.move_role()
+        pair.b.sql("INSERT INTO radius VALUES ('hotel')")
+        pair.move_role()
+    pair.b.restart(AFTER)
+    assert bool(pair.b.ledger.kept.names) == has_served
+    pair.settle()
+    assert api.describe(pair.a.sharing.differences) == ("radius (a: 0, b: 1)" if has_served else "")
+
+
+@pytest.mark.parametrize("by_pattern", [False, pytest.param(True, marks=thorough)])
+def test_local_table_that_gets_a_shared_name_is_not_published_before_the_agent_has_seen_it(
+    begin: Begin, by_pattern: bool
+) -> None:
+    pair = begin()
+    pair.b.sql("INSERT INTO radius VALUES ('hotel')")
+    pattern = replace(BEFORE, patterns=(TableScope("public", "log*", "shared"),))
+    pair.install(pattern if by_pattern else with_table(BEFORE, "login"))
+    run_on_both(pair, "ALTER TABLE radius RENAME TO login")
+    for agent in (pair.a, pair.b):
+        agent.gateway.ask("migration_share_new_tables")
+        assert agent.sql("SELECT FROM pg_publication_tables WHERE tablename = 'login'") == []
+    pair.settle()
+    assert (api.describe(pair.a.sharing.differences), pair.b.sql("TABLE login")) == ("login (a: 0, b: 1)", [("hotel",)])
 
 
 @thorough
@@ -319,11 +385,14 @@ def test_new_table_with_rows_is_a_question_with_two_answers(begin: Begin) -> Non
     with pytest.raises(RequestRefused, match="license_plate, lonely, scratch"):
         pair.fail_over()
     pair.a.sharing.check_requested_failover()  # maintenance still moves the role
-    for name in (LARGE_OBJECTS, "public.lonely", "public.guest", "public.misspelt"):
-        with pytest.raises(RequestRefused):
+    for name in (LARGE_OBJECTS, "public.lonely", "public.guest", "public.misspelt", "public.license_plate"):
+        with pytest.raises(RequestRefused) as refusal:
             pair.b.undecided.decide_tables(api.DecideTables(names=(name,), answer="shared"))
+    assert "`HSMX_CLUSTER_SHARED_TABLES=license_plate`" in refusal.value.remedy
 
-    pair.b.undecided.decide_tables(api.DecideTables(names=("public.license_plate",), answer="shared"))
+    pair.install(with_key(pair.a.declared, "license_plate"))
+    with pytest.raises(RequestRefused, match="license_plate is no table that is local"):
+        pair.a.undecided.decide_tables(api.DecideTables(names=("public.license_plate",), answer="local"))
     pair.a.undecided.decide_tables(api.DecideTables(names=(LARGE_OBJECTS, "public.scratch"), answer="local"))
     pair.b.sql("DROP TABLE lonely")
     pair.settle()
@@ -337,7 +406,7 @@ def test_new_table_with_rows_is_a_question_with_two_answers(begin: Begin) -> Non
     assert pair.gateways.caught_up()
     assert pair.a.sql("SELECT count(*) FROM license_plate") == [(2,)]
 
-    pair.install(Scope((*BEFORE.tables, replace(by_name, why="declared"))))  # that outranks the answer
+    pair.install(Scope((*BEFORE.tables, replace(by_name, why="declared"))))  # that outranks the key
     pair.b.sql("INSERT INTO license_plate VALUES ('B-3')")
     assert pair.gateways.caught_up()
     assert pair.a.sql("SELECT count(*) FROM license_plate") == [(2,)]
@@ -376,3 +445,60 @@ def test_replacement_gateway_asks_about_a_table_that_was_new_and_empty_when_it_j
     pair.b.sql("INSERT INTO job VALUES (1); INSERT INTO radius VALUES ('there at forming')")
     pair.settle()
     assert list_undecided(pair.a) == {"public.job": True}
+
+
+def test_undecided_table_is_read_again_only_after_it_was_written(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
+    pair = begin()
+    run_on_both(pair, "CREATE TABLE month_1 AS SELECT generate_series(1, 100) AS id")
+    monkeypatch.setattr(inventory, "measure", measure := Mock(wraps=inventory.measure))
+
+    def reads_nothing() -> bool:
+        measure.reset_mock()
+        pair.settle()
+        return not measure.called
+
+    wait_until(reads_nothing)
+    assert (pair.a.sharing.states, pair.a.list_alarms()) == ({"public.month_1": State.UNDECIDED}, {})
+    with pytest.raises(RequestRefused, match="No question is open"):  # as from an outdated page
+        pair.a.undecided.decide_tables(api.DecideTables(names=("public.month_1",), answer="local", is_asked=True))
+    pair.b.sql("UPDATE month_1 SET id = 0 WHERE id = 1")
+    wait_until(lambda: list_undecided(pair.a) == {"public.month_1": True})
+
+
+# -- the key, and inherited tables ----------------------------------------------------------------------------------
+
+
+def test_table_is_shared_while_either_key_has_it_and_is_undecided_then(begin: Begin) -> None:
+    pair = begin()
+    for agent, scope in ((pair.b, with_key(BEFORE, "radius")), (pair.a, with_key(BEFORE, "radius")), (pair.b, BEFORE)):
+        agent.restart(scope)
+        pair.settle()
+        assert is_replicated(pair, "radius")
+        for each in (pair.a, pair.b):
+            assert list(each.list_alarms()) == ["scopes_kept"] * (each.declared == BEFORE)
+            assert record.load(str(each.state_dir)).decisions["public.radius"].state == "shared"
+    pair.a.restart(BEFORE)
+    pair.settle()
+    assert not is_replicated(pair, "radius")
+    wait_until(lambda: list_undecided(pair.a) == {"public.radius": True})
+
+
+def test_table_that_is_shared_against_its_name_outlasts_releases_and_a_replacement(begin: Begin) -> None:
+    pair = begin()
+    radius = TableScope("public", "radius", "shared")
+    by_name = Scope((*BEFORE.tables, replace(radius, kind="local", why=rule_why("a name"))), formerly_shared=(radius,))
+    for scope in (with_table(BEFORE, "radius"), by_name) * 2:
+        pair.install(scope)
+        assert is_replicated(pair, "radius")
+    (pair.b.state_dir / record.FILE_NAME).unlink()
+    pair.b.is_paired = False
+    pair.b.restart()
+    pair.b.is_paired = True
+    pair.settle()
+    pair.fail_over()
+    assert is_replicated(pair, "radius")
+    [alarm] = pair.b.undecided.alarms()
+    assert "`HSMX_CLUSTER_SHARED_TABLES=radius`" in alarm.remedy
+    pair.a.undecided.decide_tables(api.DecideTables(names=("public.radius",), answer="local"))
+    pair.settle()
+    assert (is_replicated(pair, "radius"), pair.a.list_alarms(), pair.b.list_alarms()) == (False, {}, {})

@@ -10,10 +10,8 @@ import sqlalchemy as sa
 
 from flask_hsmx_cluster.replication.checks.checks import check_database
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
-from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import connect
-from flask_hsmx_cluster.replication.postgres.stored_tables import list_still_shared
 from flask_hsmx_cluster.replication.prepare import requirements, table_checks
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.rules import UNPUBLISHABLE, VIEW
@@ -21,7 +19,6 @@ from flask_hsmx_cluster.replication.scope.coverage import build_coverage
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE, list_archives
-from flask_hsmx_cluster.replication.streams import publications
 from flask_hsmx_cluster.replication.worker_api import ExpandScope
 from tests.support.waiting import wait_until
 
@@ -65,23 +62,6 @@ def test_name_patterns_match_existing_replicable_tables_and_tables_created_later
         surveyed = requirements.survey_database(connection, declared, []).tables
     assert surveyed.keys() == {"dhcp.lease", "dhcp.lease_old", "dhcp.log", "dhcp.host"}
     assert all(layout for _declaration, layout in surveyed.values())
-
-
-def test_formerly_shared_table_stays_shared_only_with_the_same_peer(pair: Pair) -> None:
-    metadata = sa.MetaData()
-    for name in ("licenses", "languages"):
-        sa.Table(name, metadata, sa.Column("id", sa.Integer, primary_key=True))
-    declared = read_sharing_declarations(metadata).scope
-    with connect(pair.a.dsn) as connection:
-        assert list_still_shared(connection, declared, "a", "b") == []
-    with closing(HostSchemaPair(pair, TABLES, declared.with_formerly_shared_tables({"public.licenses"}))) as gateways:
-        connection = gateways.b.connection
-        assert list_still_shared(connection, declared, gateways.b.id, "c" * 32) == []
-        assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]
-        publications.unpublish(connection)
-        assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]
-        write_fence.disarm(connection)
-        assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == []
 
 
 UNPUBLISHABLE_TABLES = """

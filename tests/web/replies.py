@@ -6,6 +6,7 @@ import base64
 from typing import Any
 
 from flask_hsmx_cluster.errors import DataConflict, Finding
+from flask_hsmx_cluster.replication.scope.site_tables import advise_sharing
 from flask_hsmx_cluster.settings.credentials import strip_passwords
 
 from .real_agent import OWN_ID, PEER_ID, Json, RealAgent
@@ -370,5 +371,6 @@ QUESTIONS: Json = {
         {"name": "public.job", "can_be_shared": False},
     ],
     "answers": {},
+    "advice": f"To share them: {advise_sharing(['public.license_plate'])}",
     "refusal": "",
 }

@@ -17,6 +17,7 @@ from flask_hsmx_cluster import ConfigError, HSMXCluster, Local, Shared
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.extension import agent_config
+from flask_hsmx_cluster.replication.rules import INHERITED
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import PREFIX
@@ -98,7 +99,7 @@ def test_coverage_report_includes_the_tables_that_the_running_agent_replicates(
 
     standalone.dictate(scope=RequestRefused("This gateway's database has not been prepared."))
     assert {("kea.*", "shared"), ("public.licenses", "local")} <= kinds().items()
-    running = Scope((TableScope("kea", "lease4", "shared"), TableScope("public", "licenses", "shared")))
+    running = Scope((TableScope("kea", "lease4", "shared"), TableScope("public", "licenses", "shared", why=INHERITED)))
     standalone.dictate(scope={"scope": running.to_json()})
     assert {("kea.lease4", "shared"), ("public.licenses", "shared"), ("public.licence", "local")} <= kinds().items()
     assert "this pair has shared it so far" in app.test_client().get(PREFIX + "/coverage").text

@@ -83,6 +83,10 @@ class Manager:
     def check_failover_command(self) -> None:
         """Raise :class:`.RequestRefused` to forbid an operator's failover, but not maintenance, unless it is forced."""
 
+    def is_copying(self) -> bool:
+        """Return at once whether the peer is still copying data that was local. A stop waits briefly for that."""
+        return False
+
     def await_delivery(self) -> bool:
         """Wait briefly for this gateway's latest changes to reach the peer. Return True if they have arrived."""
         return True

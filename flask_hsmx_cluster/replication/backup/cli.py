@@ -8,7 +8,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext, suppress
 from contextvars import copy_context
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
@@ -23,7 +23,7 @@ from ...errors import ClusterError, RequestRefused, cause_of
 from ..api import GetScope
 from ..cli import database
 from ..migration.api import ReportRestore
-from ..rules import ANSWERED
+from ..scope.coverage import apply_running_scope
 from ..scope.host_app import host_database
 from ..scope.scope import Scope
 from ..storage.migration_config import RENEW_INTERVAL_S
@@ -77,23 +77,23 @@ def restore_file(file: str, local: bool, confirmed: bool) -> Output:
     if path is None and not confirmed:
         raise click.UsageError("Add --yes. The command cannot ask while the backup is its standard input.")
     as_superuser = partial(connect_as_superuser, None, host_database().url()) if os.geteuid() == 0 else None
-    scope = _add_operators_decisions(host_database().declared().scope)
     with _log_in(f"{path or 'The backup'} cannot be restored") as login:
         if not confirmed:
             rows = "all shared rows, and this gateway's local data," if local else "all shared rows"
             click.confirm(f"Replace {rows} by those of {file}? Later changes are lost.", abort=True, err=True)
-        report = restore_backup(login, path, scope, local, as_superuser, report_restore_to_agent)
+        report = restore_backup(login, path, _read_scope(login), local, as_superuser, report_restore_to_agent)
     return Output({"file": str(path or file), "local": local, **asdict(report)}, lambda _reply: _print_report(report))
 
 
-def _add_operators_decisions(declared: Scope) -> Scope:
-    """Only the agent knows the tables that are shared without a declaration."""
-    decided = {}
-    with suppress(ClusterError):  # a restore needs no agent
-        decided = {
-            each.name: each for each in Scope.from_json(send(GetScope())["scope"]).tables if each.why == ANSWERED
-        }
-    return replace(declared, tables=tuple(({each.name: each for each in declared.tables} | decided).values()))
+def _read_scope(login: Login) -> Scope:
+    """Return what is shared now. In a pair, a guess could replace local rows for good, so the agent must answer."""
+    declared = host_database().declared().scope
+    try:
+        return apply_running_scope(declared, send(GetScope()))
+    except ClusterError:
+        if login.read_member().peer_id:
+            raise
+        return declared
 
 
 @contextmanager

@@ -18,7 +18,7 @@ from typing import Final
 from psycopg import errors, sql
 
 from ...errors import RequestRefused
-from ..postgres import old_rows, stored_tables
+from ..postgres import old_rows
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables
 from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.search_path import HOST_ONLY
@@ -83,7 +83,7 @@ def restore_backup(
     if schema.installed(connection) and not schema.is_writable(connection):
         raise RequestRefused("This gateway does not accept writes.", "Restore the backup on the active gateway.")
     member = login.read_member()
-    tables = _describe_host_tables(connection, declared, member, local)
+    tables = _describe_host_tables(connection, declared, local)
     with act_as_owners(connection, connect_as_superuser) as owners, ExitStack() as transaction:
         with open_script(login, path) as (lines, origin):
             transaction.enter_context(connection.transaction())  # only now, because a pipe may have been slow
@@ -124,13 +124,11 @@ def _match(
     return differences, notes
 
 
-def _describe_host_tables(connection: Connection, declared: Scope, member: Member, local: bool) -> list[SharedTable]:
+def _describe_host_tables(connection: Connection, declared: Scope, local: bool) -> list[SharedTable]:
     """Describe all of the host's tables. Only the shared ones have a declaration.
 
     :param local: let the local rows and columns count as shared.
     """
-    kept = stored_tables.list_still_shared(connection, declared, member.node_id, member.peer_id)
-    declared = declared.with_formerly_shared_tables(kept if member.peer_id else ())
     specs = {name: TableSpec(*name) for name in connection.execute(table_checks.HOST_TABLES.encode())}
     for spec in table_checks.build_table_specs(table_checks.restrict_scope_to_existing_tables(connection, declared)):
         if (spec.schema, spec.table) in specs:

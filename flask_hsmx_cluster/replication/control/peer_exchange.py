@@ -71,7 +71,7 @@ class PeerExchange(AgentPart):
     def get_database_info(self) -> PeerDatabaseInfo:
         credentials = load_credentials(self._config.state_dir)
         server = self._worker.send(worker_api.GetServerInfo(dsn=credentials.dsn, certificate=credentials.certificate))
-        self._supervisor.update_scope()
+        self._pair_scope.prepare()
         return {
             **server,
             "scope": self._pair_scope.digests(),

@@ -6,6 +6,7 @@ Creating and joining a cluster use them. The replicator process answers in :mod:
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from ...core.node.part import AgentCore, AgentPart
 from ...core.rpc.dispatch import handles
@@ -15,9 +16,12 @@ from .. import api, worker_api
 from ..api import ExpandedReplicationScope
 from ..config import NOT_PREPARED
 from ..links import list_link_addresses
+from ..pair_scope import PairScope
 from ..prepare import preflight
 from ..prepare.preflight import DatabasePreflightReport
 from ..process import ReplicatorProcess
+from ..rules import INHERITED
+from ..scope.site_tables import add_site_tables
 from ..scope.table_schema import Layout
 from .supervisor import ReplicatorSupervisor
 
@@ -25,25 +29,35 @@ from .supervisor import ReplicatorSupervisor
 class DatabaseSurveyor(AgentPart):
     """Describes the server and its shared tables, for the preflight checks of a new or joining gateway."""
 
-    def __init__(self, core: AgentCore, worker: ReplicatorProcess, supervisor: ReplicatorSupervisor) -> None:
+    def __init__(
+        self, core: AgentCore, worker: ReplicatorProcess, supervisor: ReplicatorSupervisor, pair_scope: PairScope
+    ) -> None:
         super().__init__(core)
         self._worker = worker
         self._supervisor = supervisor
+        self._pair_scope = pair_scope
 
-    def survey(self, settings: Settings) -> DatabasePreflightReport | None:
+    def survey(self, settings: Settings, inherited: Sequence[str] | None = None) -> DatabasePreflightReport | None:
         """Describe the database for preflight checks, or None if it is not shared. A failure becomes a finding.
 
         :param settings: the cluster settings, for the listen addresses.
+        :param inherited: on a joining gateway, the tables that the other one shares without a declaration.
         """
         if not self._supervisor.notice():
             return None
         listen = list_link_addresses(settings, self._cluster.node_id)
         try:
-            with self._supervisor.run_without_config() as (dsn, scope):
-                survey = self._worker.send(worker_api.SurveyDatabase(dsn=dsn, scope=scope, listen=listen))
-            return DatabasePreflightReport.from_dict(survey)
+            with self._supervisor.run_without_config() as (dsn, _scope):
+                names = self._pair_scope.list_inherited() if inherited is None else inherited
+                survey = self._worker.send(
+                    worker_api.SurveyDatabase(dsn=dsn, scope=self._declare(names), listen=listen)
+                )
+            return replace(DatabasePreflightReport.from_dict(survey), inherited=tuple(names))
         except ClusterError as error:
             return preflight.build_report_for_unreachable_database(error)
+
+    def _declare(self, inherited: Sequence[str]) -> str:
+        return add_site_tables(self._pair_scope.declared, inherited, INHERITED).to_json()
 
     def preflight(self, settings: Settings) -> list[Finding]:
         """Return the findings that prevent this gateway's database from being shared."""
@@ -65,8 +79,8 @@ class DatabaseSurveyor(AgentPart):
 
         :raises ClusterError: the database does not answer.
         """
-        with self._supervisor.run_without_config() as (dsn, scope):
-            reply = self._worker.send(worker_api.GetLayouts(dsn=dsn, scope=scope, names=list(names)))
+        with self._supervisor.run_without_config() as (dsn, _scope):
+            reply = self._worker.send(worker_api.GetLayouts(dsn=dsn, scope=self._declare(names), names=list(names)))
         return preflight.parse_layouts(reply["layouts"])
 
     @handles(api.GetScope)
@@ -75,4 +89,5 @@ class DatabaseSurveyor(AgentPart):
         if not self._supervisor.notice():
             raise RequestRefused(NOT_PREPARED)
         with self._supervisor.run_without_config() as (dsn, scope):
-            return self._worker.send(worker_api.ExpandScope(dsn=dsn, scope=scope))
+            reply = self._worker.send(worker_api.ExpandScope(dsn=dsn, scope=scope))
+        return {**reply, "is_paired": self._cluster.peer() is not None}

@@ -1,7 +1,6 @@
 """Completes the *scope*, the host app's declaration of shared tables, from PostgreSQL's catalog.
 
-It finds the tables that match declared name patterns, those that a pair has shared since an older version, and the
-relations that PostgreSQL cannot publish.
+It finds the tables that match declared name patterns, and the relations that PostgreSQL cannot publish.
 """
 
 from __future__ import annotations
@@ -16,8 +15,7 @@ from ..scope import patterns
 from ..scope.scope import Scope, TableScope
 from . import search_path
 from .catalog import Name
-from .connections import Connection, fetch_first_value
-from .names import PUBLICATIONS, SCHEMA
+from .connections import Connection
 
 #: Selects the host's replicable tables. Partitions and the tables of extensions are excluded.
 _REPLICABLE: Final = f"""
@@ -48,13 +46,9 @@ WHERE c.relkind IN ('r', 'p') AND {search_path.HOST_ONLY}
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
 GROUP BY 1, 2 ORDER BY 1, 2
 """
-#: Selects the tables that are published or have the write fence. Somebody may have removed one of the two.
-_SHARED: Final = b"""
-SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.oid IN (SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = ANY(%s)
-                UNION SELECT tgrelid FROM pg_trigger WHERE tgname = 'hsmx_cluster_guard')
-"""
-_IS_PAIR: Final = "SELECT (node_id, peer_id) = (%s, %s) FROM hsmx_cluster.node"
+_NAMES: Final = b"""
+SELECT nspname::text, relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE c.oid = ANY(%s::oid[])"""
 
 
 def find_tables_matching_patterns(connection: Connection, scope: Scope, known: Collection[Name]) -> list[TableScope]:
@@ -95,15 +89,9 @@ def report_patterns_without_tables(connection: Connection, scope: Scope) -> Iter
             )
 
 
-def list_still_shared(connection: Connection, scope: Scope, node_id: str, peer_id: str) -> list[str]:
-    """Return the tables that are local by today's default rules, but are still shared with the given peer."""
-    if fetch_first_value(connection, "SELECT to_regnamespace(%s)", SCHEMA) is None:
-        return []
-    if not fetch_first_value(connection, _IS_PAIR, node_id, peer_id):
-        return []
-    shared = set(connection.execute(_SHARED, (list(PUBLICATIONS),)))
-    places = search_path.resolve_table_names(connection, [(table.schema, table.table) for table in scope.tables])
-    return [table.name for table in scope.formerly_shared if places[table.schema, table.table] in shared]
+def find_names(connection: Connection, oids: Collection[int]) -> list[Name]:
+    """Return what these tables are called now."""
+    return connection.execute(_NAMES, (list(oids),)).fetchall() if oids else []
 
 
 def _list_replicable_tables(connection: Connection) -> list[Name]:

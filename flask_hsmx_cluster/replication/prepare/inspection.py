@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from ...core.i18n.sentence import Sentence
@@ -16,7 +17,7 @@ from ...core.values import write
 from .. import worker_api
 from ..api import ExpandedReplicationScope
 from ..peer_api import ServerInfo
-from ..postgres import identity, stored_tables
+from ..postgres import identity
 from ..postgres.connections import Connection, connect
 from ..postgres.failures import translate_errors
 from ..scope.scope import Scope
@@ -70,14 +71,10 @@ class DatabaseInspector:
     def expand_table_patterns(self, request: worker_api.ExpandScope) -> ExpandedReplicationScope:
         with _connect_and_parse_scope(request) as (connection, scope):
             return {
-                "scope": table_checks.expand_patterns(connection, scope).to_json(),
+                "scope": table_checks.expand_patterns(connection, replace(scope, local_oids=())).to_json(),
+                "others": table_checks.list_other_tables(connection, scope),
                 "unpublishable": table_checks.explain_unpublishable_tables(connection, scope),
             }
-
-    @handles(worker_api.ListStillShared)
-    def list_still_shared(self, request: worker_api.ListStillShared) -> worker_api.TableNames:
-        with _connect_and_parse_scope(request) as (connection, scope):
-            return {"tables": stored_tables.list_still_shared(connection, scope, request.node_id, request.peer_id)}
 
 
 @contextmanager

@@ -18,7 +18,7 @@ from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables, re
 from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.failures import translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
-from ..rules import UNPUBLISHABLE, Local, format_declaration, rule_for
+from ..rules import STILL_LOCAL, UNPUBLISHABLE, Local, format_declaration, rule_for
 from ..scope.patterns import is_local
 from ..scope.scope import Scope, TableScope
 from ..scope.table_schema import ColumnLayout, Layout, shorten_to_single_line
@@ -99,6 +99,8 @@ def restrict_scope_to_existing_tables(connection: Connection, declared: Scope) -
     publish becomes local.
     """
     scope = resolve_schemas(connection, expand_patterns(connection, declared))
+    renamed = stored_tables.find_names(connection, declared.local_oids)
+    scope = scope.with_local_tables(dict.fromkeys(renamed, STILL_LOCAL))
     scope = Scope((*scope.tables, *_find_inheriting_tables(connection, scope)))
     scope = Scope((*scope.tables, *list_undeclared_tables(connection, scope)))
     scope = scope.with_local_tables(stored_tables.find_unpublishable(connection))
@@ -112,6 +114,13 @@ def restrict_scope_to_existing_tables(connection: Connection, declared: Scope) -
             if (name := (entry.schema, entry.table)) not in partitions and (entry.kind == "local" or name in existing)
         )
     )
+
+
+def list_other_tables(connection: Connection, declared: Scope) -> list[Name]:
+    """Return the host's tables that a scope does not cover."""
+    known = {(table.schema, table.table) for table in restrict_scope_to_existing_tables(connection, declared).tables}
+    names = connection.execute(HOST_TABLES.encode())
+    return [name for name in names if name not in known and "".join(name).isprintable()]
 
 
 def explain_unpublishable_tables(connection: Connection, declared: Scope) -> dict[str, str]:
@@ -282,14 +291,14 @@ def check_for_undeclared_data(connection: Connection, declared: Scope) -> Iterat
         ]
         if unknown:
             names = ", ".join(unknown[:MAX_NAMES_SHOWN])
-            if len(unknown) > MAX_NAMES_SHOWN:
-                names = Sentence("%(names)s and %(n)s more", names=names, n=len(unknown) - MAX_NAMES_SHOWN)
+            if (more := len(unknown) - MAX_NAMES_SHOWN) > 0:
+                names = Sentence("%(names)s and %(n)s more, which “What is shared” lists", names=names, n=more)
             yield Finding(
                 "table_unknown",
                 Sentence("These tables have no model or declaration and are not replicated: %(names)s.", names=names),
                 Sentence(
                     "Pass your models to HSMXCluster (metadata=Base.metadata), or declare each table: "
-                    "scope={'name': 'shared'} or 'local'."
+                    "scope={'name': 'shared'} or 'local'. A site can also share them with HSMX_CLUSTER_SHARED_TABLES."
                 ),
                 blocking=not (declared.tables or declared.patterns),
             )

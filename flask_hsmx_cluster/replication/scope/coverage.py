@@ -2,10 +2,8 @@
 
 The page *What is shared* and ``flask cluster coverage`` show it. It is built from the host app's SQLAlchemy models.
 
-A *scope* lists each table as shared, local or *bulk* (shared, but allowed to lag). The running agent may share more
-than the app declares by name: tables that match a pattern, and *formerly shared* ones. Those are local by default, but
-stay shared in a pair that already shares them. Their reason is ``KEPT``. It may also share less, because only the
-database knows that a model stands for a view.
+A *scope* lists each table as shared, local or *bulk* (shared, but allowed to lag). The app declares one, and the agent
+knows what has become of it: see :func:`apply_running_scope`.
 """
 
 from __future__ import annotations
@@ -19,7 +17,7 @@ from sqlalchemy import Column, MetaData, Table
 from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError
 from ..api import Coverage, FieldCoverage, TableCoverage
-from ..rules import ANSWERED, KEPT, NOT_DECLARED, STILL_LOCAL
+from ..rules import ANSWERED, INHERITED, NO_MODEL, NOT_DECLARED, STILL_LOCAL
 from .declare import DeclaredScope, column_uses_sequence, format_column_type, get_name
 from .patterns import expand
 from .scope import Scope, TableScope
@@ -38,17 +36,15 @@ def build_coverage(
     :param call: sends a request to the agent, which knows the tables of the database.
     """
     models = {get_name(table): table for table in metadata.tables.values()} if metadata is not None else {}
-    scope = declared.scope
-    tables = {table.name: table for table in (*scope.tables, *scope.patterns)}
+    tables = {table.name: table for table in (*declared.scope.tables, *declared.scope.patterns)}
     reasons: dict[str, str] = {}
     if call is not None and replicable:
         with suppress(ClusterError):  # without the agent or its database, the declarations are shown
             reply = call("scope")
             reasons = reply.get("unpublishable", {})
-            scope = scope.with_local_tables(
-                {(each.schema, each.table): reasons.get(each.name, "") for each in scope.tables}
-            )
-            tables = _merge_declared_and_running_scope(scope, Scope.from_json(reply["scope"]))
+            tables = {table.name: table for table in apply_running_scope(declared.scope, reply).tables}
+            others = (TableScope(schema, table, "local", why=NO_MODEL) for schema, table in reply.get("others", ()))
+            tables = {table.name: table for table in others} | tables
     covered = [_build_table_coverage(tables[name], models.get(name)) for name in sorted(tables)]
     counts = {kind: sum(table["kind"] == kind for table in covered) for kind in ("shared", "bulk", "local")}
     return Coverage(
@@ -59,19 +55,26 @@ def build_coverage(
     )
 
 
-def _merge_declared_and_running_scope(declared: Scope, running: Scope) -> dict[str, TableScope]:
-    """Return the declared tables as the running agent shares them, plus those that it has found by pattern."""
-    kept = declared.with_formerly_shared_tables({table.name for table in running.shared()})
-    matched = expand(declared.patterns, ((table.schema, table.table) for table in running.tables))
-    exceptions = (table for table in running.tables if table.why in (STILL_LOCAL, ANSWERED))
-    return {table.name: table for table in (*matched, *kept.tables, *exceptions)}
+def apply_running_scope(declared: Scope, reply: Mapping[str, Any]) -> Scope:
+    """Return what is shared now, by the agent's reply to :class:`.GetScope`.
+
+    In a pair that is the agent's scope, even if a newer firmware is installed. Without one, it is what the declarations
+    will share. Only the database knows which tables a pattern matches, and that a model stands for a view.
+    """
+    scope = Scope.from_json(reply["scope"])
+    if not reply.get("is_paired"):
+        matched = expand(declared.patterns, ((table.schema, table.table) for table in scope.tables))
+        exceptions = (table for table in scope.tables if table.why in (STILL_LOCAL, ANSWERED, INHERITED))
+        scope = declared.with_entries((*matched, *declared.tables, *exceptions))
+    reasons = reply.get("unpublishable", {})
+    return scope.with_local_tables({(each.schema, each.table): reasons.get(each.name, "") for each in scope.tables})
 
 
 def _build_table_coverage(table_scope: TableScope, model: Table | None) -> TableCoverage:
     return TableCoverage(
         name=table_scope.name,
         kind=table_scope.kind,
-        declared=table_scope.why not in (NOT_DECLARED, KEPT),
+        declared=table_scope.why not in (NOT_DECLARED, INHERITED),
         rows=table_scope.rows,
         why=table_scope.why,
         fields=[] if model is None else [_build_column_coverage(table_scope, column) for column in model.columns],

@@ -7,7 +7,7 @@ It only reads SQLAlchemy's metadata, never a database. A declaration that would 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -18,10 +18,24 @@ from sqlalchemy.exc import CompileError, NoReferenceError
 
 from ...core.i18n.sentence import Sentence
 from ...errors import ConfigError, Finding
-from ..rules import KEPT, NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for, rule_why
-from .patterns import find_longest_matching_pattern, is_pattern
+from ..rules import (
+    IN_KEY,
+    INHERITED,
+    NOT_DECLARED,
+    RULES,
+    WORDS,
+    Declaration,
+    Local,
+    Rule,
+    Shared,
+    declared_why,
+    rule_for,
+    rule_why,
+)
+from .patterns import find_longest_matching_pattern, is_local, is_pattern
 from .scope import MAX_TABLES, Scope, TableScope, parse_condition_columns
 from .secret_columns import is_secret
+from .site_tables import add_site_tables, name_table
 
 #: Key of ``info`` under which tables and columns are declared.
 INFO_KEY = "cluster"
@@ -63,12 +77,14 @@ def read_sharing_declarations(
     declarations: Mapping[str, Declaration] | None = None,
     rules: tuple[Rule, ...] = RULES,
     elsewhere: Mapping[str, MetaData] | None = None,
+    site_tables: Sequence[str] = (),
 ) -> DeclaredScope:
     """Return what is shared of each table in the metadata, and of each declared table that has no model.
 
     :param declarations: declarations for tables without one in their ``info``, keyed by ``table`` or ``schema.table``.
         The keys may be glob patterns.
     :param elsewhere: the tables of the host's other databases, by the name of their bind.
+    :param site_tables: the value of ``HSMX_CLUSTER_SHARED_TABLES``.
     :raises ConfigError: a declaration is malformed or cannot work. The message names the table and the field.
     """
     models = list(metadata.tables.values()) if metadata is not None else []
@@ -83,18 +99,29 @@ def read_sharing_declarations(
         tuple(sorted((*scopes.values(), *registry.list_declared_tables_without_model()), key=lambda table: table.name)),
         findings,
         registry.patterns,
-        tuple(_build_table_scope(table, Shared(), KEPT) for table, choice in choices.items() if choice.tentative),
+        tuple(_build_table_scope(table, Shared(), INHERITED) for table, choice in choices.items() if choice.tentative),
     )
+    scope = add_site_tables(scope, site_tables, IN_KEY)
     if len(scope.tables) > MAX_TABLES:
         raise ConfigError(
             f"The app declares {len(scope.tables)} tables, and the limit is {MAX_TABLES}.",
             "Leave tables out of the models.",
         )
-    warnings = list(findings)
+    warnings = [*findings, *_report_overruled_site_tables(scope, site_tables)]
     for table, table_scope in scopes.items():
         warnings += _check_table(table, table_scope)
         warnings += _check_foreign_keys(table, table_scope, scope)
     return DeclaredScope(scope, tuple(warnings))
+
+
+def _report_overruled_site_tables(scope: Scope, names: Sequence[str]) -> Iterator[Finding]:
+    for table in (name_table(name, "") for name in names):
+        if is_local(scope, table.schema, table.table):
+            text = Sentence(
+                "HSMX_CLUSTER_SHARED_TABLES names the table %(table)s, but the firmware keeps it local.",
+                table=table.name,
+            )
+            yield Finding("table_overruled", text, Sentence("Remove it from that key."), table.name, blocking=False)
 
 
 def get_table_schema_name(table: Table) -> str:
@@ -344,6 +371,7 @@ def _local_columns(table: Table, declared: Shared) -> set[str]:
 def _build_table_scope(table: Table, declaration: Shared | Local, why: str) -> TableScope:
     schema = get_table_schema_name(table)
     key = tuple(column.name for column in table.primary_key)
+    sequences = tuple(dict.fromkeys(_sequence_names(table)))
     if isinstance(declaration, Local):
         for column in table.columns:
             if column.info.get(INFO_KEY, "local") != "local":
@@ -351,7 +379,7 @@ def _build_table_scope(table: Table, declaration: Shared | Local, why: str) -> T
                     f"Column {get_name(table)}.{column.name} is not declared local, but its table is.",
                     "Declare the table as Shared(local=(...)).",
                 )
-        return TableScope(schema, table.name, "local", key=key, why=why)
+        return TableScope(schema, table.name, "local", key=key, sequences=sequences, why=why)
     local = _local_columns(table, declaration)
     pairs = tuple((first, other) for first, other in declaration.mirrored)
     named = {"key": declaration.key, "local": sorted(local), "mirrored": sum(pairs, ()), "label": declaration.label}
@@ -375,7 +403,7 @@ def _build_table_scope(table: Table, declaration: Shared | Local, why: str) -> T
         columns=tuple(c.name for c in table.columns if c.name not in local and c.computed is None) if local else (),
         mirrored=pairs,
         key=tuple(declaration.key) or key,
-        sequences=tuple(dict.fromkeys(_sequence_names(table))),
+        sequences=sequences,
         why=why,
         local=tuple(sorted(local)),
         label=tuple(declaration.label),

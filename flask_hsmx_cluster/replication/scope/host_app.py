@@ -31,6 +31,7 @@ class HostDatabase:
     declarations: Mapping[str, Declaration]
     configured_url: str | None
     local_interfaces: str
+    shared_tables: tuple[str, ...]
 
     def is_replicable(self) -> bool:
         url = self.url()
@@ -55,7 +56,7 @@ class HostDatabase:
         """
         tables = self.models()
         return read_sharing_declarations(
-            tables.shared, self.declarations, rules_where(self.local_interfaces), tables.elsewhere
+            tables.shared, self.declarations, rules_where(self.local_interfaces), tables.elsewhere, self.shared_tables
         )
 
     def coverage(self) -> Coverage:
@@ -67,7 +68,7 @@ class HostDatabase:
 
     def scope_json(self) -> str:
         """Return the replication scope for the agent; empty if nothing can be replicated."""
-        has_tables = self.tables() is not None or self.declarations
+        has_tables = self.tables() is not None or self.declarations or self.shared_tables
         return self.declared().scope.to_json() if has_tables and self.is_replicable() else ""
 
     def has_unshared_tables(self) -> bool:

@@ -116,10 +116,6 @@ class Replicator:
     def expand_scope(self, request: worker_api.ExpandScope) -> api.ExpandedReplicationScope:
         return {"scope": request.scope}
 
-    @handles(worker_api.ListStillShared)
-    def list_still_shared(self) -> worker_api.TableNames:
-        return {"tables": []}
-
     @handles(inventory_api.TakeInventory)
     def take_inventory(self) -> inventory_api.InventoryReply:
         """Both servers read one database, so neither has local data."""

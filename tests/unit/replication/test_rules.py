@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Any
 
 import pytest
 from sqlalchemy import Column, ForeignKey, Integer, MetaData, String, Table
 
-from flask_hsmx_cluster.errors import ConfigError, RequestRefused
+from flask_hsmx_cluster.config import Config
+from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.replication.pair_scope import PairScope
 from flask_hsmx_cluster.replication.rules import Shared
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.patterns import expand
-from flask_hsmx_cluster.replication.scope.scope import Scope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.site_tables import advise_sharing
 
 VARIANTS = (
     "licenses licences LicenseKey licensing languages languagesettings performancesettings certificatestore "
@@ -153,33 +156,43 @@ def test_table_patterns_and_formerly_shared_tables_survive_a_json_round_trip() -
     assert Scope.from_json(scope.to_json()) == scope
 
 
-# ---- a formed pair ----
+# ---- the site's key ----
 
 
-def test_existing_cluster_keeps_sharing_the_same_tables_until_it_is_dissolved() -> None:
+def test_key_shares_what_the_firmware_leaves_to_a_guess_and_nothing_else() -> None:
+    declarations = {"voucher": "local", "rad*": "bulk", "cache_*": "local"}
+    key = ["license_plate", "minibar", "spa.booking", "voucher", "radacct", "cache_1", "alembic_version"]
+    metadata = models("license_plate", "license", "voucher", "alembic_version")
+    declared = read_sharing_declarations(metadata, declarations, site_tables=key)
+    shared = {table.name for table in declared.scope.shared()}
+    assert shared == {"public.license_plate", "public.minibar", "spa.booking"}
+    overruled = {warning.field for warning in declared.warnings if warning.key == "table_overruled"}
+    assert overruled == {"public.voucher", "public.cache_1", "public.alembic_version"}
+
+
+def test_key_is_left_out_of_the_digests_that_the_gateways_compare() -> None:
+    metadata = models("license_plate", "voucher")
+    pairs = [
+        PairScope(read_sharing_declarations(metadata, site_tables=key).scope) for key in ([], ["license_plate", "x"])
+    ]
+    assert pairs[0].digests() == pairs[1].digests() == pairs[0].current.digests() != pairs[1].current.digests()
+
+
+def test_table_that_is_shared_against_its_name_has_the_digest_of_the_last_release() -> None:
     metadata = models("licenses", "languages", "voucher")
-    pair = PairScope(read_sharing_declarations(metadata).scope, lambda peer_id: ["public.licenses"])
-    pair.update("b")
-    assert pair.current.digests() == read_sharing_declarations(metadata, {"licenses": "shared"}).scope.digests()
-    (alarm,) = pair.alarms()
-    assert (alarm.severity, "licenses" in alarm.text, "languages" in alarm.text) == ("warning", True, False)
-    for peer_id in ("", "b"):
-        pair.update(peer_id)
-        assert kinds(pair.current)["licenses"] == "local"
-        assert not list(pair.alarms())
+    pair = PairScope(read_sharing_declarations(metadata).scope)
+    pair.exceptions = (TableScope("public", "licenses", "shared"),)
+    assert pair.digests() == read_sharing_declarations(metadata, {"licenses": "shared"}).scope.digests()
 
 
-def test_lookup_of_formerly_shared_tables_is_retried_if_the_database_did_not_answer() -> None:
-    failures = [RequestRefused("PostgreSQL does not answer.")]
+@pytest.mark.parametrize("names", [["minibar"], ["a", "spa.b"], ["it's", "$(x)"], ["two words", "a,b", "[x]"]])
+def test_advised_line_gives_the_key_these_tables(names: list[str]) -> None:
+    [line] = shlex.split(advise_sharing(names).split("`")[1])
+    config = Config.load(dict([line.split("=", 1)]), firmware_version="1")
+    assert {name.removeprefix("public.") for name in config.shared_tables} == set(names)
 
-    def read_shared(peer_id: str) -> list[str]:
-        if failures:
-            raise failures.pop()
-        return ["public.licenses"]
 
-    pair = PairScope(read_sharing_declarations(models("licenses")).scope, read_shared)
-    with pytest.raises(RequestRefused):
-        pair.update("b")
-    assert pair.depends_on_peer
-    pair.update("b")
-    assert kinds(pair.current) == {"licenses": "shared"}
+@pytest.mark.parametrize("value", ["rad*", "pg_catalog.pg_class", "a.", [1], {"a": "shared"}, "[a"])
+def test_invalid_key_is_refused_by_its_name(value: object) -> None:
+    with pytest.raises(ConfigError, match="HSMX_CLUSTER_SHARED_TABLES"):
+        Config.load({"HSMX_CLUSTER_SHARED_TABLES": value}, firmware_version="1")

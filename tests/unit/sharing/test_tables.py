@@ -1,24 +1,31 @@
-"""What stays shared of a table whose declaration changes."""
+"""What a table has been, and how much of it is shared when its declaration or its name changes."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
 from flask_hsmx_cluster.replication.inventory_api import HostTable
 from flask_hsmx_cluster.replication.scope.scope import TableScope
 from flask_hsmx_cluster.sharing import tables
-from flask_hsmx_cluster.sharing.record import Decision, TableRecord, merge_decisions
+from flask_hsmx_cluster.sharing.record import Record, TableRecord
 
 PORT = TableScope("public", "port", "shared", key=("kind", "name"))
+
+
+def review(records: dict[str, TableRecord], found: list[HostTable], **occasion: Any) -> tables.Review:
+    record = Record("b", is_joining=False, is_formed=True, tables=records)
+    return tables.review(record, found, tables.Occasion(**{"is_start": True, **occasion}))
 
 
 def find_shared(wanted: TableScope, record: TableRecord) -> TableScope | None:
     """Return what is shared, which another start of the agent must not change."""
     found = [HostTable("public", "port", 7, ("id", "kind", "name", "own", "other"), wanted=wanted)]
-    kept = tables.find_kept_parts({wanted.name: record}, found)
-    assert tables.find_kept_parts(tables.record_declarations({wanted.name: record}, found, kept), found) == kept
+    first = review({wanted.name: record}, found, has_publications=False)
+    kept = first.kept
+    assert review(first.records, found, has_publications=False).kept == kept
     return kept[wanted.name].shared if kept else wanted
 
 
@@ -47,7 +54,49 @@ def test_local_column_is_not_mirrored_yet() -> None:
     assert found and (found.columns, found.mirrored) == (("id", "kind", "name", "other"), ())
 
 
-def test_both_gateways_arrive_at_the_later_decision() -> None:
-    ours = {"a": Decision(0, "open"), "b": Decision(2, "local"), "c": Decision(1, "shared")}
-    theirs = {"a": Decision(1, "local"), "b": Decision(1, "shared"), "c": Decision(1, "local")}
-    assert merge_decisions(ours, theirs) == merge_decisions(theirs, ours) == ours | {"a": theirs["a"]}
+SHARED, LOCAL, NEW = (TableRecord(state, 7) for state in ("shared", "local", "new"))
+EXPECTED, REBUILT = TableRecord("shared"), TableRecord("shared", 6)
+PLATE = TableScope("public", "plate", "shared")
+RUNNING, FOLLOWING = {"is_start": False}, {"followed": ["public.plate"]}
+UNDECLARED = {"wanted": None}
+#: The records of ``plate`` and of a name that is gone, what the database says of ``plate``, the occasion, the outcome.
+CASES = {
+    "published": (LOCAL, None, {"sent": PLATE}, {}, "shared"),
+    "taken back by another version": (SHARED, None, {}, {}, "kept"),
+    "rebuilt": (REBUILT, None, {}, {}, "shared"),
+    "in a new database": (SHARED, None, {}, {"has_publications": False}, "shared"),
+    "just shared": (SHARED, None, {}, RUNNING, "shared"),
+    "just kept": (LOCAL, None, {"sent": PLATE}, {**RUNNING, "kept": ["public.plate"]}, "kept"),
+    "filled by a migration": (LOCAL, None, {"sent": PLATE}, RUNNING, "shared"),
+    "found with its declaration": (None, None, {}, {}, "kept"),
+    "created after its declaration": (EXPECTED, None, {}, {}, "shared"),
+    "matched by a pattern": (None, None, {}, RUNNING, "shared"),
+    "answered": (LOCAL, None, {}, {**RUNNING, "shared": ["public.plate"]}, "shared"),
+    "renamed from a local table": (EXPECTED, LOCAL, {}, RUNNING, "kept"),
+    "renamed from a new table": (EXPECTED, NEW, {}, RUNNING, "kept"),
+    "rebuilt by a rename": (REBUILT, NEW, {}, RUNNING, "shared"),
+    "replaced by a local table": (REBUILT, LOCAL, {}, RUNNING, "kept"),
+    "renamed by a migration": (NEW, SHARED, {"is_followed": True}, {}, "shared"),
+    "renamed, and not replicated since": (NEW, SHARED, {}, {}, "kept"),
+    "renamed as on the active gateway": (EXPECTED, SHARED, {}, {}, "shared"),
+    "model lost": (SHARED, None, {**UNDECLARED, "sent": PLATE}, {}, "ended"),
+    "model lost under another version": (SHARED, None, UNDECLARED, {}, "ended"),
+    "renamed to no declared name": (None, SHARED, {**UNDECLARED, "sent": PLATE}, {}, "ended"),
+    "model lost on the spare only": (SHARED, None, {**UNDECLARED, "sent": PLATE}, FOLLOWING, "shared"),
+    "model back on the spare": (replace(SHARED, is_copy=True), None, {}, {}, "shared"),
+    "the spare has served without it": (replace(SHARED, is_copy=True), None, UNDECLARED, RUNNING, "ended"),
+    "created for a release that was given up": (EXPECTED, None, UNDECLARED, RUNNING, "new"),
+    "created without a model": (None, None, UNDECLARED, RUNNING, "new"),
+    "local table created again": (TableRecord("local"), None, UNDECLARED, RUNNING, "local"),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_past_and_declaration_say_what_is_shared(case: str) -> None:
+    named, renamed, facts, occasion, outcome = CASES[case]
+    records = {name: each for name, each in (("public.plate", named), ("public.former", renamed)) if each}
+    found = [HostTable("public", "plate", 7, ("id",), **{"wanted": PLATE, "is_independent": True, **facts})]
+    first = review(records, found, **occasion)
+    assert ("kept" if first.kept else "ended" if first.ended else first.records["public.plate"].state) == outcome
+    again = review(first.records, found, **{**occasion, **RUNNING, "kept": first.kept})
+    assert again == replace(first, ended=[]), "a second look changes nothing"

@@ -1,0 +1,79 @@
+"""The state of a table or directory in a pair, from its declarations, its publications and its data. Pure logic.
+
+The copy always comes from the active gateway. So the question is whether the passive one has anything to lose.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import Final, Literal, NamedTuple
+
+from ..replication.inventory_api import Amount
+
+#: What a gateway reports as the declaration of a local table.
+LOCAL: Final = "local"
+
+
+class State(Enum):
+    AS_DECLARED = "shared or local, as a declaration, an answer or the forming has said"
+    KEPT = "declared as shared, and kept local until both gateways declare it alike"
+    SAFE = "kept local so far, and to be shared now"
+    DISPUTED = "kept local until an operator says whose data counts"
+    UNDECIDED = "local only by a guess, which does no harm at present"
+    LEFT_BEHIND = "local only by a guess, and a failover would leave rows behind"
+    UNMEASURED = "both gateways' data must be measured first"
+
+
+class Side(NamedTuple):
+    """What one gateway says of it.
+
+    :param declared: a digest of what it is to share, :data:`LOCAL`, or "" if nothing declares it.
+    :param keeps: how much of that it does not publish. Of a directory, it never keeps ``all``.
+    """
+
+    declared: str
+    keeps: Literal["nothing", "part", "all"] = "nothing"
+    exists: bool = True
+
+
+class Facts(NamedTuple):
+    """What the pair knows of it without reading its data.
+
+    :param is_open: it has stopped being shared, or it is new and has had rows for a while. Nobody has answered.
+    :param is_led: an operator has said in advance that the active gateway's data counts.
+    """
+
+    active: Side
+    passive: Side
+    is_same_release: bool = True
+    is_open: bool = False
+    is_led: bool = False
+
+
+def find_state(facts: Facts, amounts: tuple[Amount, Amount] | None = None) -> State:
+    """Return the state. If that is ``UNMEASURED``, call this again with the active and the passive gateway's data."""
+    active, passive = facts.active, facts.passive
+    if active.keeps == passive.keeps == "nothing":
+        if not facts.is_open or active.declared or passive.declared:
+            return State.AS_DECLARED
+        if not facts.is_same_release:  # a question would stop the upgrade, or the way back, halfway
+            return State.UNDECIDED
+        if amounts is None:
+            return State.UNMEASURED
+        return State.UNDECIDED if Amount.equals(*amounts) else State.LEFT_BEHIND
+
+    # A pattern may cover a table that the passive gateway has yet to create.
+    is_agreed = active.declared == passive.declared or (
+        facts.is_same_release and active.keeps != "nothing" and not passive.exists
+    )
+    if facts.is_led:
+        return State.SAFE if is_agreed else State.KEPT
+    if is_agreed and (active.keeps, passive.keeps) == ("all", "nothing"):
+        return State.SAFE  # of less than a whole table, the passive gateway may have begun to share its own version
+    if not is_agreed and active.keeps == "nothing":
+        return State.KEPT  # what only the passive gateway declares is not served yet
+    if amounts is None:
+        return State.UNMEASURED
+    if amounts[1].is_nothing or Amount.equals(*amounts):
+        return State.SAFE if is_agreed else State.KEPT
+    return State.DISPUTED

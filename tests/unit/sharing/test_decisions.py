@@ -1,0 +1,48 @@
+"""The pair's decisions, as both gateways and the declarations change them."""
+
+from __future__ import annotations
+
+import pytest
+
+from flask_hsmx_cluster.replication.inventory_api import HostTable
+from flask_hsmx_cluster.replication.rules import IN_KEY
+from flask_hsmx_cluster.replication.scope.scope import TableScope
+from flask_hsmx_cluster.sharing import decisions
+from flask_hsmx_cluster.sharing.record import Decision
+
+NAME = "public.minibar"
+BY_KEY, BY_FIRMWARE = (TableScope("public", "minibar", "shared", why=why) for why in (IN_KEY, "declared"))
+INHERITED, OF_KEY, LOCAL = Decision(1, "shared"), Decision(1, "shared", is_in_key=True), Decision(1, "local")
+
+
+def test_both_gateways_arrive_at_the_later_decision() -> None:
+    ours = {"a": Decision(0, "open"), "b": Decision(2, "local"), "c": Decision(1, "shared")}
+    theirs = {"a": Decision(1, "local"), "b": Decision(1, "shared"), "c": Decision(1, "local")}
+    assert decisions.merge(ours, theirs) == decisions.merge(theirs, ours) == ours | {"a": theirs["a"]}
+
+
+@pytest.mark.parametrize("echo", [INHERITED, Decision(2, "declared")])
+def test_last_release_takes_nothing_from_a_table_of_the_key(echo: Decision) -> None:
+    assert (
+        decisions.merge({NAME: OF_KEY}, {NAME: echo}) == decisions.merge({NAME: echo}, {NAME: OF_KEY}) == {NAME: OF_KEY}
+    )
+
+
+@pytest.mark.parametrize(
+    ("before", "wanted", "peers_key", "after"),
+    [
+        (None, BY_KEY, (), OF_KEY),
+        (LOCAL, BY_KEY, (), Decision(2, "shared", is_in_key=True)),
+        (OF_KEY, None, [NAME], OF_KEY),
+        (OF_KEY, None, None, OF_KEY),
+        (OF_KEY, None, (), Decision(2, "open")),
+        (INHERITED, None, (), INHERITED),
+        (INHERITED, BY_FIRMWARE, (), INHERITED),
+        (LOCAL, BY_FIRMWARE, (), Decision(2, "open")),
+    ],
+)
+def test_decision_follows_the_declarations(
+    before: Decision | None, wanted: TableScope | None, peers_key: list[str] | None, after: Decision
+) -> None:
+    table = HostTable("public", "minibar", 7, wanted=wanted, sent=BY_FIRMWARE, is_independent=True)
+    assert decisions.follow_declarations({NAME: before} if before else {}, [table], peers_key, ()) == {NAME: after}
