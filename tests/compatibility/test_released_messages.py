@@ -26,6 +26,7 @@ RECORDED = read_messages()
 TRANSLATION_KEYS = "sentences"
 #: The fields that the last release sends and this version ignores, such as ``"peer uplink": {"reply.fit"}``.
 IGNORED: dict[str, set[str]] = {
+    "peer guest_checks": {f"reply.checks.{name} on lan0.failed" for name in ("DHCP", "DNS", "portal", "uplink")},
     "peer proofs": {"reply.untested"},
     "peer sharing_report": {
         f"{part}.{name}"
