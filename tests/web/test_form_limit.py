@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
-from flask import Flask, request
+from flask import Flask, g, request
 from sqlalchemy.exc import DBAPIError
 
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
@@ -47,6 +47,27 @@ def test_sixth_guess_is_refused_until_the_window_has_passed(
     assert desk.get("/login").status_code == 403
     monkeypatch.setattr(form_limit, "boot_time_s", lambda: boot_time_s() + form_limit.WINDOW_S)
     assert guess(desk, "right") == [200]
+
+
+@pytest.mark.parametrize("propagates", [False, True])
+@pytest.mark.parametrize("hook", ["after_request", "teardown_request"])
+def test_refusal_outlasts_a_hook_that_misses_its_skipped_partner(
+    app: Flask, desk: Any, passive: RealAgent, hook: str, propagates: bool
+) -> None:
+    app.config["PROPAGATE_EXCEPTIONS"] = propagates
+    timed = []
+    app.before_request(lambda: setattr(g, "began", 1))
+    app.before_request(lambda: "welcome" if request.form.get("password") == "master" else None)
+    getattr(app, hook)(lambda response: timed.append(g.began) or response)
+    app.after_request(lambda response: response.headers.set("X-Frame-Options", "DENY") or response)
+    assert guess(desk, *"123456", "right", "master") == [403] * 5 + [409] * 3
+    assert (len(timed), desk.post("/login").headers["X-Frame-Options"]) == (5, "DENY")
+
+
+def test_failing_hook_of_any_other_request_is_still_an_error(app: Flask, desk: Any, passive: RealAgent) -> None:
+    app.config["PROPAGATE_EXCEPTIONS"] = False
+    app.after_request(lambda _response: g.began)
+    assert desk.post("/certificate").status_code == 500
 
 
 def test_refused_sales_and_page_views_block_no_other_form(desk: Any, passive: RealAgent) -> None:
