@@ -141,15 +141,19 @@ def add_alias(address: str, port: str, more: tuple[str, ...], note: str) -> Outp
 @subcommand(network)
 @click.argument("file", type=click.File("rb"))
 @click.option("--port", default="", help="Interface for lines that do not name one.")
+@click.option("--encoding", default="", help="Such as windows-1250. Default: Unicode, or else Windows-1252.")
 @click.option("--dry-run", is_flag=True, help="Show what would be added, and change nothing.")
 @confirm_option
-def import_aliases(file: IO[bytes], port: str, dry_run: bool, confirm_within: int | None) -> Output:
+def import_aliases(file: IO[bytes], port: str, encoding: str, dry_run: bool, confirm_within: int | None) -> Output:
     """Add IP aliases from a file.
 
     Each line is ADDRESS[-LAST][/PREFIX][@INTERFACE] and an optional note. A netmask can replace the prefix. FILE can
     also be a CSV table with a header (address, netmask, interface, note), or - for standard input.
     """
-    result = alias_import.import_alias_list(send, _read_text(file), port, dry_run, confirm_within)
+    text, is_assumed = _decode(file, encoding)
+    if is_assumed:
+        echo(_("The file is not Unicode, so it was read as Windows-1252. --encoding names another."), err=True)
+    result = alias_import.import_alias_list(send, text, port, dry_run, confirm_within)
     return Output(result, _print_import_preview if dry_run else _print_import_result)
 
 
@@ -208,7 +212,7 @@ def remove(names: tuple[str, ...]) -> Output:
     if names == ("-",):
         names = tuple(
             line
-            for line in _read_text(sys.stdin.buffer).splitlines()
+            for line in _decode(sys.stdin.buffer)[0].splitlines()
             if not line.startswith(_CONTINUATION_INDENT)
             or parsing.find_address(parsing.normalise_text(line).partition(" ")[0])
         )
@@ -307,9 +311,9 @@ def _split_address_and_port(*arguments: str) -> tuple[str, str]:
     raise click.UsageError(_("Missing argument 'INTERFACE'."))
 
 
-def _read_text(file: IO[bytes]) -> str:
+def _decode(file: IO[bytes], encoding: str = "") -> tuple[str, bool]:
     try:
-        return alias_import.decode_file(file.read(alias_import.MAX_FILE_SIZE + 1))
+        return alias_import.decode_file(file.read(alias_import.MAX_FILE_SIZE + 1), encoding)
     except OSError as error:
         raise RequestRefused(
             _("The file cannot be read: %(why)s.", why=cause_of(error)), _("Check the file name and its permissions.")

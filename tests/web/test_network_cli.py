@@ -105,6 +105,15 @@ def test_invalid_network_entries_are_refused(
     assert "propose" not in [verb for verb, _arguments in paired.calls]
 
 
+@pytest.mark.parametrize(("option", "note"), [((), "£ódŸ"), (("--encoding", "windows-1250"), "Łódź")])
+def test_alias_import_says_if_it_has_assumed_a_code_page(
+    app: Flask, editable: RealAgent, tmp_path: Path, option: tuple[str, ...], note: str
+) -> None:
+    (file := tmp_path / "aliases.csv").write_text("10.0.0.7;Łódź", "cp1250")
+    result = run(app, "import-aliases", str(file), "--port", "lan0", *option)
+    assert ("read as Windows-1252" in result.stderr, editable.settings["aliases"][0]["note"]) == (not option, note)
+
+
 def test_alias_import_names_each_invalid_line(app: Flask, paired: RealAgent) -> None:
     text = "10.0.0.7\n10.0.0.999\n10.0.0.8 fine\n" + "junk\n" * 50
     result = run(app, "import-aliases", "-", "--port", "lan0", text=text)

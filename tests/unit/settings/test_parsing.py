@@ -214,12 +214,31 @@ def test_stray_quotation_mark_in_an_alias_list_does_not_silently_drop_rows() -> 
 )
 def test_alias_file_reads_the_same_in_each_encoding(mark: str, encoding: str, note: str) -> None:
     data = f"{mark}IP;Note;;\r\n10.0.0.7;{note};;\r\n".encode(encoding)
-    assert read(alias_import.decode_file(data)) == f"10.0.0.7/32 lan0 {note}"
+    text, is_assumed = alias_import.decode_file(data)
+    assert (read(text), is_assumed) == (f"10.0.0.7/32 lan0 {note}", encoding == "cp1252")
+
+
+@pytest.mark.parametrize(
+    ("note", "saved_as", "named"),
+    [
+        *((note, name, name) for note, name in (("Кухня", "Windows-1251"), ("Küche", "cp850"), ("厨房", "GBK"))),
+        *(("Küche", name, name) for name in ("latin-1", "windows-1252", "utf-16-le")),
+        ("Łódź", "utf-8-sig", "cp1250"),
+    ],
+)
+def test_alias_file_is_read_in_the_named_encoding_unless_it_has_a_mark(note: str, saved_as: str, named: str) -> None:
+    assert alias_import.decode_file(f"10.0.0.7;{note}".encode(saved_as), named) == (f"10.0.0.7;{note}", False)
+
+
+@pytest.mark.parametrize("named", ["utf-8", "ascii", "klingon", "base64", "undefined", "\0"])
+def test_encoding_that_does_not_exist_or_fit_is_refused(named: str) -> None:
+    with pytest.raises(RequestRefused, match="encoding"):
+        alias_import.decode_file("10.0.0.7;Küche".encode("cp1252"), named)
 
 
 @pytest.mark.parametrize("note", ["Кухня", "厨房", "Łódź", "→ ★"])
 def test_alias_file_in_utf8_keeps_any_script(note: str) -> None:
-    assert read(alias_import.decode_file(f"10.0.0.7;{note}".encode())) == f"10.0.0.7/32 lan0 {note}"
+    assert read(alias_import.decode_file(f"10.0.0.7;{note}".encode())[0]) == f"10.0.0.7/32 lan0 {note}"
 
 
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "cp850"])
