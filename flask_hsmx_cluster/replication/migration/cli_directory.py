@@ -124,5 +124,5 @@ def build_listing_command(program: Sequence[str], action: str = "heads") -> list
                 for before, each in pairwise(program[place:])
                 if each.startswith(("-d", "--directory")) or before in ("-d", "--directory")
             ]
-            return [*program[:place], action, *folder]
+            return [*program[:place], *action.split(), *folder]
     return None

@@ -104,6 +104,21 @@ def test_a_revision_that_the_release_lacks_is_named(tmp_path: Path, environment:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("at_start", ["", MIGRATES], ids=["plain", "migrates as it starts"])
+def test_a_script_may_stamp_a_revision_that_the_release_lacks(tmp_path: Path, at_start: str) -> None:
+    assert install(tmp_path, "three", ("./migrate",), at_start).examine().is_migrated is False
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("second", "is_migrated"), [("db", True), ("empty", None)])
+def test_each_database_must_have_the_heads(tmp_path: Path, second: str, is_migrated: bool | None) -> None:
+    app = install(tmp_path, "two", ALEMBIC)
+    (tmp_path / "empty").touch()
+    (tmp_path / "env.py").write_text(ENVIRONMENT + ENVIRONMENT.replace("file:db", f"file:{second}"))
+    assert app.examine().is_migrated is is_migrated
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("at_start", "revision", "cause"), [("import absent", "one", "absent"), ("1 / 0", "two", "ZeroDivision")]
 )
