@@ -35,6 +35,10 @@ class GatewayActive(Stop):
     code = "gateway_active"
 
 
+class ServesFault(Stop):
+    """This gateway has taken over, and the release's front page fails only now."""
+
+
 @dataclass(frozen=True)
 class Outcome:
     """The end of a gateway's turn, as ``--json`` prints it.
@@ -58,6 +62,11 @@ def name_case(case: str) -> str:
 def describe_undecided(table: str) -> str:
     shared, local = (format_declaration(table, word) for word in ("shared", "local"))
     return f"The new table {table} is local only by its name. Declare it with {shared} or with {local}."
+
+
+def describe_unchecked(cause: str) -> str:
+    option = "--then 'curl -f --retry 5 --retry-all-errors http://localhost/login'"
+    return f"The release was not checked: {cause}. This option checks a page of your choice: {option}"
 
 
 def describe_outdated(unit: str, is_certain: bool) -> str:
@@ -168,6 +177,15 @@ class Advice:
             f"{cause} So this gateway has not taken over. To go on regardless, run `hsmx-cluster maintenance off` and "
             f"`hsmx-cluster failover` here, and then the command on {self.peer}.",
             f"Mend the release, and run this here: {self.options.format(*self.options.flags)}",
+        )
+
+    def for_served_fault(self, cause: str, way_back: Release | None) -> Stop:
+        message = f"{cause} The page writes, so that showed only after the takeover. Guests get this release now."
+        if way_back:
+            return ServesFault(message, f"The way back to {way_back} is `hsmx-cluster failover`.")
+        return ServesFault(
+            f"{message} The way back is to run the command on {self.peer}, and then to follow {_WAY_BACK}.",
+            f"Or mend the release, and run this here: {self.options.format('--in-place')}",
         )
 
     def ask_for_migration(self, cause: str) -> Stop:

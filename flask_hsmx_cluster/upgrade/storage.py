@@ -34,6 +34,7 @@ class Progress(JsonConfig):
         ``started`` once this gateway may serve the release, and only the agent may still be the former one.
     :param ticket: that of the last migration, so that a repeated command can end it.
     :param front_page: how the former release's front page answered; None until it is asked.
+    :param page_status: the last status of the release's front page; 0 if there is none.
     :param asked: the names of the data about which the command has asked whose counts.
     :param leads: whether the operator has answered that it is this gateway's.
     :param older: the app's processes that ran when the installer ended.
@@ -46,6 +47,7 @@ class Progress(JsonConfig):
     stage: Literal["installing", "installed", "started"] = "installed"
     ticket: str = ""
     front_page: PageAnswer | None = None
+    page_status: int = 0
     asked: tuple[str, ...] = ()
     leads: bool = False
     older: Units = field(default_factory=dict)

@@ -288,6 +288,54 @@ def test_an_app_that_starts_slowly_is_awaited(first: Gateway) -> None:
     assert not list(answers)
 
 
+class Visits(dict[str, int | None]):
+    """The release's page gives these statuses in turn, and then keeps the last."""
+
+    def __init__(self, *statuses: int) -> None:
+        self.statuses, self.count = statuses, 0
+
+    def get(self, version: object, _default: object = None) -> int | None:
+        self.count += version != FORMER.firmware
+        return self.statuses[min(self.count, len(self.statuses)) - 1] if version != FORMER.firmware else 200
+
+
+def test_a_rate_limit_hides_no_server_error_and_is_hardly_used(first: Gateway) -> None:
+    first.pages = pages = Visits(500, 429)
+    for run in (1, 2):
+        assert "status 500" in first.stops(PLAIN).message
+        assert (first.role, pages.count) == ("passive", 3 * run)
+
+
+def test_a_page_that_has_passed_is_not_fetched_again_while_the_takeover_is_refused(first: Gateway) -> None:
+    first.pages = pages = Visits(200)
+    first.faults["announce"] = RequestRefused("The agent is busy.")
+    assert "This gateway serves" in first.upgrade(PLAIN, "two", **MIGRATE)
+    assert pages.count == 1
+
+
+@pytest.mark.parametrize(("head", "way_back"), [("one", "`hsmx-cluster failover`"), ("two", "Going back")])
+def test_a_page_that_writes_is_fetched_again_after_the_takeover(first: Gateway, head: str, way_back: str) -> None:
+    first.pages = Visits(409, 409, 500)
+    for _repeat in range(2):
+        stop = first.stops(PLAIN, head, **MIGRATE)
+        assert (first.role, "status 500" in stop.message) == ("active", True)
+        assert way_back in stop.message + stop.remedy and "To give up" not in stop.message
+
+
+@pytest.mark.parametrize(
+    ("statuses", "is_checked"),
+    [((401,), True), ((403,), True), ((302,), True), ((409, 200), True), *(((n,), False) for n in (404, 409, 429))],
+)
+def test_a_status_that_proves_nothing_is_named_and_stops_nothing(
+    first: Gateway, second: Gateway, statuses: tuple[int, ...], is_checked: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first.pages, second.pages = Visits(*statuses), Visits(*statuses)
+    assert "This gateway serves" in first.upgrade(PLAIN)
+    last_printed = capsys.readouterr().err.splitlines()[-1]
+    assert ("was not checked" in last_printed and "--then" in last_printed) != is_checked
+    assert second.upgrade(PLAIN).endswith(COMPLETE)
+
+
 # The app's other units -----------------------------------------------------------------------------------------------
 
 
