@@ -21,7 +21,7 @@ FIRST_DIED = "The first gateway took over, and died"
 CUT_OFF = "The installer was cut off"
 AGENT_DOWN = "The agent doesn't start"
 NEEDLESS_LEAD = "--lead had no effect, because the command has not asked whose data counts."
-_WAY_BACK = 'the manual\'s steps "Going back to a former firmware"'
+_WAY_BACK = 'the reference\'s steps "Going back to a former firmware"'
 _USUAL_MIGRATION = ("flask", "db", "upgrade")
 
 

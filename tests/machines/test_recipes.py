@@ -114,7 +114,7 @@ def test_archived_rows_come_back_on_both_gateways(hotel: Pair) -> None:
 
 def test_the_former_firmware_returns_with_the_rows_of_the_newer_one(hotel: Pair) -> None:
     upgrade = hotel.build_single_steps("/root/firmware-2.0-py3-none-any.whl", migrates=True)
-    values, downgrade = hotel.upgrading.blocks("Going back to a former firmware")
+    values, downgrade = hotel.upgrade_cases.blocks("Going back to a former firmware")
     scripts = {"two": upgrade, "one": with_values(values, {"REVISION": "one"}) + downgrade.text}
     for gateway in hotel.gateways.values():
         gateway.run(PREPARE_RECEIPTS, timeout=TIMEOUT_S)
