@@ -76,10 +76,10 @@ _OTHERS = {
         "backup": "replication.backup.cli",
         "aside": "archives.cli",
     },
-    "files": {"open": "files.cli_open"},
+    "files": {"open": "cli.files_open"},
 }
 #: Windows cannot load these, and cannot be a gateway.
-_NEED_FORK = ("cli.install", "cli.setup", "cli.upgrade")
+_NEED_FORK = ("cli.files_open", "cli.install", "cli.setup", "cli.upgrade")
 
 
 def announce_commands() -> None:

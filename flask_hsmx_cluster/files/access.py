@@ -39,9 +39,21 @@ def build_access_remedy(root: str, path: str = ".") -> str:
     entry = Path(root, path)
     if find_closed_parent(str(entry)) or is_closed_directory(entry):
         return _describe_opening_of_directory(root)
-    if os.path.isfile(entry) or (path != "." and not os.path.lexists(entry)):  # an odd name arrives made printable
+    is_odd = path != "." and not os.path.lexists(entry)  # an odd name arrives made printable
+    if os.path.isfile(entry) or is_odd or not os.access(root, os.W_OK):
         return Sentence("To open it, run as root: %(command)s", command=_build_command(root))
     return ACCESS_REMEDY
+
+
+def describe_closed_copies(root: str, group: str) -> tuple[str, str]:
+    """Return the text and the remedy for a group that reads the app's files, but cannot read their copies."""
+    text = Sentence(
+        "The group %(group)s reads files in %(path)s, but cannot read their copies. "
+        "After a failover, a web server may refuse them.",
+        group=group,
+        path=root,
+    )
+    return text, Sentence("On both gateways, run as root: %(command)s", command=_build_command(root))
 
 
 def is_closed_directory(path: str | bytes | Path) -> bool:

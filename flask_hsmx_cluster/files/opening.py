@@ -1,56 +1,84 @@
-"""Opens a shared directory to the agent, whoever owns its entries. ``flask cluster files open`` runs this as root.
+"""Gives a shared directory its rights, whoever owns its entries. ``setup`` and ``files open`` run this as root.
+
+The agent and the app can then use each other's files, and a web server reads a copy as it reads the original
+(:mod:`.readers`). All that is done with ACLs, so that the owners and groups on which the app relies stay as they are.
 
 The app's user and the agent can change the directory meanwhile, and must not get root to open anything else. So no
 link is followed, and each entry is checked and changed through one descriptor.
 
-Only closed entries are touched, because the agent takes a file's new ``ctime`` for a local change.
+Only entries that lack a right are touched, because the agent takes a file's new ``ctime`` for a local change.
 """
 
 from __future__ import annotations
 
+import errno
 import os
-import pwd
 import stat
 import time
 from collections import defaultdict
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from functools import cache
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 from ..errors import cause_of_errno
-from .config import Tree, is_restricted, list_parents
+from .config import MAX_FILE_MB, is_restricted, list_parents
 from .disk import acl
 from .disk.entries import Entry, open_directory, open_entry
+from .disk.readers import get_reading_right, identify, is_read_by_group, list_groups
 from .disk.walk import walk_shared
 
 #: A file's ``ctime`` comes from a coarse clock, which lags by less than this.
 _CTIME_LAG_NS = 100_000_000
 _HARD_LINK = "it has a hard link that is excluded, or outside this directory. Replace it with a copy, or exclude it"
+_READING = acl.READ | acl.EXECUTE
+
+
+@dataclass(frozen=True)
+class Users:
+    """Who works in a shared directory.
+
+    :param app_gid: the group of the app's processes, which its new files get; None if that is not known.
+    :param umask: that of the app.
+    :param writers: the users who must be able to change the copies.
+    """
+
+    agent_uid: int
+    agent_gid: int
+    app_uid: int = 0
+    app_gid: int | None = None
+    umask: int = 0o022
+    writers: Collection[int] = ()
 
 
 class Opening:
     """One run over a shared directory.
 
-    :param state_dir: the agent's state directory, from which its user and group are read.
+    :param exclude: the directory's own excluded names.
     :param restores_readers: also let the users and groups of the default ACLs read what is closed to them.
     """
 
-    def __init__(self, tree: Tree, state_dir: Path, restores_readers: bool = False) -> None:
-        self._tree = tree
-        agent = state_dir.stat()
-        self._uid = agent.st_uid
-        self._gids = [agent.st_gid, *_list_groups(agent.st_uid)]
+    def __init__(
+        self, users: Users, exclude: Sequence[str], file_mb: int = MAX_FILE_MB, restores_readers: bool = False
+    ) -> None:
+        self._users = users
+        self._exclude = exclude
+        self._max_size = file_mb * 1024 * 1024
+        self._uid = users.agent_uid
+        self._gids = [users.agent_gid, *list_groups(users.agent_uid)]
         self._restores_readers = restores_readers
         self._began_ns = time.time_ns()
         # The names that were found of each file with hard links, by the file's device, inode and ctime.
         self._names: dict[tuple[int, int, int], dict[tuple[int, bytes], Path]] = defaultdict(dict)
+        # The readers that the directory's default ACL has, and those that it is to get.
+        self._former_readers: list[tuple[int, int]] = []
+        self._new_readers: list[tuple[int, int]] = []
         #: The paths that were opened, and why others stay closed.
         self.opened: list[Path] = []
         self.left: dict[Path, str] = {}
 
     def run(self, directory: Path) -> None:
-        """Open the directory, what it holds, and the way to it.
+        """Open the directory, what it holds, and the way to it. What is missing of that way is created for the app.
 
         :param directory: its absolute path as the operator has given it, without ``..``.
         """
@@ -58,8 +86,9 @@ class Opening:
             root = held.enter_context(open_directory("/"))
             for path in (*reversed(directory.parents), directory)[1:]:
                 with self._record_failure(path.parent):
-                    self._open_to_agent(path.parent, root, acl.EXECUTE, {})
+                    self._open_parent(path.parent, root)
                 try:
+                    self._create_if_missing(root, path)
                     root = held.enter_context(open_entry(root, [os.fsencode(path.name)]))
                 except OSError as error:
                     self.left[path] = cause_of_errno(error.errno or 0)
@@ -67,38 +96,134 @@ class Opening:
                 if not root.is_directory:
                     self.left[path] = _explain_other_type(root, directory)
                     return
-            self._open(directory, root, [])
-            # The listing may be misled by a link. It only supplies names, which are then opened without following any.
-            opened: set[bytes] = set()
-            for relative, listed in walk_shared(root.path, self._tree.exclude):
-                if is_restricted(relative) and listed.is_dir(follow_symlinks=False):
-                    continue  # without an upload, it is this gateway's own
-                folders = sorted(set(filter(is_restricted, list_parents(relative))) - opened)
-                opened.update(folders)
-                for each in (*folders, relative):
-                    self._open(directory / os.fsdecode(each), root, each.split(b"/"))
+            self._open_tree(directory, root)
 
-    def _open(self, path: Path, root: Entry, names: list[bytes]) -> None:
-        with self._record_failure(path), open_entry(root, names) as entry:
-            is_copied = stat.S_ISREG(entry.status.st_mode) and entry.status.st_size <= self._tree.file_mb * 1024 * 1024
-            if (entry.is_directory or is_copied) and not entry.stays_local(names, self._uid, self._gids):
-                self._open_to_agent(path, entry, entry.needed_rights, entry.list_readers(root), self._restores_readers)
+    def _create_if_missing(self, parent: Entry, path: Path) -> None:
+        with suppress(FileExistsError):
+            os.mkdir(path.name, 0o700, dir_fd=parent.descriptor)
+            with open_entry(parent, [os.fsencode(path.name)]) as new:
+                if new.is_directory and new.status.st_uid == os.geteuid() and not os.listdir(new.path):
+                    gid = None if new.status.st_mode & stat.S_ISGID else self._users.app_gid
+                    os.chown(new.path, self._users.app_uid, -1 if gid is None else gid)
+                    os.chmod(new.path, new.status.st_mode & stat.S_ISGID | 0o777 & ~self._users.umask)
 
-    def _open_to_agent(self, path: Path, entry: Entry, rights: int, readers: acl.Acl, restore: bool = False) -> None:
-        status = entry.status
-        before = acl.read(entry.path) or acl.from_mode(status.st_mode, readers)
-        after = before
-        # rsync needs a directory's owner to have all rights, even if that is another user.
-        is_locked = rights == acl.ALL and status.st_mode & stat.S_IRWXU != stat.S_IRWXU
-        if is_locked or not acl.allows(before, status, self._uid, self._gids, rights):
-            after = acl.grant(before, status, (acl.USER, self._uid), rights, readers)
-        for (tag, named), allowed in readers.items() if restore else ():
-            uid, gids = (named, _list_groups(named)) if tag == acl.USER else (None, [named])
-            if not acl.allows(after, status, uid, gids, wanted := allowed & rights & ~acl.WRITE):
-                after = acl.grant(after, status, (tag, named), wanted, readers)
-        if after != before and (entry.is_directory or self._has_only_shared_names(path, entry)):
-            acl.write(entry.path, after)
+    def _open_parent(self, path: Path, entry: Entry) -> None:
+        entries = _read_acl(entry)
+        if not acl.allows(entries, entry.status, self._uid, self._gids, acl.EXECUTE):
+            acl.write(entry.path, acl.grant(entries, entry.status, (acl.USER, self._uid), acl.EXECUTE))
             self.opened.append(path)
+
+    def _open_tree(self, directory: Path, root: Entry) -> None:
+        defaults = self._plan_defaults(root)
+        folders = []
+        for names in self._list_entries(root):
+            path = directory.joinpath(*map(os.fsdecode, names))
+            with self._record_failure(path), open_entry(root, names) as entry:
+                is_copied = stat.S_ISREG(entry.status.st_mode) and entry.status.st_size <= self._max_size
+                if (entry.is_directory or is_copied) and not entry.stays_local(names, self._uid, self._gids):
+                    is_plain = not is_restricted(b"/".join(names))  # or this gateway's keys may lie beside it
+                    self._open(path, entry, root, is_plain)
+                    folders += [(path, names)] if entry.is_directory and is_plain else []
+        # A default ACL shows that a folder's entries are done. It comes last, so an interrupted run can be repeated.
+        for path, names in reversed(folders):
+            with self._record_failure(path), _if_supported(), open_entry(root, names) as entry:
+                before = acl.read(entry.path, acl.DEFAULT)
+                if entry.is_directory and (after := self._complete_defaults(before or defaults)) != before:
+                    acl.write(entry.path, after, acl.DEFAULT)
+                    self.opened.append(path)
+        self.opened = list(dict.fromkeys(self.opened))
+
+    def _list_entries(self, root: Entry) -> Iterator[list[bytes]]:
+        """The listing may be misled by a link. It only supplies names, which are then opened without following any."""
+        yield []
+        listed_folders: set[bytes] = set()
+        for relative, listed in walk_shared(root.path, self._exclude):
+            if is_restricted(relative) and listed.is_dir(follow_symlinks=False):
+                continue  # without an upload, it is this gateway's own
+            folders = sorted(set(filter(is_restricted, list_parents(relative))) - listed_folders)
+            listed_folders.update(folders)
+            yield from (each.split(b"/") for each in (*folders, relative))
+
+    def _plan_defaults(self, root: Entry) -> acl.Acl:
+        """Return the directory's default ACL, and note the readers that it must gain.
+
+        A default ACL takes the umask's place. So a new one must deny what that did, and allow what that did.
+        """
+        former = acl.read(root.path, acl.DEFAULT)
+        defaults = former or acl.from_mode(0o775 & ~self._users.umask | stat.S_IRWXU)
+        groups = set(self._list_reading_groups(root))
+        if defaults[acl.OWNING_GROUP] & acl.READ:
+            groups.add(get_group_of_new_files(root.status, self._users.app_gid))
+        self._former_readers = [
+            who for who, rights in former.items() if who[0] in (acl.USER, acl.GROUP) and not rights & acl.WRITE
+        ]
+        self._new_readers = [
+            (acl.GROUP, gid) for gid in groups - {0, self._users.agent_gid} if gid and (acl.GROUP, gid) not in former
+        ]
+        return defaults
+
+    def _list_reading_groups(self, root: Entry) -> Iterator[int | None]:
+        """Yield the group by which the latest file is read, and the directory's group if any file is read by that."""
+        latest: tuple[int, int | None] = (0, None)
+        for _path, listed in walk_shared(root.path, self._exclude):
+            with suppress(OSError):  # the app is running
+                status = listed.stat(follow_symlinks=False)
+                if not stat.S_ISREG(status.st_mode) or status.st_mode & acl.READ:
+                    continue
+                entries = acl.read(os.fsdecode(listed.path)) or acl.from_mode(status.st_mode)
+                if status.st_gid != self._users.agent_gid and is_read_by_group(entries, status):
+                    if status.st_mtime_ns >= latest[0]:
+                        latest = status.st_mtime_ns, status.st_gid
+                    if status.st_gid == root.status.st_gid:
+                        yield status.st_gid
+        yield latest[1]
+
+    def _complete_defaults(self, defaults: acl.Acl) -> acl.Acl:
+        for uid in (self._uid, *self._users.writers):
+            if defaults.get((acl.USER, uid)) != acl.ALL:
+                defaults = acl.extend(defaults, (acl.USER, uid), acl.ALL)
+        return dict.fromkeys(self._new_readers, _READING) | defaults
+
+    def _open(self, path: Path, entry: Entry, root: Entry, is_plain: bool) -> None:
+        status = entry.status
+        before = _read_acl(entry)
+        # rsync needs a directory's owner to have all rights, even if that is another user.
+        is_locked = entry.is_directory and status.st_mode & stat.S_IRWXU != stat.S_IRWXU
+        is_closed = is_locked or not acl.allows(before, status, self._uid, self._gids, entry.needed_rights)
+        after = acl.grant(before, status, (acl.USER, self._uid), entry.needed_rights) if is_closed else before
+        for who, rights in self._list_grants(entry, root, before, is_plain):
+            if not acl.allows(after, status, *identify(who), rights):
+                after = acl.grant(after, status, who, rights)
+        if after != before and (entry.is_directory or self._has_only_shared_names(path, entry)):
+            if entry is not root and status.st_uid == self._users.app_uid != 0:
+                entry.leave_group(self._users.agent_gid)
+            with ExitStack() if is_closed else _if_supported():
+                acl.write(entry.path, after)
+                self.opened.append(path)
+        elif not is_closed:
+            self.left.pop(path, None)
+
+    def _list_grants(
+        self, entry: Entry, root: Entry, entries: acl.Acl, is_plain: bool
+    ) -> Iterator[tuple[tuple[int, int], int]]:
+        """Yield the users and groups who must have rights, apart from what the agent needs for copying."""
+        status = entry.status
+        usable = acl.ALL if entry.is_directory else acl.READ | acl.WRITE | status.st_mode >> 6 & acl.EXECUTE
+        folder = root if entry is root else entry.parent
+        assert folder is not None
+        if is_plain and (acl.USER, self._uid) not in acl.read(folder.path, acl.DEFAULT):
+            # The agent's services write too, as a DHCP server does.
+            yield from (((acl.USER, uid), usable) for uid in (self._uid, *self._users.writers))
+        if entry is root:  # it has no copy
+            return
+        if status.st_uid == self._uid:
+            right = get_reading_right(status)
+            is_read = (acl.allows(entries, status, *identify(who), right) for who in self._former_readers)
+            if not self._former_readers or any(is_read):  # or it is the copy of a private file
+                yield from ((who, usable & _READING) for who in self._new_readers)
+        if self._restores_readers:
+            readers = acl.read_defaults(folder.path, root.status.st_gid)
+            yield from ((who, rights & entry.needed_rights & _READING) for who, rights in readers.items())
 
     def _has_only_shared_names(self, path: Path, entry: Entry) -> bool:
         """Record one name of a file, and return whether all its names have been found.
@@ -136,13 +261,22 @@ class Opening:
             self.left[path] = cause_of_errno(error.errno or 0)
 
 
-@cache
-def _list_groups(uid: int) -> list[int]:
+def get_group_of_new_files(directory: os.stat_result, app_gid: int | None) -> int | None:
+    return directory.st_gid if directory.st_mode & stat.S_ISGID else app_gid
+
+
+def _read_acl(entry: Entry) -> acl.Acl:
+    return acl.read(entry.path) or acl.from_mode(entry.status.st_mode)
+
+
+@contextmanager
+def _if_supported() -> Iterator[None]:
+    """A file system without ACLs may be open to the agent all the same."""
     try:
-        account = pwd.getpwuid(uid)
-    except KeyError:
-        return []
-    return os.getgrouplist(account.pw_name, account.pw_gid)
+        yield
+    except OSError as error:
+        if error.errno != errno.EOPNOTSUPP:
+            raise
 
 
 def _explain_other_type(entry: Entry, directory: Path) -> str:

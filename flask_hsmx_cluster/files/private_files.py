@@ -45,26 +45,19 @@ def _share(tree: Tree, names: list[bytes], agent: os.stat_result) -> None:
             return
         is_single_file = stat.S_ISREG(entry.status.st_mode) and entry.status.st_nlink == 1
         if entry.status.st_uid == os.geteuid() and (entry.is_directory or is_single_file):
-            _grant(entry, agent, entry.list_readers(root))
+            _grant(entry, agent)
 
 
-def _grant(entry: Entry, agent: os.stat_result, readers: acl.Acl) -> None:
-    """Let the agent read a file, or read and write a directory. Of all others, only ``readers`` gain a right."""
+def _grant(entry: Entry, agent: os.stat_result) -> None:
+    """Let the agent read a file, or read and write a directory. Nobody gains a right that the mode denies."""
     path, rights = entry.path, entry.needed_rights
     entries = acl.read(path)
-    # A private entry's group is about to get an ACL entry without rights, unless it is a reader. That would lock a web
-    # server in this group out, even after the app has made the file public. The tree's own directory keeps its group,
-    # or systemd would remove all ACLs below a StateDirectory=.
-    keeps_group = (acl.GROUP, entry.status.st_gid) in readers if entry.parent else bool(entries)
-    if not entry.status.st_mode & 0o077 and not keeps_group:
-        with suppress(PermissionError):  # the app is not in the agent's group
-            os.chown(path, -1, agent.st_gid)
-    status = os.stat(path)
-    if entries or readers:
-        entries = entries or acl.from_mode(status.st_mode, readers)
-        if (granted := acl.grant(entries, status, (acl.USER, agent.st_uid), rights, readers)) != entries:
+    # The tree's own directory keeps its group, or systemd would remove all ACLs below a StateDirectory=.
+    status = entry.status if entries and not entry.parent else entry.leave_group(agent.st_gid)
+    if entries:
+        if (granted := acl.grant(acl.lift_group(entries), status, (acl.USER, agent.st_uid), rights)) != entries:
             acl.write(path, granted)
     elif status.st_gid == agent.st_gid:
         os.chmod(path, stat.S_IMODE(status.st_mode) | rights << 3 | (stat.S_IRWXU if entry.is_directory else 0))
     else:  # It was moved here, as from /tmp. The web server may rely on its group.
-        acl.write(path, acl.grant(acl.from_mode(status.st_mode, {}), status, (acl.GROUP, agent.st_gid), rights, {}))
+        acl.write(path, acl.grant(acl.from_mode(status.st_mode), status, (acl.GROUP, agent.st_gid), rights))

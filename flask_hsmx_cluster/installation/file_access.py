@@ -1,81 +1,81 @@
-"""Plans the commands that let the agent and the app both read and write a shared directory.
+"""Finds out who works in a shared directory, so that :mod:`..files.opening` can give it its rights.
 
-They add ACL entries, so that the owners and groups on which the app and its web server rely stay as they are.
+``setup`` runs this module as a program, because it shows its commands first, and the agent has no user yet by then.
 """
 
 from __future__ import annotations
 
+import argparse
 import os
 import pwd
-import shutil
 import stat
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
+from ..core.linux.interpreter import module_command
 from ..errors import Finding
-from ..files.config import ALWAYS_EXCLUDED, UPLOADS_ONLY, compile_exclusions
+from ..files.access import describe_closed_copies
+from ..files.config import UPLOADS_ONLY, Files, compile_exclusions
 from ..files.disk import acl
+from ..files.disk.readers import get_group_name, has_other_members
 from ..files.disk.walk import walk_shared
+from ..files.opening import Opening, Users, get_group_of_new_files
 from .processes import find_entry
 
 #: At most this many entries of a directory are examined for the app's umask.
 _MAX_EXAMINED = 100_000
 
 
-def check_setfacl(directories: Sequence[Path], agent: str) -> Iterator[Finding]:
-    """A missing ``setfacl`` blocks unless the site has given the agent access in another way."""
-    if directories and shutil.which("setfacl") is None:
-        text = "setfacl is not installed: the agent cannot be given access to the shared files."
-        is_open = all(path.exists() and _get_rights(path, agent) == stat.S_IRWXO for path in directories)
-        yield Finding("program", text, "apt-get install acl", blocking=not is_open)
-
-
 def list_commands(
-    directory: Path, exclude: Sequence[str], agent: str, web_uid: int, umask: int | None = None
+    directory: Path,
+    exclude: Sequence[str],
+    agent: str,
+    web_uid: int,
+    umask: int | None = None,
+    web_gid: int | None = None,
 ) -> Iterator[tuple[str, ...]]:
-    """Yield the commands for a directory, given its real path, its own excluded names and the agent's user.
-
-    :param umask: that of the app. If it is unknown, the app's files tell.
-    """
-    if umask is None:
-        umask = _infer_umask(directory, exclude, web_uid)
-    writers = set(_list_owners(directory, exclude))
-    if missing := [str(path) for path in (*reversed(directory.parents), directory) if not path.exists()]:
-        writers = {web_uid}
-        yield ("install", "-d", "-o", _get_name(web_uid), *missing)
-    elif _may_write_as_group_or_other(directory, _get_name(web_uid)):
-        writers.add(web_uid)
-    for parent in filter(Path.exists, directory.parents):
-        if not _get_rights(parent, agent) & stat.S_IXOTH:
-            yield ("setfacl", "-m", f"u:{agent}:x", str(parent))
-    # Copies belong to the agent, so those who write here need entries too.
-    users = sorted({agent, *map(_get_name, writers - {0})})
-    entries = [f"u:{user}:rwX" for user in users]
-    defaults = entries.copy()
-    # A default ACL replaces the umask, so it must deny what that did, and allow what that did.
-    group, others = (_format_rights(~umask >> shift) for shift in (3, 0))
-    if umask & stat.S_IRGRP:
-        defaults.append(f"g::{group}")
-    elif not missing and (status := directory.stat()).st_mode & stat.S_IXGRP:
-        defaults.append(f"g:{status.st_gid}:rX")
-    if umask & stat.S_IROTH:
-        defaults.append("o::---")
-    # An entry changes a file's mode, and ssh, for example, then refuses its key. Uploads that lie beside
-    # keys are opened singly, once the agent asks for them.
-    names = [word for pattern in (*ALWAYS_EXCLUDED, *UPLOADS_ONLY, *exclude) for word in ("-o", "-iname", pattern)][1:]
+    """Yield the commands for a directory, given its real path, its own excluded names and the agent's user."""
     yield (
-        *("find", str(directory), "!", "-samefile", str(directory), "(", *names, ")", "-prune", "-o"),
-        *("!", "-type", "l", "-exec", "setfacl", "-P", "-m", ",".join(entries), "{}", "+"),
-        *("-type", "d", "-exec", "setfacl", "-P", "-d", "-m", ",".join(defaults), "{}", "+"),
-        *("-perm", "-o=x", "-exec", "setfacl", "-P", "-d", "-m", f"o::{others}", "{}", "+"),
+        *module_command("flask_hsmx_cluster.installation.file_access"),
+        *(str(directory), f"--agent={agent}", f"--app={web_uid}"),
+        *(() if web_gid is None else (f"--group={web_gid}",)),
+        *(() if umask is None else (f"--umask={umask:04o}",)),
+        *(f"--exclude={pattern}" for pattern in exclude),
     )
 
 
-def _format_rights(bits: int) -> str:
-    """Return the rights to read and to enter among a mode's lowest three bits, as ``setfacl`` takes them."""
-    return f"{'r' if bits & acl.READ else '-'}-{'x' if bits & acl.EXECUTE else '-'}"
+def find_users(
+    directory: Path, exclude: Sequence[str], agent: tuple[int, int], web_uid: int, umask: int | None, gid: int | None
+) -> Users:
+    """Return who works in a directory.
+
+    :param agent: the agent's user and group.
+    :param umask: that of the app. If it is unknown, the app's files tell.
+    :param gid: the group of the app's processes. If it is unknown, that of its account counts.
+    """
+    writers = set(_list_owners(directory, exclude))
+    if not directory.exists() or _may_write_as_group_or_other(directory, _get_name(web_uid)):
+        writers.add(web_uid)
+    if gid is None and (account := find_entry(pwd.getpwuid, web_uid)):
+        gid = account.pw_gid
+    if umask is None:
+        umask = _infer_umask(directory, exclude, web_uid)
+    return Users(*agent, web_uid, gid, umask, sorted(writers - {0, agent[0]}))
+
+
+def check_readers(files: Files, web_uid: int, web_gid: int | None) -> Iterator[Finding]:
+    """Check that the group by which the app's new files are read can read copies too."""
+    for tree in files.trees:
+        with suppress(OSError):  # the agent reports a directory that is missing
+            status, defaults = os.stat(tree.path), acl.read(tree.path, acl.DEFAULT)
+            gid = get_group_of_new_files(status, web_gid)
+            is_read_by_group = defaults and defaults[acl.OWNING_GROUP] & ~defaults[acl.OTHERS] & acl.READ
+            is_inherited = status.st_mode & stat.S_ISGID or (acl.GROUP, gid) in defaults
+            if gid and is_read_by_group and not is_inherited and has_other_members(gid, web_uid):
+                yield Finding("files_readers", *describe_closed_copies(tree.path, get_group_name(gid)), blocking=False)
 
 
 def _infer_umask(directory: Path, exclude: Sequence[str], web_uid: int) -> int:
@@ -86,7 +86,7 @@ def _infer_umask(directory: Path, exclude: Sequence[str], web_uid: int) -> int:
             status = entry.stat(follow_symlinks=False)
             if stat.S_ISREG(status.st_mode) and status.st_uid == web_uid:
                 found = True
-                entries = acl.read(os.fsdecode(entry.path)) or acl.from_mode(status.st_mode, {})
+                entries = acl.read(os.fsdecode(entry.path)) or acl.from_mode(status.st_mode)
                 if acl.allows(entries, status, None, [status.st_gid, directory.stat().st_gid], acl.READ):
                     umask &= ~0o050
                 if status.st_mode & stat.S_IROTH:
@@ -126,3 +126,24 @@ def _get_rights(path: Path, user: str) -> int:
     if account and status.st_gid in os.getgrouplist(user, account.pw_gid):
         return status.st_mode >> 3 & stat.S_IRWXO
     return status.st_mode & stat.S_IRWXO
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Give a shared directory its rights.")
+    parser.add_argument("directory", type=Path)
+    parser.add_argument("--agent", required=True)
+    parser.add_argument("--app", type=int, required=True)
+    parser.add_argument("--group", type=int)
+    parser.add_argument("--umask", type=lambda text: int(text, 8))
+    parser.add_argument("--exclude", action="append", default=[])
+    given = parser.parse_args()
+    uid = int(given.agent) if given.agent.isdigit() else pwd.getpwnam(given.agent).pw_uid
+    agent = uid, account.pw_gid if (account := find_entry(pwd.getpwuid, uid)) else uid
+    users = find_users(given.directory, given.exclude, agent, given.app, given.umask, given.group)
+    opening = Opening(users, given.exclude)
+    opening.run(given.directory)
+    sys.exit(" ".join(f"Cannot open {path}: {why}." for path, why in islice(opening.left.items(), 5)) or None)
+
+
+if __name__ == "__main__":
+    main()

@@ -64,11 +64,14 @@ def list_servers() -> Iterator[tuple[Process, str]]:
 
 def read_umask(pid: int) -> int | None:
     """Return a process's umask; None if it has ended."""
-    try:
-        lines = Path(f"/proc/{pid}/status").read_bytes().splitlines()
-    except OSError:
-        return None
-    return next((int(line.split()[1], 8) for line in lines if line.startswith(b"Umask:")), None)
+    match = re.search(r"^Umask:\s+(\d+)", _read_text(pid, "status"), re.MULTILINE)
+    return int(match[1], 8) if match else None
+
+
+def read_gid(pid: int) -> int | None:
+    """Return a process's effective group; None if it has ended."""
+    match = re.search(r"^Gid:\s+\d+\s+(\d+)", _read_text(pid, "status"), re.MULTILINE)
+    return int(match[1]) if match else None
 
 
 def list_app_services() -> dict[str, list[int]]:

@@ -272,12 +272,12 @@ class Setup:
         directories = {Path(tree.path).resolve(): tree.exclude for tree in self._config.files.trees}
         if not directories or agent in ("", "root"):
             return
-        self.findings += file_access.check_setfacl(list(directories), agent)
-        web_uid = self._options.web.uid or next(filter(None, self._config.allowed_uids), 0)
+        web = self._options.web
+        web_uid = web.uid or next(filter(None, self._config.allowed_uids), 0)
         commands = [
             command
             for path, exclude in directories.items()
-            for command in file_access.list_commands(path, exclude, agent, web_uid, self._options.web.read_umask())
+            for command in file_access.list_commands(path, exclude, agent, web_uid, web.read_umask(), web.read_gid())
         ]
         plan = [
             f"Let the user {agent} read and write the shared files:",

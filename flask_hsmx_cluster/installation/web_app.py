@@ -1,8 +1,8 @@
 """How the host's app runs: as which user, in which directory, with which variables. Its web server's unit tells.
 
 Root's commands load the app in that way, and so does the service that loads it for the agent. Only the user id of a
-unit that starts as root, and the umask of the app's own files, are taken from a running process, because a process can
-forge everything else about itself.
+unit that starts as root, and the umask and group of the app's own files, are taken from a running process, because a
+process can forge everything else about itself.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ..core.linux.nftables import run
 from ..errors import ConfigError
 from . import environment_file, unit
 from .footprint import Footprint
-from .processes import find_entry, list_servers, read_directory, read_umask
+from .processes import find_entry, list_servers, read_directory, read_gid, read_umask
 
 with suppress(ImportError):  # Windows lacks them, and loads this module
     import grp
@@ -104,6 +104,11 @@ class WebApp:
         running = (read_umask(pid) for pid in reversed(self.workers))
         # A server that detaches itself sets 0, which says nothing about the site's wishes.
         return next(filter(None, running), self.umask)
+
+    def read_gid(self) -> int | None:
+        """Return the group of the app's running workers, which may have chosen their own, or else that of its unit."""
+        running = (read_gid(pid) for pid in reversed(self.workers))
+        return next(filter(None, (*running, *self.groups[:1])), None)
 
     def follow_link(self, path: str) -> str:
         """Return a path in the app's directory as the unit reaches it. That may be by a link to the current release."""
@@ -291,6 +296,14 @@ def read_running() -> dict[str, WebApp]:
         for name, (uid, address) in running.items()
         if name and not name.startswith("hsmx-cluster-")
     }
+
+
+def find_server(web: WebApp) -> WebApp:
+    """Return the web server's own unit and workers. The service that loads the app has another umask, and none."""
+    if web.service and not web.workers:
+        with suppress(ConfigError):
+            return read_running().get(web.service) or _read_unit(web.service, web.uid)
+    return web if web.workers else replace(web, umask=None)
 
 
 def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebApp:

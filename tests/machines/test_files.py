@@ -14,12 +14,9 @@ PORTAL = "/srv/firmware/portal"
 PACKAGES = "apt-get install -y rsync openssh-server openssh-client acl"
 SHARE = f"""
 set -e
-install -d -o firmware -g hsmx-cluster -m 2775 {PORTAL}
-setfacl -R -m u:firmware:rwX,u:hsmx-cluster:rwX,d:u:firmware:rwX,d:u:hsmx-cluster:rwX {PORTAL}
 echo 'HSMX_CLUSTER_FILES = [{{"name": "portal", "path": "{PORTAL}"}}]' >>/opt/firmware/settings.py
-flask cluster agent install
 systemctl restart firmware
-flask cluster agent restart --within-s 60
+flask cluster files open {PORTAL}
 """
 UNDO = """
 systemctl stop lease-server
@@ -40,7 +37,7 @@ set -e
 mkdir -p /etc/systemd/system/firmware.service.d
 printf '[Service]\\nStateDirectory=firmware\\n' >/etc/systemd/system/firmware.service.d/state.conf
 systemctl daemon-reload
-{SHARE.replace(PORTAL, STATE).replace("install -d", "systemctl restart firmware #")}
+{SHARE.replace(PORTAL, STATE)}
 """
 MAKE_FOLDERS = f"""
 import os, shutil, sys
@@ -166,3 +163,17 @@ def test_each_upload_that_a_power_cut_leaves_behind_is_warned_of(sharing: Pair, 
         report(f"power cut {cut + 1}: {len(confirmed)} uploads, {len(missing)} missing, warning: {is_warned}")
         assert is_warned or not missing
         former.run(f"rm -rf {archives}")
+
+
+def test_one_command_cures_a_directory_that_was_restored_by_mv_and_tar(sharing: Pair) -> None:
+    former, new = sharing.active, sharing.passive
+    save(former, "menu", "before")
+    assert within(10, lambda: read(new, "menu") == "before")
+    former.run(f"cd {PORTAL}/..; tar cf /root/portal.tar portal; mv portal $(mktemp -d -p .); tar xf /root/portal.tar")
+    assert within(90, lambda: "files_unwritable_portal" in [alarm["key"] for alarm in former.status()["alarms"]])
+    assert "restarted" in former.run(f"hsmx-cluster files open {PORTAL}").stdout
+    sharing.wait_until_whole()
+    former.run("flask cluster failover")
+    sharing.wait_until_whole()
+    save(new, "menu", "after")
+    assert within(10, lambda: read(former, "menu") == "after")

@@ -31,9 +31,8 @@ app.config["HSMX_CLUSTER_FILES"] = [dict(name="receipts", path="/srv/firmware/re
 """
 RECEIPTS = "/srv/firmware/receipts"
 PREPARE_RECEIPTS = f"""set -e
-apt-get install -y rsync openssh-server openssh-client acl
-install -d -o firmware -g hsmx-cluster -m 2775 {RECEIPTS}
-setfacl -R -m u:firmware:rwX,u:hsmx-cluster:rwX,d:u:firmware:rwX,d:u:hsmx-cluster:rwX {RECEIPTS}
+apt-get install -y rsync openssh-server openssh-client
+hsmx-cluster files open --new {RECEIPTS}
 """
 FIRST_REVISION = {"one": "def upgrade(): pass\n"}
 SECOND_REVISION = """

@@ -14,10 +14,9 @@ pytestmark = pytest.mark.thorough
 PHOTOS = "/srv/firmware/photos"
 PREPARE = f"""
 set -e
-apt-get install -y rsync openssh-server openssh-client acl
+apt-get install -y rsync openssh-server openssh-client
 cp -a /opt/firmware/firmware.py /root/firmware.before
-install -d -o firmware -g hsmx-cluster -m 2775 {PHOTOS}
-setfacl -R -m u:firmware:rwX,u:hsmx-cluster:rwX,d:u:firmware:rwX,d:u:hsmx-cluster:rwX {PHOTOS}
+hsmx-cluster files open --new {PHOTOS}
 hostname | runuser -u firmware -- tee {PHOTOS}/lobby
 runuser -u firmware -- psql firmware -c 'DROP TABLE IF EXISTS plate, room, spa' \\
     -c 'CREATE TABLE plate (name text PRIMARY KEY)' -c 'CREATE TABLE room (id int PRIMARY KEY, note text)'

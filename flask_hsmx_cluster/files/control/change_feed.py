@@ -78,7 +78,7 @@ class ChangeFeed(AgentPart):
                 self._state.evidence[name].record_change(boot_time_s())
             due = {name: trees[name] for name in trees if not self._awaits_retry(name)}
             # A lost report may have named the copy of a file that this one reports as deleted.
-            self._offers.pull(due, scopes=None if missed else request.scopes)
+            self._offers.pull(due, scopes=None if missed else request.scopes, withheld=request.withheld)
             if missed:
                 self._offers.pull(
                     {name: None for name in self._state.names if name in trees or self._state.peer_digests.get(name)}

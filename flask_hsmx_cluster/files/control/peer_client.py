@@ -37,6 +37,7 @@ def extract_tree_details(report: WorkerReport) -> dict[str, TreeDetails]:
     return {
         name: TreeDetails(
             modes=summary.modes,
+            withheld=summary.withheld,
             age_s=int(max(0.0, now - report.checked_at.get(name, now))),
             unreadable=bool(summary.unreadable_count),
             links=tuple(fingerprint for _path, fingerprint in summary.links),

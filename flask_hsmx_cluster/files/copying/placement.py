@@ -16,6 +16,7 @@ from ..config import FETCHED, list_parents
 from ..disk import renames
 from ..disk.modes import create_directory, pin
 from ..transport.dry_run import RsyncItem
+from .closing import Closing
 from .holding import keep_as_conflict, reserve_parking
 from .merge_base import MergeBase, read_version
 
@@ -27,7 +28,10 @@ class Placement:
     :param peer_items: what a dry run has listed of the peer's tree, by path.
     """
 
-    def __init__(self, root: str, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, RsyncItem]) -> None:
+    def __init__(
+        self, root: str, holding: bytes, base: MergeBase, peer_items: Mapping[bytes, RsyncItem], closing: Closing
+    ) -> None:
+        self._closing = closing
         self._root = root
         self._holding = holding
         self._base = base
@@ -56,6 +60,7 @@ class Placement:
         for parent in reversed(list(list_parents(path))):
             if parent in self._peer_items and self._peer_items[parent].update == "c":
                 create_directory(self._root, parent, self._peer_items[parent].mode)
+                self._closing.apply(self._root, [parent])
         with (
             pin(self._root, path, create=True) as place,
             pin(self._root, os.path.join(FETCHED.encode(), path)) as fetched,

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from ...core.linux.clock import boot_time_s
 from ..config import compile_exclusions, is_local_file, list_parents, select_outermost
+from ..tracking.withheld import parse_list
 from ..transport import dry_run
 from ..transport.rsync import pull
 from ..transport.rsync_runner import FullPassNeeded
@@ -32,6 +33,8 @@ class PullPass(SyncPass):
         names = sorted(filter(self._admit, map(os.fsencode, paths)))
         if not names:
             require_free_disk_space(self._tree, 0)
+        self._read_withheld_list()
+        self._closing.prepare(self._tree.path, names)
         self._state.record_new_files(self._tree, names)
         self._state.archive.forget_locally_changed_copies(self._tree.path, names)
         with self._archive_replaced_and_deleted_files() as (holding, received):
@@ -77,6 +80,7 @@ class PullPass(SyncPass):
         arrived_before = self._state.arrived.copy()
         dry = self._build_dry_run_command(checksum=repair)
         changes = self._select_admitted(run_dry(dry, self._scope))
+        self._read_withheld_list()
         self._files.forget_merge_base(self._tree.name)
         # Set the permissions first, so that no new content lands in a file that too many users may read.
         mode_problem = self._apply_file_permissions(self._tree, changes)
@@ -121,6 +125,7 @@ class PullPass(SyncPass):
             self._apply_file_permissions(self._tree, changes) if mode_problem or received or plan.files else ""
         )
         self._result.partly = self._result.partly or mode_problem
+        self._apply_readers(self._list_entries_with_other_readers(changes))
         if not self._scope:
             remove_staging_directories(self._tree)
         if self._state.needs_first_pass:
@@ -131,6 +136,15 @@ class PullPass(SyncPass):
                 self._state.arrived -= arrived_before | {item.path for item in changes}
             if not asks:
                 self._state.record_comparing_pass(min(self._result.deleted, plan.deleted_files))
+
+    def _list_entries_with_other_readers(self, changes: list[dry_run.RsyncItem]) -> set[bytes]:
+        """The peer's list says nothing about a file that it no longer has, so that one stays as it is."""
+        paths = self._closing.list_differences(parse_list(self._files.read_withheld_list(self._tree)))
+        if self._scope:
+            scope = set(self._scope.split(b"\0"))
+            paths = {path for path in paths if not scope.isdisjoint((path, *list_parents(path)))}
+        paths.update(item.path for item in changes if item.is_directory)
+        return paths.difference(item.path for item in changes if item.is_deleted)
 
     def _may_have_left_scope(self, item: dry_run.RsyncItem) -> bool:
         """Return whether the peer lacks a file that it has not reported as deleted. It may have moved anywhere."""
@@ -165,6 +179,7 @@ class PullPass(SyncPass):
         """Make the changes of a dry run, with at most so many deletions. Return the received files."""
         displaced = [item.path for item in changes if item.update != "." and (deletions or not item.is_deleted)]
         self._prepare_archive(displaced)
+        self._closing.prepare(self._tree.path, (item.path for item in changes if not item.is_deleted))
         with self._archive_replaced_and_deleted_files() as (holding, received):
             for scope, max_deletions in self._plan_transfers(changes, deletions):
                 rules, protected = self._get_rule_files()

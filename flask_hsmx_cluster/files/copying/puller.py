@@ -150,6 +150,12 @@ class Puller:
                     self._states[name].needs_repair = True
             self._lock.notify_all()
 
+    def note_withheld_lists(self, digests: Mapping[str, str]) -> None:
+        """Record the digest of the peer's list of withheld readers, for each tree."""
+        with self._lock:
+            for name in digests.keys() & self._states.keys():
+                self._states[name].note_withheld_list(digests[name])
+
     def allow(self, name: str, deletions: int) -> None:
         """Approve this many deletions for a tree's next pass."""
         with self._lock:

@@ -13,6 +13,7 @@ from ...core.linux.clock import boot_time_s
 from ..config import Tree
 from ..state_files import StateFiles
 from ..tracking.index import FileVersionStamp
+from ..tracking.withheld import Withheld, compute_digest
 from ..transport import dry_run
 from .archive import Archive
 
@@ -43,6 +44,18 @@ class TreeState:
         self.arrived: set[bytes] = set()  #: received files that may turn out to be the new names of others
         # False until ``arrived`` is filled. The first full pass then rebuilds it from the times of the files.
         self.knows_arrivals = False
+        self.withheld: Withheld | None = None  #: the peer's list as it was last read; None if it has none
+        self.withheld_digest = ""
+        self.is_withheld_outdated = False
+
+    def note_withheld_list(self, digest: str) -> None:
+        """Record what the peer has said of its list. Its reports can overtake each other, so any doubt counts."""
+        if not digest:
+            self.withheld, self.withheld_digest, self.is_withheld_outdated = None, "", False
+        elif self.withheld is None and not self.is_withheld_outdated and digest == compute_digest(b""):
+            self.withheld, self.withheld_digest = {}, digest
+        else:
+            self.is_withheld_outdated |= digest != self.withheld_digest
 
     @property
     def needs_full_pass(self) -> bool:

@@ -19,12 +19,12 @@ ALL = READ | WRITE | EXECUTE
 USER = 0x02
 GROUP = 0x08
 _NO_ID = 0xFFFF_FFFF
-_OWNER = (0x01, _NO_ID)
-_OWNING_GROUP = (0x04, _NO_ID)
-_MASK = (0x10, _NO_ID)
-_OTHERS = (0x20, _NO_ID)
+OWNER = (0x01, _NO_ID)
+OWNING_GROUP = (0x04, _NO_ID)
+MASK = (0x10, _NO_ID)
+OTHERS = (0x20, _NO_ID)
 _ACCESS = "system.posix_acl_access"
-_DEFAULT = "system.posix_acl_default"
+DEFAULT = "system.posix_acl_default"
 _HEADER = struct.pack("<I", 2)
 _ENTRY = struct.Struct("<HHI")
 
@@ -42,9 +42,9 @@ def read(path: str, attribute: str = _ACCESS) -> Acl:
 
 def read_defaults(directory: str, gid: int) -> Acl:
     """Return the users and groups in a directory's default ACL. Its entry for the owning group counts for ``gid``."""
-    entries = read(directory, _DEFAULT)
+    entries = read(directory, DEFAULT)
     named = {key: rights for key, rights in entries.items() if key[0] in (USER, GROUP)}
-    if rights := entries.get(_OWNING_GROUP):
+    if rights := entries.get(OWNING_GROUP):
         named[GROUP, gid] = named.get((GROUP, gid), 0) | rights
     return named
 
@@ -56,19 +56,15 @@ def write(path: str, acl: Acl, attribute: str = _ACCESS) -> None:
 
 def inherit(directory: str, parent: str) -> None:
     """Give a directory without a default ACL the ACLs that it would have got in ``parent``."""
-    if not read(directory, _DEFAULT) and (defaults := read(parent, _DEFAULT)):
+    if not read(directory, DEFAULT) and (defaults := read(parent, DEFAULT)):
         write(directory, defaults)
-        write(directory, defaults, _DEFAULT)
+        write(directory, defaults, DEFAULT)
 
 
-def from_mode(mode: int, readers: Acl) -> Acl:
-    """Return an ACL for a file that has none, because it was moved here. It gives the same rights as the mode.
-
-    :param readers: they get entries if the file is closed to its group, as if it had been created here.
-    """
+def from_mode(mode: int) -> Acl:
+    """Return an ACL that gives the same rights as a mode."""
     group = mode >> 3 & ALL
-    named = {} if group else {who: rights & ~WRITE for who, rights in readers.items()}
-    return {**named, _OWNER: mode >> 6 & ALL, _OWNING_GROUP: group, _MASK: group, _OTHERS: mode & ALL}
+    return {OWNER: mode >> 6 & ALL, OWNING_GROUP: group, MASK: group, OTHERS: mode & ALL}
 
 
 def allows(acl: Acl, file: os.stat_result, uid: int | None, gids: Collection[int], rights: int) -> bool:
@@ -76,43 +72,46 @@ def allows(acl: Acl, file: os.stat_result, uid: int | None, gids: Collection[int
     named, mask = _get_named_entries(acl), _get_mask(acl)
     groups = [named[GROUP, gid] for gid in gids if (GROUP, gid) in named]
     if file.st_gid in gids:
-        groups.append(acl[_OWNING_GROUP])
+        groups.append(acl[OWNING_GROUP])
     if uid == file.st_uid:
-        matches = [acl[_OWNER]]
+        matches = [acl[OWNER]]
     elif uid is not None and (USER, uid) in named:
         matches = [named[USER, uid] & mask]
     else:
-        matches = [each & mask for each in groups] or [acl[_OTHERS]]
+        matches = [each & mask for each in groups] or [acl[OTHERS]]
     return any(each & rights == rights for each in matches)
 
 
-def grant(acl: Acl, file: os.stat_result, to: tuple[int, int], rights: int, readers: Acl) -> Acl:
-    """Return an ACL in which one user or group has these rights. For a directory, its owner has them too.
-
-    That raises the mask, so the other entries are cut to what it has let through.
-
-    :param readers: the users and groups whose entries lose only the right to write. No later ``chmod`` would bring
-        their other rights back.
-    """
-    mask = _get_mask(acl)
-
-    def cut(allowed: int, who: tuple[int, int]) -> int:
-        return allowed & (mask | readers.get(who, 0) & ~(rights & WRITE))
-
+def grant(acl: Acl, file: os.stat_result, to: tuple[int, int], rights: int) -> Acl:
+    """Return an ACL in which one user or group gains these rights. For a directory, its owner has them too."""
     is_for_owner = stat.S_ISDIR(file.st_mode) or to == (USER, file.st_uid)
-    named = {who: cut(acl[who], who) for who in acl if who in _get_named_entries(acl) or who in readers}
+    return extend(acl, to, rights) | {OWNER: acl[OWNER] | (rights if is_for_owner else 0)}
+
+
+def extend(acl: Acl, to: tuple[int, int], rights: int) -> Acl:
+    """Add rights to one entry. That raises the mask, so the other entries are cut to what it has let through."""
+    mask = _get_mask(acl)
+    named = {who: allowed & (mask | ~rights) for who, allowed in _get_named_entries(acl).items()}
     return {
         **named,
         to: named.get(to, 0) | rights,
-        _OWNER: acl[_OWNER] | (rights if is_for_owner else 0),
-        _OWNING_GROUP: cut(acl[_OWNING_GROUP], (GROUP, file.st_gid)),
-        _MASK: mask | rights,
-        _OTHERS: acl[_OTHERS],
+        OWNER: acl[OWNER],
+        OWNING_GROUP: acl[OWNING_GROUP] & (mask | ~rights) if mask else 0,
+        MASK: mask | rights,
+        OTHERS: acl[OTHERS],
     }
 
 
+def lift_group(acl: Acl) -> Acl:
+    """Return an ACL in which the file's group has the rights that its mode gives both to the group and to others.
+
+    ``chmod`` sets only the mask. So after ``chmod 644``, a file that was created closed is open to all but its group.
+    """
+    return acl | {OWNING_GROUP: acl[OWNING_GROUP] | acl[OTHERS] & _get_mask(acl)}
+
+
 def _get_mask(acl: Acl) -> int:
-    return acl.get(_MASK, acl[_OWNING_GROUP])
+    return acl.get(MASK, acl[OWNING_GROUP])
 
 
 def _get_named_entries(acl: Acl) -> Acl:

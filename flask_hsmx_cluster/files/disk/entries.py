@@ -9,7 +9,7 @@ import errno
 import os
 import stat
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -45,12 +45,16 @@ class Entry:
         """What the agent needs. It replaces a file by renaming, so it writes only to directories."""
         return acl.ALL if self.is_directory else acl.READ
 
-    def list_readers(self, root: Entry) -> acl.Acl:
-        """Return who can read this entry's copy on the other gateway: the users and groups of the default ACL.
+    def leave_group(self, gid: int) -> os.stat_result:
+        """Before a private entry is opened, give it the agent's group, and return its new status.
 
-        The shared directory itself, ``root``, has no copy. So its mode keeps everybody out.
+        Its group is about to get an ACL entry without rights. That would lock a web server in this group out, even
+        after the app has made the entry public.
         """
-        return acl.read_defaults(self.parent.path, root.status.st_gid) if self.parent and self is not root else {}
+        if not self.status.st_mode & stat.S_IRWXG:
+            with suppress(PermissionError):  # the app is not in the agent's group
+                os.chown(self.path, -1, gid)
+        return os.stat(self.path)
 
     def stays_local(self, names: Sequence[bytes], uid: int, gids: Collection[int]) -> bool:
         """Return whether a restricted path must not be opened: it is no upload, or a folder on it shuts the agent out.
@@ -61,7 +65,7 @@ class Entry:
         if not is_restricted(path) or self.parent is None:
             return False
         if self.is_directory:
-            entries = acl.read(self.path) or acl.from_mode(self.status.st_mode, {})
+            entries = acl.read(self.path) or acl.from_mode(self.status.st_mode)
             is_local = not acl.allows(entries, self.status, uid, gids, acl.READ | acl.EXECUTE)
         else:
             is_local = is_local_file(path)

@@ -15,6 +15,8 @@ from ..disk.modes import RSYNC_CHMOD
 
 #: The daemon's login name; not a system account.
 USER = "hsmx-cluster"
+#: The daemon's module with each tree's list of withheld readers. A tree's name has no dot.
+_LISTS = "withheld.lists"
 #: The daemon refuses these client options, because they follow links or read more than file contents.
 _REFUSED = (
     "copy-links",
@@ -37,6 +39,7 @@ _REFUSED = (
 IO_TIMEOUT_S = 10
 #: Connect timeout, after which the next link is tried.
 CONNECT_TIMEOUT_S = 3
+_MAX_LIST_MB = 256
 #: Changes, permissions, operation, size and name of each entry that is received, changed or deleted.
 OUT_FORMAT = "%i%B %o %l %n"
 
@@ -68,13 +71,19 @@ class Source:
 
 
 def render_rsyncd_config(
-    trees: Sequence[Tree], served: dict[str, str], hosts: Sequence[str], lock_file: str, secrets_file: str = ""
+    trees: Sequence[Tree],
+    served: dict[str, str],
+    hosts: Sequence[str],
+    lock_file: str,
+    secrets_file: str = "",
+    lists: str = "",
 ) -> str:
     """Return an ``rsyncd.conf`` that lets only the peer read the trees.
 
     :param served: the path of each tree's exclude file. Nothing of a tree is sent while its exclude file is missing.
     :param hosts: the peer's addresses; empty denies all access.
     :param secrets_file: the path of the password file, which only a daemon that listens on a port needs.
+    :param lists: the directory with the lists of withheld readers.
     """
     lines = [
         "use chroot = no",
@@ -92,10 +101,11 @@ def render_rsyncd_config(
         f"hosts allow = {' '.join(hosts) or 'none.invalid'}",
         "hosts deny = *",
     ]
+    login = [f"auth users = {USER}", f"secrets file = {secrets_file}", "strict modes = yes"] if secrets_file else []
+    if lists:
+        lines += [f"[{_LISTS}]", f"path = {lists}", *login]
     for tree in trees:
-        lines += [f"[{tree.name}]", f"path = {tree.resolved().path}", f"exclude from = {served[tree.name]}"]
-        if secrets_file:
-            lines += [f"auth users = {USER}", f"secrets file = {secrets_file}", "strict modes = yes"]
+        lines += [f"[{tree.name}]", f"path = {tree.resolved().path}", f"exclude from = {served[tree.name]}", *login]
     return "\n".join(lines) + "\n"
 
 
@@ -171,6 +181,13 @@ def pull(
     if checksum:
         argv.append("--checksum")
     return [*argv, *source.argv(tree.name), f"{tree.resolved().path}/"]
+
+
+def pull_withheld_list(rsync: str, source: Source, tree: Tree, target: str) -> list[str]:
+    """Return the command that copies the peer's list of withheld readers to a file."""
+    *options, module = source.argv(_LISTS)
+    limits = [f"--timeout={IO_TIMEOUT_S}", f"--max-size={_MAX_LIST_MB}m"]
+    return [rsync, "--ignore-times", "--no-motd", *limits, *options, module + tree.name, target]
 
 
 def build_daemon_command(rsync: str, configuration: str, address: str, port: int) -> list[str]:

@@ -11,7 +11,7 @@ import pytest
 from flask_hsmx_cluster.core.health.alarms import Alarm
 from flask_hsmx_cluster.core.i18n.commands import COMMAND
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
-from flask_hsmx_cluster.files.access import ACCESS_REMEDY, build_access_remedy
+from flask_hsmx_cluster.files.access import build_access_remedy
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.control.sync_state import UNWRITABLE_TIMEOUT_S, SyncState
 from flask_hsmx_cluster.files.control.tree_alarms import build_tree_alarms
@@ -109,7 +109,9 @@ def test_read_only_mount_is_not_for_the_app_to_open(
 ) -> None:
     closed["portal"] = os.W_OK
     monkeypatch.setattr(os, "statvfs", lambda _path: os.statvfs_result((0,) * 8 + (os.ST_RDONLY, 0)))
-    assert (scan(portal).unreadable_paths, build_access_remedy(str(portal))) == ((), ACCESS_REMEDY)
+    summary = scan(portal)
+    assert summary.unreadable_paths == ()
+    assert build_access_remedy(str(portal)).endswith(f"files open {portal}")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can make another user's directory")

@@ -13,12 +13,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from flask_hsmx_cluster.cli.files_open import find_tree
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.files import opening
-from flask_hsmx_cluster.files.cli_open import find_tree
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.disk import acl
-from flask_hsmx_cluster.files.opening import Opening
+from flask_hsmx_cluster.files.opening import Opening, Users
 
 AGENT, SERVER, STRANGER = 60001, 60002, 60003
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("setfacl"), reason="needs root and acl")
@@ -37,10 +37,9 @@ def portal() -> Iterator[Path]:
 
 def run(portal: Path, *, restores_readers: bool = False, later_s: int = 1) -> Opening:
     """Run the command, a second after the files were made."""
-    state_dir = SimpleNamespace(stat=lambda: SimpleNamespace(st_uid=AGENT, st_gid=AGENT))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(opening, "time", SimpleNamespace(time_ns=lambda: time.time_ns() + later_s * 10**9))
-        work = Opening(Tree("portal", str(portal), ("*.tmp",), file_mb=1), state_dir, restores_readers)
+        work = Opening(Users(AGENT, AGENT), ("*.tmp",), 1, restores_readers)
         work.run(portal)
     return work
 
@@ -78,12 +77,12 @@ def test_one_run_opens_a_whole_theme_and_the_way_to_it(portal: Path) -> None:
     assert not run(portal).opened
 
 
-def test_only_the_default_acls_readers_gain_a_right(portal: Path) -> None:
+def test_only_the_agent_gains_a_right(portal: Path) -> None:
     scan, blocked = make(portal / "scan"), make(portal / "blocked", 0)
     moved = make(portal.parent / "moved").rename(portal / "moved")
     (portal / "theme").mkdir(0o755)
     run(portal)
-    assert all(may(SERVER, "r", file) and not may(STRANGER, "r", file) for file in (scan, moved))
+    assert [user for user in (AGENT, SERVER, STRANGER) for file in (scan, moved) if may(user, "r", file)] == [AGENT] * 2
     assert blocked.stat().st_mode & 0o700 == 0
     assert not any(may(user, "w", path) for user in (SERVER, STRANGER) for path in (scan, portal / "theme"))
 

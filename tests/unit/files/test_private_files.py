@@ -116,7 +116,7 @@ def test_closed_shared_directory_is_opened_to_the_agent_and_its_owner_alone(
 
 
 @needs_acl
-@pytest.mark.parametrize("mode", [0o755, 0o750, 0o555, 0o311, 0o700, 0o705])
+@pytest.mark.parametrize("mode", [0o755, 0o750, 0o555])
 def test_readers_of_an_opened_folder_lose_only_the_right_to_write(portal: Path, mode: int) -> None:
     set_up_access(portal)
     (portal / "2027-01").mkdir()
@@ -128,49 +128,13 @@ def test_readers_of_an_opened_folder_lose_only_the_right_to_write(portal: Path, 
 
 
 @needs_acl
-def test_upload_that_gets_its_mode_later_is_as_if_it_had_never_been_opened(portal: Path) -> None:
+@pytest.mark.parametrize(("mode", "rights"), [(0o600, "r--"), (0o700, "rwx")], ids=["file", "folder"])
+def test_private_entry_is_opened_to_the_agent_alone(portal: Path, mode: int, rights: str) -> None:
     set_up_access(portal)
-    for name in ("slow", "fast"):
-        (portal / name).touch(0o600)
-    share_with_agent(portal, "slow")
-    assert "mask::r--" in read_acl(portal / "slow")
-    for name in ("slow", "fast"):
-        (portal / name).chmod(0o640)
-    assert read_acl(portal / "slow") == read_acl(portal / "fast")
-
-
-@needs_acl
-def test_private_upload_that_is_moved_in_keeps_its_readers_for_a_later_mode(portal: Path) -> None:
-    set_up_access(portal)
-    (portal.parent / "upload").touch(0o600)
-    (portal.parent / "upload").rename(portal / "upload")
-    share_with_agent(portal, "upload")
-    (portal / "upload").chmod(0o640)
-    assert {"group:60003:r-x", f"group:{portal.stat().st_gid}:r-x", "mask::r--"} <= read_acl(portal / "upload")
-
-
-@needs_acl
-def test_private_file_is_not_opened_to_anybody_whom_the_default_acl_lacks(portal: Path) -> None:
-    subprocess.run(["setfacl", "-m", f"d:u:{AGENT}:rwx,d:u:60002:r,d:g::-", portal], check=True)
-    (portal / "scan").touch()
-    subprocess.run(["setfacl", "-m", "u:60004:r,g::r", portal / "scan"], check=True)
-    (portal / "scan").chmod(0o600)
+    (portal / "scan").touch(mode) if mode == 0o600 else (portal / "scan").mkdir(mode)
     share_with_agent(portal, "scan")
-    others = {"user:60002:r--", "group::---", "other::---"}
-    assert read_acl(portal / "scan") == {"user::rw-", f"user:{AGENT}:rwx", "mask::r--", *others}
-
-
-@needs_acl
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a directory any group")
-def test_private_file_keeps_the_directorys_group_by_which_a_web_server_reads(portal: Path) -> None:
-    os.chown(portal, -1, 60005)
-    portal.chmod(0o2750)
-    subprocess.run(["setfacl", "-m", f"d:u:{AGENT}:rwx", portal], check=True)
-    (portal / "photo").touch(0o600)
-    state_dir = SimpleNamespace(stat=lambda: SimpleNamespace(st_uid=AGENT, st_gid=AGENT))
-    share_private_files(Files((Tree("portal", str(portal)),)), {"portal": ["photo"]}, state_dir)
-    assert (portal / "photo").stat().st_gid == 60005
-    assert {"group::r-x", "mask::r--"} <= read_acl(portal / "photo")
+    entries = {entry for entry in read_acl(portal / "scan") if not entry.startswith("user::")}
+    assert entries == {f"user:{AGENT}:{rights}", f"mask::{rights}", "group::---", "other::---"}
 
 
 @pytest.mark.parametrize("mode", [0o755, 0o555])

@@ -214,10 +214,12 @@ class FakeMachine:
             case ("useradd", *_):
                 assert not self.has_user
                 self.has_user = True
-            case ("setfacl" | "find" | "install" as program, *_):
+            case ("install", *_):
                 assert self.has_user
-                if program != "install" and not self.has_acls:
-                    raise ToolFailed("setfacl: Operation not supported")
+            case _ if "flask_hsmx_cluster.installation.file_access" in argv:
+                assert self.has_user
+                if not self.has_acls:
+                    raise ToolFailed("Cannot open it: the operation is not supported.")
             case ("groupadd", *_):
                 assert not self.has_app_group
                 self.has_app_group = True

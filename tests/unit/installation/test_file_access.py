@@ -7,18 +7,28 @@ from subprocess import check_call, check_output
 
 import pytest
 
+from flask_hsmx_cluster.files.opening import Opening
 from flask_hsmx_cluster.installation import file_access
 
-AGENT = "54321"
+AGENT, GROUP = "54321", 54322
 
 
 def grant(directory: Path, *exclude: str, web_uid: int = os.getuid(), umask: int | None = None) -> None:
-    *_for_parents, command = file_access.list_commands(directory, exclude, AGENT, web_uid, umask)
-    check_call(command)
+    users = file_access.find_users(directory, exclude, (int(AGENT), int(AGENT)), web_uid, umask, GROUP)
+    Opening(users, exclude).run(directory)
 
 
 def read_acl(path: Path) -> str:
     return check_output(["getfacl", "-cnp", path], text=True)
+
+
+def test_setups_command_creates_a_missing_directory_for_the_app(tmp_path: Path) -> None:
+    uid, gid = os.getuid(), os.getgid()
+    [command] = file_access.list_commands(tmp_path / "site/uploads", ["*.tmp"], AGENT, uid, 0o027, gid)
+    check_call(command)
+    assert {f"default:user:{AGENT}:rwx", "other::---", "default:other::---"} <= set(
+        read_acl(tmp_path / "site/uploads").split()
+    )
 
 
 def test_excluded_names_are_left_alone(tmp_path: Path) -> None:
@@ -32,20 +42,20 @@ def test_excluded_names_are_left_alone(tmp_path: Path) -> None:
     assert len(list(file_access._list_owners(root, ["priv*"]))) == 1
 
 
-def test_the_directorys_group_can_read_new_files_and_gains_nothing_by_a_second_setup(tmp_path: Path) -> None:
+def test_the_apps_group_can_read_new_files_and_gains_nothing_by_a_second_setup(tmp_path: Path) -> None:
     tmp_path.chmod(0o750)
     grant(tmp_path)
     grant(tmp_path)
     (tmp_path / "new").touch()
-    assert {f"group:{tmp_path.stat().st_gid}:r-x", "mask::rw-"} <= set(read_acl(tmp_path / "new").split())
+    assert {f"group:{GROUP}:r-x", "mask::rw-"} <= set(read_acl(tmp_path / "new").split())
 
 
-@pytest.mark.parametrize(("mode", "rights"), [(0o700, "---"), (0o711, "r--"), (0o755, "r--"), (0o777, "r--")])
-def test_others_who_may_enter_a_directory_can_only_read_its_new_files(tmp_path: Path, mode: int, rights: str) -> None:
+@pytest.mark.parametrize("mode", [0o711, 0o755, 0o777])
+def test_others_who_may_enter_a_directory_can_only_read_its_new_files(tmp_path: Path, mode: int) -> None:
     tmp_path.chmod(mode)
     grant(tmp_path)
     (tmp_path / "new").touch()
-    assert f"other::{rights}" in read_acl(tmp_path / "new").split()
+    assert "other::r--" in read_acl(tmp_path / "new").split()
 
 
 @pytest.mark.parametrize("is_known", [True, False])

@@ -14,7 +14,7 @@ from sqlalchemy import Column, Integer, MetaData, Table
 
 from flask_hsmx_cluster.core.store.store import FILE_NAME, NodeStore
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.installation import checks, file_access, links, processes, setup
+from flask_hsmx_cluster.installation import checks, links, processes, setup
 from flask_hsmx_cluster.interfaces.other_managers.detection import OtherNetworkManager
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from tests.web.examples import set_join_preview
@@ -370,25 +370,14 @@ def test_shared_directories_are_opened_as_planned_before_the_agent_starts(
 ) -> None:
     plan = require_success(with_uploads.setup(CREATE, "y\n")).output.partition("Go ahead?")[0]
     before_start = with_uploads.changes[: with_uploads.changes.index("systemctl start hsmx-cluster-agent.service")]
-    for command in (
-        f"install -d -o firmware {tmp_path}/site {tmp_path}/site/uploads",
-        f"setfacl -m u:hsmx-cluster:x {tmp_path}",
-        f"find {tmp_path}/site/uploads",
-        "setfacl -P -d -m u:firmware:rwX,u:hsmx-cluster:rwX",
-    ):
-        assert command in plan
-        assert any(command in change for change in before_start)
+    command = f"installation.file_access {tmp_path}/site/uploads --agent=hsmx-cluster --app="
+    assert command in plan
+    assert any(command in change for change in before_start)
 
 
-def test_setup_needs_acls_only_for_a_directory_that_is_closed_to_the_agent(
-    with_uploads: FakeMachine, tmp_path: Path
-) -> None:
+def test_setup_goes_on_if_the_file_system_has_no_acls(with_uploads: FakeMachine) -> None:
     with_uploads.has_acls = False
-    with mock.patch.object(file_access, "shutil", mock.Mock(which=lambda _name: None)):
-        assert_refused(with_uploads, CREATE, "apt-get install acl")
-        (tmp_path / "site/uploads").mkdir(parents=True)
-        (tmp_path / "site/uploads").chmod(0o777)
-        assert "in another way" in require_success(with_uploads.setup(f"{CREATE} --yes")).output
+    assert "in another way" in require_success(with_uploads.setup(f"{CREATE} --yes")).output
 
 
 def test_the_plan_lists_what_is_local_only_by_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
