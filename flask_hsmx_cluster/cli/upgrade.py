@@ -55,23 +55,24 @@ def upgrade(migrate: str | None, then: Sequence[str], lead: bool, in_place: bool
             "The unit of the app's web server is not known, so nothing was changed.",
             "Name it, and repeat the command: flask cluster agent install --web-unit NAME",
         )
-    if host_app.is_program(installer):
-        own_scope.leave_callers_unit()
+    own_unit = own_scope.leave_callers_unit() if host_app.is_program(installer) else ""
     _follow_link_to_environment(web.service)
     os.environ["PATH"] = build_path(os.environ.get("PATH", ""))
     _require_own_pip(installer[0])
     try:
         with storage.lock():
-            outcome = _run_and_log(options, web)
+            outcome = _run_and_log(options, web, own_unit)
     except OSError as error:
         raise ConfigError(f"{storage.get_log_path()} cannot be written: {cause_of(error)}.") from None
     return Output(outcome, outcome.next)
 
 
-def _run_and_log(options: Options, web: web_app.WebApp) -> Outcome:
+def _run_and_log(options: Options, web: web_app.WebApp, own_unit: str) -> Outcome:
     try:
         with storage.outlive_terminal():
             echo(f"{wall_time('seconds')} If the terminal closes, this goes on in {storage.get_log_path()}.", err=True)
+            if own_unit:
+                echo(own_scope.describe_stopping(own_unit), err=True)
             outcome = Upgrade(options, web).run()
     except ClusterError as error:
         storage.append_to_log(f"Error: {error.message} {error.remedy}")

@@ -1,20 +1,17 @@
-"""Runs the command in a systemd scope of its own.
+"""Runs the command in a systemd unit of its own.
 
 systemd ends every process of the app's unit at its restart, and may end those of a login when that closes. So the
 command starts itself again outside the caller's unit. The first process stays there and waits, because a ``sudo`` in
-that unit would otherwise hold up its stop. The end of a pipe between the two interrupts the second one, unless systemd
-is the cause.
+that unit would otherwise hold up its stop. It passes on only Ctrl-C: any other signal may come from a logout.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import signal
 import subprocess
 import sys
-import threading
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -24,57 +21,71 @@ from ..core.cli import stdout
 from ..core.linux.nftables import run
 from ..installation import unit
 
-_CALLER: Final = "HSMX_UPGRADE_CALLER"
-#: The arguments come in that variable, because systemd would log a password in them, and may expand a ``$``.
-_START: Final = f"import json, os, sys; os.execv(sys.executable, json.loads(os.environ['{_CALLER}'])['arguments'])"
-_IN_SCOPE: Final = ("systemd-run", "--scope", "--quiet", "--collect", "--description=hsmx-cluster upgrade", "--")
+_UNIT: Final = "HSMX_UPGRADE_UNIT"
+#: Repeats the first process. systemd would show a password in its arguments or variables, and may expand a ``$``.
+_START: Final = f"""import os, sys
+pid, name = sys.argv[1:]
+words, variables = (open("/proc/" + pid + each, "rb").read().split(bytes(1))[:-1] for each in ("/cmdline", "/environ"))
+environment = dict(each.split(b"=", 1) for each in variables if b"=" in each[1:])
+os.execve(sys.executable, [sys.executable, *words[1:]], environment | {{b"{_UNIT}": name.encode()}})"""
+_RUN: Final = ("systemd-run", "--quiet", "--collect", "--description=hsmx-cluster upgrade")
+#: ``systemd-run`` needs it to wait for a service.
+_BUS: Final = Path("/run/dbus/system_bus_socket")
 
 
 @cache
-def leave_callers_unit() -> None:
-    """Return only in the process that does the work. A second call does nothing."""
-    if text := os.environ.pop(_CALLER, ""):
-        caller = json.loads(text)
-        os.set_inheritable(caller["pipe"], False)
-        threading.Thread(target=_watch, args=(caller["pipe"], caller["unit"], caller["state"]), daemon=True).start()
-        return
+def leave_callers_unit() -> str:
+    """Return only in the process that does the work, with the name of its own unit, if any."""
+    if name := os.environ.pop(_UNIT, ""):
+        return name
     found = re.search(r"^0::(?:/[^/\n]+\.slice)+/([^/\n]+)", unit.read_file(Path("/proc/self/cgroup")), re.MULTILINE)
-    if found and unit.SYSTEMD.is_dir() and (state := _read_state(found[1])):
-        sys.exit(_run_in_scope(found[1], state))
+    if found and unit.SYSTEMD.is_dir() and (shown := unit.ask(run, "show", "--property=Id,PrivateTmp", "--", found[1])):
+        is_sandbox = found[1].endswith(".service") and _BUS.exists() and _has_own_mounts()
+        sys.exit(_run_in_unit(_list_service_options(found[1], "PrivateTmp=yes" in shown) if is_sandbox else []))
+    return ""
 
 
-def _run_in_scope(name: str, state: str) -> int:
-    theirs, descriptor = os.pipe()
-    caller = {"arguments": [sys.executable, *sys.orig_argv[1:]], "pipe": theirs, "unit": name, "state": state}
+def describe_stopping(name: str) -> str:
+    return f"To stop it, run: systemctl kill {name}"
+
+
+def _has_own_mounts() -> bool:
+    with suppress(OSError):  # a sandbox may hide the first process
+        return not os.path.samefile("/proc/self/ns/mnt", "/proc/1/ns/mnt")
+    return True
+
+
+def _list_service_options(caller: str, has_private_tmp: bool) -> list[str]:
+    """A scope would keep the caller's sandbox. The service shares only its ``/tmp``, where the release may be."""
+    os.umask(umask := os.umask(0o077))
+    properties = [f"UMask={umask:04o}", "KillMode=process"]  # `--then` may start a daemon
+    properties += ["PrivateTmp=yes", f"JoinsNamespaceOf={caller}"] * has_private_tmp
+    return ["--pipe", "--same-dir", *(f"--property={each}" for each in properties)]
+
+
+def _run_in_unit(service_options: list[str]) -> int:
+    """Run the command in a service with these options, or else in a scope, and return its exit status."""
+    name = f"hsmx-cluster-upgrade-{os.getpid()}.{'service' if service_options else 'scope'}"
+    program = [sys.executable, "-IS", "-c", _START, str(os.getpid()), name]
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    with open(descriptor, "wb") as pipe:
-        child = subprocess.Popen(
-            [*_IN_SCOPE, sys.executable, "-IS", "-c", _START],
-            stdout=stdout.get_stream(),
-            env={**os.environ, _CALLER: json.dumps(caller)},
-            pass_fds=[theirs],
-        )
+    child = subprocess.Popen(
+        [*_RUN, f"--unit={name}", *(service_options or ["--scope"]), "--", *program],
+        stdout=stdout.get_stream(),
+        # At a logout, sudo kills its whole process group. Without it, an installer keeps the terminal for its prompts.
+        start_new_session=bool(service_options) or "SUDO_COMMAND" in os.environ,
+    )
 
-        def pass_on(number: int, _frame: object) -> None:
-            if _read_state(name) != state:
-                os._exit(128 + number)
-            pipe.close()
+    def interrupt(_number: int, _frame: object) -> None:
+        if unit.ask(run, "kill", "--", name) is None:  # it has not begun
+            child.terminate()
 
-        for number in (signal.SIGINT, signal.SIGTERM):
-            if signal.getsignal(number) != signal.SIG_IGN:
-                signal.signal(number, pass_on)
-        status = child.wait()
+    def leave(number: int, _frame: object) -> None:
+        with suppress(OSError):
+            os.write(2, f"The upgrade goes on. {describe_stopping(name)}\n".encode())
+        os._exit(128 + number)
+
+    for number, handler in ((signal.SIGINT, interrupt), (signal.SIGTERM, leave)):
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, handler)
+    status = child.wait()
     return status if status >= 0 else 128 - status
-
-
-def _watch(pipe: int, name: str, state: str) -> None:
-    with suppress(OSError):
-        os.read(pipe, 1)
-    if _read_state(name) == state:
-        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
-
-
-def _read_state(name: str) -> str | None:
-    """Return a text that changes as soon as systemd begins to stop a unit."""
-    shown = unit.ask(run, "show", "--property=ActiveState,InvocationID", "--", name)
-    return shown and shown.replace("=activating", "=active")

@@ -10,44 +10,53 @@ from pathlib import Path
 
 import pytest
 
-#: The work lasts until the command has judged the end of its first process.
-COMMAND = """
-import os, signal, sys, threading
 from flask_hsmx_cluster.upgrade import own_scope
-if own_scope._CALLER not in os.environ:
-    sys.exit(own_scope._run_in_scope("firmware.service", own_scope._read_state("firmware.service")))
+
+#: The work lasts until its input ends.
+COMMAND = """
+import os, signal, sys
+from flask_hsmx_cluster.upgrade import own_scope
+if own_scope._UNIT not in os.environ:
+    sys.exit(own_scope._run_in_unit([]))
 signal.signal(signal.SIGTERM, lambda *_: print("interrupted") or sys.exit(3))
-own_scope.leave_callers_unit()
-print(sys.argv[1], flush=True)
-for thread in set(threading.enumerate()) - {threading.current_thread()}:
-    thread.join()
+with open(own_scope.leave_callers_unit(), "w") as file:
+    file.write(str(os.getpid()))
+print(*sys.argv[1:], os.environ["SUDO_COMMAND"], flush=True)
+sys.stdin.read()
 print("finished")
 """
 
 
 @pytest.mark.parametrize(
-    ("state", "number", "ending", "status"),
+    ("number", "ending", "status"),
     [
-        pytest.param("deactivating", signal.SIGTERM, "finished", 128 + signal.SIGTERM, id="systemd"),
-        pytest.param("active", signal.SIGTERM, "interrupted", 3, id="kill"),
-        pytest.param("active", signal.SIGINT, "interrupted", 3, id="Ctrl-C", marks=pytest.mark.slow),
-        pytest.param("active", signal.SIGKILL, "interrupted", -signal.SIGKILL, id="kill -9", marks=pytest.mark.slow),
+        pytest.param(signal.SIGTERM, "finished", 128 + signal.SIGTERM, id="logout"),
+        pytest.param(signal.SIGINT, "interrupted", 3, id="Ctrl-C"),
+        pytest.param(signal.SIGKILL, "finished", -signal.SIGKILL, id="sudo loses patience", marks=pytest.mark.slow),
     ],
 )
-def test_a_signal_stops_the_command_unless_systemd_stops_the_callers_unit(
-    tmp_path: Path, state: str, number: int, ending: str, status: int
-) -> None:
-    def write_program(name: str, line: str) -> None:
+def test_only_ctrl_c_stops_the_command(tmp_path: Path, number: int, ending: str, status: int) -> None:
+    for name, line in {
+        "systemd-run": 'while [ "$1" != -- ]; do shift; done; shift; exec env -i "$@"',
+        "systemctl": 'kill "$(cat "$3")"',
+    }.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{line}\n")
         (tmp_path / name).chmod(0o755)
-
-    write_program("systemd-run", 'while [ "$1" != -- ]; do shift; done; shift; exec "$@"')
-    write_program("systemctl", "echo ActiveState=active")
-    environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
-    program = [sys.executable, "-c", COMMAND, "$HOME"]
-    with subprocess.Popen(program, env=environment, stdout=subprocess.PIPE, text=True) as command:
+    environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}", "SUDO_COMMAND": "a=b"}
+    program, pipe = [sys.executable, "-c", COMMAND, "$HOME", ""], subprocess.PIPE
+    with subprocess.Popen(
+        program, env=environment, cwd=tmp_path, stdin=pipe, stdout=pipe, stderr=pipe, text=True, process_group=0
+    ) as command:
         assert command.stdout is not None
-        assert command.stdout.readline() == "$HOME\n"
-        write_program("systemctl", f"echo ActiveState={state}")
-        command.send_signal(number)
-        assert (command.communicate(timeout=120)[0], command.returncode) == (f"{ending}\n", status)
+        assert command.stdout.readline() == "$HOME  a=b\n"
+        os.killpg(command.pid, number)
+        assert command.wait(timeout=120) == status
+        output, errors = command.communicate(timeout=120)
+    assert output == f"{ending}\n"
+    assert (f"systemctl kill hsmx-cluster-upgrade-{command.pid}.scope" in errors) == (number == signal.SIGTERM)
+
+
+@pytest.mark.parametrize("has_private_tmp", [False, True])
+def test_a_service_shares_only_the_callers_tmp(has_private_tmp: bool) -> None:
+    options = set(own_scope._list_service_options("firmware.service", has_private_tmp))
+    assert ({"--property=PrivateTmp=yes", "--property=JoinsNamespaceOf=firmware.service"} <= options) == has_private_tmp
