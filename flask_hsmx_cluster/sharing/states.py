@@ -5,6 +5,7 @@ The copy always comes from the active gateway. So the question is whether the pa
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import Enum
 from typing import Final, Literal, NamedTuple
 
@@ -50,7 +51,7 @@ class Facts(NamedTuple):
     is_led: bool = False
 
 
-def find_state(facts: Facts, amounts: tuple[Amount, Amount] | None = None) -> State:
+def find_state(facts: Facts, amounts: Sequence[Amount] = ()) -> State:
     """Return the state. If that is ``UNMEASURED``, call this again with the active and the passive gateway's data."""
     active, passive = facts.active, facts.passive
     if active.keeps == passive.keeps == "nothing":
@@ -58,7 +59,7 @@ def find_state(facts: Facts, amounts: tuple[Amount, Amount] | None = None) -> St
             return State.AS_DECLARED
         if not facts.is_same_release:  # a question would stop the upgrade, or the way back, halfway
             return State.UNDECIDED
-        if amounts is None:
+        if not amounts:
             return State.UNMEASURED
         return State.UNDECIDED if Amount.equals(*amounts) else State.LEFT_BEHIND
 
@@ -72,7 +73,7 @@ def find_state(facts: Facts, amounts: tuple[Amount, Amount] | None = None) -> St
         return State.SAFE  # of less than a whole table, the passive gateway may have begun to share its own version
     if not is_agreed and active.keeps == "nothing":
         return State.KEPT  # what only the passive gateway declares is not served yet
-    if amounts is None:
+    if not amounts:
         return State.UNMEASURED
     if amounts[1].is_nothing or Amount.equals(*amounts):
         return State.SAFE if is_agreed else State.KEPT

@@ -10,7 +10,7 @@ from typing import Final
 
 from ...core.i18n.sentence import Sentence
 from ...errors import Finding
-from ..rules import UNPUBLISHABLE, VIEW
+from ..rules import STILL_LOCAL, UNPUBLISHABLE, VIEW
 from ..scope import patterns
 from ..scope.scope import Scope, TableScope
 from . import search_path
@@ -89,9 +89,9 @@ def report_patterns_without_tables(connection: Connection, scope: Scope) -> Iter
             )
 
 
-def find_names(connection: Connection, oids: Collection[int]) -> list[Name]:
-    """Return what these tables are called now."""
-    return connection.execute(_NAMES, (list(oids),)).fetchall() if oids else []
+def find_renamed(connection: Connection, scope: Scope) -> dict[Name, str]:
+    """Return the present names of the tables that stay local under any name, each with the reason."""
+    return dict.fromkeys(connection.execute(_NAMES, (list(scope.local_oids),)) if scope.local_oids else (), STILL_LOCAL)
 
 
 def _list_replicable_tables(connection: Connection) -> list[Name]:

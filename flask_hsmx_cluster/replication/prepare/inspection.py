@@ -70,10 +70,11 @@ class DatabaseInspector:
     @handles(worker_api.ExpandScope)
     def expand_table_patterns(self, request: worker_api.ExpandScope) -> ExpandedReplicationScope:
         with _connect_and_parse_scope(request) as (connection, scope):
+            expanded = table_checks.expand_patterns(connection, scope)
             return {
-                "scope": table_checks.expand_patterns(connection, replace(scope, local_oids=())).to_json(),
+                "scope": replace(expanded, local_oids=()).to_json(),
                 "others": table_checks.list_other_tables(connection, scope),
-                "unpublishable": table_checks.explain_unpublishable_tables(connection, scope),
+                "unpublishable": table_checks.explain_unpublishable_tables(connection, expanded),
             }
 
 

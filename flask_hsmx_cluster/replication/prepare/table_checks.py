@@ -18,7 +18,7 @@ from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables, re
 from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.failures import translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
-from ..rules import STILL_LOCAL, UNPUBLISHABLE, Local, format_declaration, rule_for
+from ..rules import UNPUBLISHABLE, Local, format_declaration, rule_for
 from ..scope.patterns import is_local
 from ..scope.scope import Scope, TableScope
 from ..scope.table_schema import ColumnLayout, Layout, shorten_to_single_line
@@ -99,8 +99,7 @@ def restrict_scope_to_existing_tables(connection: Connection, declared: Scope) -
     publish becomes local.
     """
     scope = resolve_schemas(connection, expand_patterns(connection, declared))
-    renamed = stored_tables.find_names(connection, declared.local_oids)
-    scope = scope.with_local_tables(dict.fromkeys(renamed, STILL_LOCAL))
+    scope = scope.with_local_tables(stored_tables.find_renamed(connection, declared))
     scope = Scope((*scope.tables, *_find_inheriting_tables(connection, scope)))
     scope = Scope((*scope.tables, *list_undeclared_tables(connection, scope)))
     scope = scope.with_local_tables(stored_tables.find_unpublishable(connection))
@@ -125,7 +124,7 @@ def list_other_tables(connection: Connection, declared: Scope) -> list[Name]:
 
 def explain_unpublishable_tables(connection: Connection, declared: Scope) -> dict[str, str]:
     """Return why tables cannot be shared, by their declared names."""
-    reasons = stored_tables.find_unpublishable(connection)
+    reasons = stored_tables.find_renamed(connection, declared) | stored_tables.find_unpublishable(connection)
     return {
         entry.name: reason
         for entry, real in zip(declared.tables, resolve_schemas(connection, declared).tables, strict=True)
