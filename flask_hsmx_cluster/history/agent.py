@@ -27,6 +27,7 @@ def register(agent: Agent) -> None:
             agent.wake,
             lambda: archive.newest("sample", agent.cluster.node_id)[1],
             web_app.measure_outage_s if web_app else lambda: 0.0,
+            archive.touch,
         )
     )
     agent.add(SupportPartProvider(agent, history, agent.status.get_status, agent.get(SettingsManager).get_settings))

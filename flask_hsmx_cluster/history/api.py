@@ -32,10 +32,11 @@ class OutageJson(TypedDict):
 
 @named("Incident")
 class IncidentSummary(TypedDict):
-    """An incident, described by its main event.
+    """One outage, failover, split-brain or fault, described by its main event.
 
-    ``more`` counts the nearby incidents that share this incident's marker on the timeline. An outage counts only in
-    the incident in which it began; ``during_outage`` is true there, and for each later failover in it. ``drained``
+    ``more`` counts the nearby incidents that share this incident's marker on the timeline. ``outage`` is the length of
+    an outage, or the pause of a failover. ``during_outage`` is true for an outage, and for each failover in it.
+    ``lasted_s`` is the length of a fault or split-brain that is over. ``maintenance`` explains a fault. ``drained``
     says that the former active gateway forwarded guests' traffic throughout the failover. ``successor`` names the
     gateway that was seen to take over while only ``node``'s release of the role is recorded; otherwise it is empty.
     ``probed`` is what a rehearsal has measured of this failover in the guest networks.
@@ -51,9 +52,11 @@ class IncidentSummary(TypedDict):
     successor: NotRequired[str]
     text: str
     outage: OutageJson | None
+    lasted_s: NotRequired[int | None]
     during_outage: NotRequired[bool]
     drained: NotRequired[bool]
     rehearsal: bool
+    maintenance: NotRequired[bool]
     probed: NotRequired[ProbedOutage | None]
     user: str
     more: NotRequired[int]

@@ -12,8 +12,9 @@ import logging
 import os
 import sqlite3
 import threading
+import time
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
@@ -200,6 +201,18 @@ class Archive:
 
         if events or samples:
             self._run_with_recovery(write)
+
+    def touch(self) -> None:
+        """Note that the agent still runs. The file's time does that with much less writing than a sample."""
+        with suppress(OSError):
+            os.utime(self.path, (time.time(), time.time()))
+
+    def get_touch_time(self) -> float:
+        """Return when the file was last written or touched; 0 if there is none."""
+        try:
+            return os.stat(self.path).st_mtime
+        except OSError:
+            return 0.0
 
     def rewind(self, table: Table, node: str, newest: int) -> None:
         """Delete a gateway's rows after an id, because a gateway restored from a backup reuses those ids."""

@@ -67,7 +67,8 @@ def _print_history(span: str, history: api.History) -> None:
         echo(f"    {text.explain_gap(gap)}")
     echo(f"Incidents in the last {text.get_time_span_labels()[span].removeprefix('1 ')}: {history['total']}")
     for incident in history["incidents"]:
-        outage = f" (outage {text.format_outage(incident)})" if incident["outage"] or incident.get("probed") else ""
+        figure = text.describe_figure(incident).replace(":", "", 1)
+        outage = f" ({figure[0].lower()}{figure[1:]})" if figure else ""
         sign = text.describe_incident_severity(incident)[1]
         title = text.describe_incident(incident)
         echo(f"{format_time(incident['at'], 'seconds')} {sign} {incident['id']}  {title}{outage}")
@@ -93,8 +94,8 @@ def incident(link: str) -> Output:
 def _print_incident(incident: api.IncidentDetails) -> None:
     echo(f"{text.describe_incident(incident)}, {format_time(incident['at'], 'seconds')} (incident {incident['id']})")
     echo(text.describe_reason(incident))
-    if incident["outage"] or incident.get("probed"):
-        echo(f"Outage: {text.format_outage(incident)}. {text.describe_outage_method(incident)}")
+    if figure := text.describe_figure(incident):
+        echo(f"{figure}." if incident.get("lasted_s") else f"{figure}. {text.describe_outage_method(incident)}")
     for event in incident["events"]:
         _print_event(event, "clock", text.describe_severity(event["severity"])[1], indent=15)
     for note in text.list_clock_corrections(incident):

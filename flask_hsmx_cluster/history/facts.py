@@ -19,6 +19,12 @@ def get_facts(event: ArchivedEvent | EventJson) -> EventFacts:
     return event.get("facts") or _parse_former_event(event)
 
 
+def measure_absence_s(end: ArchivedEvent) -> float:
+    """Return for how long an alarm had stayed away when its end was recorded. One that came and went ends late."""
+    number = re.match(r"It has not been seen for (\d{1,9}) s", " ".join(end["evidence"]))
+    return int(number[1]) if number else 0.0
+
+
 def _parse_former_event(event: ArchivedEvent | EventJson) -> EventFacts:
     text = event["text"]
     match event["kind"]:

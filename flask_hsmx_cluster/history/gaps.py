@@ -13,7 +13,8 @@ from ..core.decision import reasons
 from .api import NoActiveGatewayPeriodJson
 from .archive import ArchivedEvent, EventHeader
 from .facts import get_facts
-from .timeline import MAX_HANDOVER_S, Point, find_outage, iso
+from .failovers import find_outage
+from .timeline import MAX_HANDOVER_S, Point, iso
 
 #: Minimum duration of a listed gap, in seconds. Shorter gaps are normal failovers or clock errors.
 MIN_DURATION_S = 5.0

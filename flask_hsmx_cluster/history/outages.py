@@ -12,7 +12,15 @@ from ..core.decision import reasons
 from ..core.health.cause_wording import APP_IS_SILENT
 from ..core.health.events import EventFacts
 from ..core.health.status import Status
-from ..core.health.verdict import OUTAGES, get_guest_path, is_cause_upstream, judge
+from ..core.health.verdict import (
+    OBSERVATION_LAG_S,
+    OUTAGES,
+    get_guest_path,
+    is_cause_upstream,
+    is_cut_off,
+    judge,
+    list_alarms_of,
+)
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
@@ -28,6 +36,8 @@ JOB = "outages"
 #: Seconds between two looks at the verdict: while guests are served, and during an outage.
 IDLE_INTERVAL_S = 5.0
 OUTAGE_INTERVAL_S = 1.0
+#: The same while the other gateway is silent. Nobody else could tell then when this one died.
+ALONE_INTERVAL_S = 2.0
 #: An outage goes on across a restart of the agent if the record has no longer gap than this, in seconds.
 MAX_PAUSE_S = 300.0
 #: A new agent searches this many events for an outage that has not ended.
@@ -55,10 +65,14 @@ class _Outage:
 class OutageRecorder(Manager):
     """Records the start and the end of each outage that begins while this gateway is active.
 
+    A gateway that is cut off can't tell whether the other one serves. It records only that, and the history decides
+    from both gateways' records whether it was an outage.
+
     :param get_status: returns the core's part of the status. With True, it asks the peer for its report first.
     :param wake: a function that runs a periodic job immediately.
     :param get_last_sample_time: returns when this gateway last stored a sample, in seconds since the epoch.
     :param measure_app_outage_s: returns for how long this gateway's web app has served nobody, or 0.
+    :param note_alive: stores that this gateway still runs.
     """
 
     def __init__(
@@ -69,6 +83,7 @@ class OutageRecorder(Manager):
         wake: Callable[[str], None],
         get_last_sample_time: Callable[[], float],
         measure_app_outage_s: Callable[[], float],
+        note_alive: Callable[[], None],
     ) -> None:
         self._store = store
         self._heartbeat = heartbeat
@@ -76,10 +91,13 @@ class OutageRecorder(Manager):
         self._wake = wake
         self._get_last_sample_time = get_last_sample_time
         self._measure_app_outage_s = measure_app_outage_s
+        self._note_alive = note_alive
         self._active_since = -math.inf
         self._resumed_at = -math.inf
-        self._ended_at = -math.inf
+        self._earliest_start = -math.inf  # of the next outage
         self._was_active = False
+        self._is_alone = False
+        self._cut_off_seen_at: float | None = None
         self._outage: _Outage | None = None
 
     def start(self) -> None:
@@ -97,7 +115,12 @@ class OutageRecorder(Manager):
                     self._end(self._outage)
 
     def periodic_jobs(self) -> Periodic:
-        return {JOB: (lambda: OUTAGE_INTERVAL_S if self._outage else IDLE_INTERVAL_S, self.observe)}
+        return {JOB: (self._get_interval_s, self.observe)}
+
+    def _get_interval_s(self) -> float:
+        if self._outage or self._cut_off_seen_at is not None:
+            return OUTAGE_INTERVAL_S
+        return ALONE_INTERVAL_S if self._is_alone else IDLE_INTERVAL_S
 
     def on_role_change(self) -> None:
         self._wake(JOB)
@@ -106,6 +129,8 @@ class OutageRecorder(Manager):
         was_active = self._was_active
         is_active = self._was_active = self._heartbeat.role == "active"
         if was_active and not is_active:
+            self._is_alone = False
+            self._end_cut_off()
             self._follow_handover()
         elif is_active and not was_active:
             self._active_since = boot_time_s()
@@ -114,6 +139,8 @@ class OutageRecorder(Manager):
         status = self._get_status(not is_active)
         if not self._outage and status["node"]["role"] != "active":
             return "the role has just moved"  # The peer has yet to report its takeover, which looks like an outage.
+        if is_active:
+            self._watch_own_reach(status)
         verdict = judge(status)
         if verdict["state"] in OUTAGES:
             # In a partial outage, such as a wait, guests may go on browsing.
@@ -124,6 +151,40 @@ class OutageRecorder(Manager):
             # While the test of the uplink fails, the guests may only have given up.
             self._end_if_over(self._outage, status, is_known=verdict["state"] != "unknown")
         return "an outage" if self._outage else "no outage"
+
+    def _watch_own_reach(self, status: Status) -> None:
+        peer = status["peer"]
+        self._is_alone = peer is not None and peer["role"] == "unknown"
+        if self._is_alone:
+            self._note_alive()
+        if not is_cut_off(status):
+            self._end_cut_off()
+            return
+        if self._cut_off_seen_at is None:
+            self._record_cut_off(status)
+        self._cut_off_seen_at = boot_time_s()
+
+    def _record_cut_off(self, status: Status) -> None:
+        alarms = list_alarms_of(status, own=True)
+        unplugged_s = min(alarms[f"carrier_{port}"]["since_s"] for port in get_guest_path(status)["ports"])
+        active_s = status["node"]["since_s"]
+        heard_ms = status["peer"]["heard_ms"] if status["peer"] else None
+        # The other gateway is likely to be dead only if it fell silent while the guests' cable was still there.
+        silent_s = min(active_s, math.inf if heard_ms is None else heard_ms / 1000)
+        now = boot_time_s()
+        began_at = max(now - min(unplugged_s, active_s), self._earliest_start)
+        facts = EventFacts(began_at=_to_wall_time(began_at), suspected=silent_s < unplugged_s + OBSERVATION_LAG_S)
+        text = Sentence(
+            "%(name)s has no carrier towards the guests, and does not hear the other gateway.",
+            name=status["node"]["name"],
+        )
+        self._store.record("cut_off", "info", text, facts=facts)
+
+    def _end_cut_off(self) -> None:
+        """An outage that follows at once continues the cut-off, but must not reach back into it."""
+        if self._cut_off_seen_at is not None:
+            self._store.record("cut_off_ended", "info", Sentence("This gateway is no longer cut off."))
+            self._earliest_start, self._cut_off_seen_at = self._cut_off_seen_at, None
 
     def _follow_handover(self) -> None:
         """Wait for the guests who got no answer here. A handover can cure a fault before any verdict names it."""
@@ -141,8 +202,7 @@ class OutageRecorder(Manager):
         now = boot_time_s()
         app_s = min(self._measure_app_outage_s(), now - self._active_since)
         age_s = max([noticed_s, app_s, *(age_s for age_s in ages if age_s < noticed_s + MAX_SILENCE_S)])
-        # An alarm can outlast the previous outage. Guests were then served for at least one look.
-        age_s = max(0.0, min(age_s, now - self._ended_at - OUTAGE_INTERVAL_S))
+        age_s = max(0.0, min(age_s, now - self._earliest_start))
         self._outage = _Outage(now - age_s, now)
         evidence = Sentence("It began about %(seconds)s s earlier.", seconds=round(age_s))
         facts = EventFacts(began_at=_to_wall_time(now - age_s), suspected=text is _SUSPICION)
@@ -161,15 +221,17 @@ class OutageRecorder(Manager):
 
     def _end(self, outage: _Outage) -> None:
         is_served = outage.served_at >= outage.seen_at
-        self._ended_at = max(outage.served_at, outage.seen_at)
-        seconds = max(1, round(self._ended_at - outage.began_at))
+        ended_at = max(outage.served_at, outage.seen_at)
+        # An alarm can outlast this outage. Guests are then served for at least one look before the next one.
+        self._earliest_start = max(self._earliest_start, ended_at + OUTAGE_INTERVAL_S)
+        seconds = max(1, round(ended_at - outage.began_at))
         if is_served:
             text = Sentence("The outage lasted about %(seconds)s s.", seconds=seconds)
         else:
             text = Sentence(
                 "The outage lasted at least %(seconds)s s. This gateway did not see its end.", seconds=seconds
             )
-        facts = EventFacts(began_at=_to_wall_time(outage.began_at), ended_at=_to_wall_time(self._ended_at))
+        facts = EventFacts(began_at=_to_wall_time(outage.began_at), ended_at=_to_wall_time(ended_at))
         self._store.record("guests_served" if is_served else "guests_unknown", "info", text, facts=facts)
         self._outage = None
 

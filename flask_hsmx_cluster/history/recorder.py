@@ -42,6 +42,7 @@ class Recorder(AgentPart):
         self._archive = archive
         self._lock = threading.Lock()
         self._started_at = time.time()
+        self._last_alive_at = archive.get_touch_time()  # of the previous agent
         self._last_sample: Sample | None = None
         self._sampled_at = 0.0  # when the last sample was taken, in seconds on the boot clock
         self._edge_at = 0.0  # when a possible role change was last flagged, in seconds on the boot clock
@@ -101,7 +102,7 @@ class Recorder(AgentPart):
         number, at = self._archive.newest("sample", self._cluster.node_id)
         if not number:
             return 0, None
-        times = (parse_time(event["at"]) for event in self._store.events(20))
+        times = (self._last_alive_at, *(parse_time(event["at"]) for event in self._store.events(20)))
         at = max([at, *(when for when in times if when < self._started_at)])
         if self._cluster.revision_state() is not None:
             booted = boot_time_s() < time.time() - at

@@ -14,6 +14,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import format_time, ngettext, number
 from ..core.i18n.translate import gettext as _
+from ..services.config import describe_guest_check
 from .api import (
     GatewayTimelineJson,
     GraphPoint,
@@ -39,17 +40,11 @@ def describe_severity(severity: str) -> tuple[str, str, str]:
 
 
 def describe_incident_severity(incident: IncidentSummary) -> tuple[str, str, str]:
-    if incident["kind"] == "both_active":
-        return describe_severity("critical")
     if not incident["failover"]:
         return describe_severity(incident["severity"])
     if incident.get("during_outage"):
         return "hsmx-bad", "⇄", _("Failover in an outage")
     return "hsmx-plain", "⇄", _("Failover")
-
-
-def _is_plain_failover(incident: IncidentSummary) -> bool:
-    return incident["failover"] and incident["kind"] != "both_active"
 
 
 def list_marker_kinds(marks: list[IncidentSummary]) -> list[tuple[str, str, str]]:
@@ -58,7 +53,9 @@ def list_marker_kinds(marks: list[IncidentSummary]) -> list[tuple[str, str, str]
 
 
 def describe_incident(incident: IncidentSummary) -> str:
-    if not _is_plain_failover(incident):
+    if incident.get("maintenance"):
+        return _("In maintenance: %(what)s", what=describe_event_kind(incident["kind"]))
+    if not incident["failover"]:
         return describe_event(incident)
     if incident["kind"] == "passive" and not incident.get("successor"):
         move = _("%(name)s became passive", name=incident["node"])
@@ -72,12 +69,30 @@ def describe_reason(incident: IncidentSummary) -> str:
     text = incident["text"]
     if incident.get("rehearsal"):
         return _("Reason: %(why)s.", why=_("a rehearsal tested the failover"))
-    if _is_plain_failover(incident) and not incident.get(
-        "successor"
-    ):  # else the reason's "it" is not the title's gateway
+    if incident["failover"] and not incident.get("successor"):  # else the reason's "it" is not the title's gateway
         why = text.values.get("why") if isinstance(text, Sentence) else text.partition(": ")[2]
         return _("Reason: %(why)s.", why=_(why)) if why else _(text)
+    if incident["kind"] == "guests_offline" and incident["node"] in (text := _strip_headline(text)):
+        return _(text)
     return _("%(name)s: %(text)s", name=incident["node"], text=_(text))
+
+
+def _strip_headline(text: str) -> str:
+    """Return an outage's cause without the verdict before it, which the title has."""
+    if isinstance(text, Sentence) and text.values.get("p0") == HEADLINES["offline"]:
+        return text.values.get("p1", text)
+    return text
+
+
+def describe_figure(incident: IncidentSummary) -> str:
+    """Return an incident's figure with its label; empty if it has none."""
+    if lasted_s := incident.get("lasted_s"):
+        return _("Lasted about %(time)s", time=format_estimate(lasted_s))
+    if not (time := format_outage(incident)):
+        return ""
+    if incident["failover"] and incident.get("during_outage"):  # guests have lost more than this
+        return _("Takeover: %(time)s", time=time)
+    return _("Outage: %(time)s", time=time)
 
 
 def format_outage(incident: IncidentSummary) -> str:
@@ -112,10 +127,8 @@ def describe_outage_method(incident: IncidentSummary) -> str:
         )
     if incident.get("probed") and not is_simulated():
         return _("Measured by the rehearsal: the longest time between two answers in a guest network.")
-    if incident["kind"] == "both_active":
-        return _("In a split-brain each guest may reach either gateway, so no outage is measured.")
     if incident.get("during_outage"):
-        return _("Guests were affected. Once an outage has ended, its first incident shows its length.")
+        return _("Guests have lost more than this failover took. Their outage has its own line in the history.")
     if incident.get("drained"):
         return _("No outage: the former active gateway forwarded the guests' traffic until the other one took over.")
     if is_simulated():
@@ -266,5 +279,9 @@ def _describe_alarm(key: str) -> str:
     kind, subject, of_peer = identify(key)
     title = kind.title
     if subject and isinstance(title, Sentence):
-        title = Sentence(title.key, name=describe_link(subject) if kind.name in LINK_KINDS else subject)
+        if kind.name in LINK_KINDS:
+            subject = describe_link(subject)
+        elif kind.name in ("guests_*", "standby_*"):
+            subject = describe_guest_check(subject, subject.partition(" on ")[2])
+        title = Sentence(title.key, name=subject)
     return _("other gateway, %(what)s", what=_(title)) if of_peer else _(title)

@@ -33,6 +33,7 @@ _TEMPLATE_TEXT = SimpleNamespace(
     title=text.describe_incident,
     reason=text.describe_reason,
     outage=text.format_outage,
+    figure=text.describe_figure,
     outage_method=text.describe_outage_method,
     mark=text.describe_incident_marker,
     marks=text.list_marker_kinds,

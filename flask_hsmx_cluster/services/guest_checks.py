@@ -24,7 +24,7 @@ from ..core.linux.packets import ETH_ALL, PROBE_HOP_LIMIT, attach_filter
 from ..core.values import read, write
 from ..errors import cause_of
 from .api import GuestCheckStatus, ProbeResult
-from .config import GUEST_CHECK_AGENT
+from .config import GUEST_CHECK_AGENT, describe_guest_check
 from .interface import Participant
 from .subprocesses import CommandFailed, Program
 from .worker_api import GUEST_CHECKS, GuestChecksReport, GuestChecksSetup, GuestCheckTarget
@@ -339,7 +339,7 @@ class _GuestCheckProber:
         standby = self.standby
         if self.active or not self.address or not check.has_self_test or check.moves_role is False:
             return None
-        name = check.name
+        name = describe_guest_check(check.name, check.port)
         if standby.settled_at is None:
             text = Sentence("Check %(name)s has not passed on the passive gateway yet.", name=name)
         elif standby.state == "bad":
@@ -347,7 +347,7 @@ class _GuestCheckProber:
         else:
             text = Sentence("Check %(name)s passes on the passive gateway.", name=name)
         return Proof(
-            key=f"guests_{name}",
+            key=f"guests_{check.name}",
             subject=Sentence("Check %(name)s", name=name),
             holds=standby.settled_at is not None and standby.state != "bad",
             text=text,

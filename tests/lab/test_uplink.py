@@ -66,7 +66,8 @@ def get_term(gateway: Gateway) -> int:
 
 
 def get_outage(gateway: Gateway) -> dict[str, Any]:
-    return next((incident["outage"] for incident in gateway.call("history")["incidents"] if incident["outage"]), {})
+    incidents = gateway.call("history")["incidents"]
+    return next((each["outage"] for each in incidents if each["kind"] == "guests_offline" and each["outage"]), {})
 
 
 def test_the_role_returns_from_a_gateway_that_drops_a_served_guest(own_wan: Lab) -> None:

@@ -240,7 +240,7 @@ def test_the_history_counts_an_outage_from_the_fault(pair: SimulatedPair, first_
     getattr(pair, first_repaired).restore("lan")
     pair.wait(5)
     history = pair.a.call("history", span="hour")
-    incident = next(each for each in history["incidents"] if each["outage"])
+    incident = next(each for each in history["incidents"] if each["kind"] == "guests_offline")
     outage = incident["outage"]
     assert "The guest switch seems to be off" in incident["text"]
     assert outage["until"] == "served"
@@ -248,12 +248,14 @@ def test_the_history_counts_an_outage_from_the_fault(pair: SimulatedPair, first_
 
 
 @pytest.mark.slow
-def test_a_failover_gives_no_length_to_an_outage_that_goes_on(pair: SimulatedPair) -> None:
+def test_an_outage_that_goes_on_has_no_length_and_leaves_the_failover_its_own(pair: SimulatedPair) -> None:
     pair.a.cut("wan")
     pair.wait(3)
     pair.b.cut("wan")
     pair.wait(10)
-    assert pair.b.call("history", span="hour")["last_failover"]["outage"] is None
+    history = pair.b.call("history", span="hour")
+    assert history["last_failover"]["outage"]["until"] == "announcement"
+    assert next(each for each in history["incidents"] if each["kind"] == "guests_offline")["outage"] is None
 
 
 @pytest.mark.slow
@@ -264,8 +266,8 @@ def test_the_history_counts_an_outage_across_a_restart_of_the_agent(pair: Simula
     pair.wait(30)
     pair.a.restore("lan")
     pair.wait(5)
-    outages = [incident["outage"] for incident in pair.a.call("history", span="hour")["incidents"]]
-    assert 60_000 <= next(filter(None, outages))["ms"] <= 70_000
+    incidents = pair.a.call("history", span="hour")["incidents"]
+    assert 60_000 <= next(each for each in incidents if each["kind"] == "guests_offline")["outage"]["ms"] <= 70_000
 
 
 def build_status(formed_pair: SimulatedPair, *alarms: tuple[str, str], served_s: dict[str, float]) -> Any:

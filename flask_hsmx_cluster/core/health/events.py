@@ -24,7 +24,8 @@ class EventFacts(TypedDict, total=False):
 
     ``reason`` is a code for why the role changed. ``gap_ms`` is the time since the last sign that the other gateway was
     active. ``drained`` says whether that gateway went on forwarding. ``began_at`` and ``ended_at`` are the limits of an
-    outage, in seconds since the epoch. It is ``suspected`` if no verdict has named its cause. A ``routine`` event is
+    outage, in seconds since the epoch. It is ``suspected`` if no verdict has named its cause, or if the other gateway
+    may have served. A ``routine`` event is
     not notified, because an alarm follows if the trouble lasts. ``upgrade`` marks the takeover of an upgrade.
     ``probed`` is what a rehearsal has measured of a failover.
     """

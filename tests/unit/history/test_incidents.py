@@ -1,11 +1,12 @@
-"""Which events make one incident."""
+"""Each outage, failover, split-brain and fault has a line of its own."""
 
 from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.history import text, timeline
+from flask_hsmx_cluster.history import pair_outages, text, timeline
 from flask_hsmx_cluster.history.archive import EventHeader
+from flask_hsmx_cluster.history.incidents import Incident, choose_incidents_for_timeline, list_incidents
 
 REQUESTED = "an operator requested a failover"
 #: A gateway's name, an event's kind and severity, and its facts. An older version has a text instead.
@@ -25,7 +26,12 @@ def make_takeover_events(at: float, taker: str, why: str, ms: int) -> list[Event
 
 def summarize_incidents(*events: Event) -> list[dict]:
     bodies = make_bodies(events)
-    return [incident.summarize(bodies) for incident in timeline.group_incidents(timeline.sort_events(bodies), bodies)]
+    return [incident.summarize(bodies) for incident in find_incidents(bodies)]
+
+
+def find_incidents(bodies: dict[EventHeader, dict]) -> list[Incident]:
+    events = timeline.sort_events(bodies)
+    return list_incidents(events, bodies, pair_outages.list_outages(events, bodies, {}))
 
 
 def make_bodies(events: tuple[Event, ...]) -> dict[EventHeader, dict]:
@@ -51,10 +57,10 @@ def test_each_failover_has_its_own_cause_and_outage() -> None:
         *make_takeover_events(61, "A", "B stopped answering", 170),
         *make_takeover_events(100, "B", "A stopped answering", 180),
     )
-    assert [(entry["text"], entry["outage"]["ms"], entry["severity"]) for entry in incidents] == [
+    assert [(entry["text"], entry["outage"]["ms"], entry["severity"]) for entry in incidents if entry["failover"]] == [
         (f"Became active: {REQUESTED}", 5, "info"),
         ("Became active: B stopped answering", 160, "critical"),
-        ("Became active: A had a fault", 9, "warning"),
+        ("Became active: A had a fault", 9, "info"),
         ("Became active: B stopped answering", 170, "info"),
         ("Became active: A stopped answering", 180, "info"),
     ]
@@ -84,12 +90,12 @@ def test_the_loss_of_the_passive_gateway_is_not_part_of_an_earlier_handover() ->
     assert [(entry["kind"], entry["severity"]) for entry in incidents] == [("active", "info"), ("peer_lost", "warning")]
 
 
-@pytest.mark.parametrize(("at", "kinds"), [(6, ["active"]), (60, ["active", "alarm_peer_database"])])
-def test_a_handover_does_not_hide_a_later_alarm(at: float, kinds: list[str]) -> None:
+@pytest.mark.parametrize("at", [6, 60])
+def test_a_handover_does_not_hide_a_later_alarm(at: float) -> None:
     incidents = summarize_incidents(
         *make_handover_events(0, "A", "B"), (at, "B", "alarm_peer_database", "critical", "")
     )
-    assert [entry["kind"] for entry in incidents] == kinds
+    assert [entry["kind"] for entry in incidents] == ["active", "alarm_peer_database"]
 
 
 def test_a_rehearsal_does_not_hide_an_earlier_alarm() -> None:
@@ -183,19 +189,22 @@ OUTAGES = {
             *make_outage_events("B", 10, 601),
             *make_handover_events(20, "B", "A", "a fault"),
         ],
-        [601, None, None],
+        [601, 0.005, 0.005],
     ),
-    "ended by a late failover": ([*make_outage_events("A", 0, 600), *make_handover_events(599, "A", "B")], [600, None]),
+    "ended by a late failover": (
+        [*make_outage_events("A", 0, 600), *make_handover_events(599, "A", "B")],
+        [600, 0.005],
+    ),
     "before a failover": ([*make_outage_events("A", 0, 60), *make_handover_events(70, "A", "B")], [60, 0.005]),
-    "ended by a death": ([*DEATH_IN_AN_OUTAGE, *make_outage_events("B", 500, 510)], [51, None, 10]),
-    "beyond a death": ([*DEATH_IN_AN_OUTAGE, *make_outage_events("B", 55, 100)], [100, None]),
+    "ended by a death": ([*DEATH_IN_AN_OUTAGE, *make_outage_events("B", 500, 510)], [51, 0.16, 10]),
+    "beyond a death": ([*DEATH_IN_AN_OUTAGE, *make_outage_events("B", 55, 100)], [100, 0.16]),
     "beyond a reboot": (
         [
             *DEATH_IN_AN_OUTAGE,
             *make_outage_events("B", 55, 100),
             (900, "A", "guests_unknown", "info", {"began_at": 0, "ended_at": 3}),
         ],
-        [100, None],
+        [100, 0.16],
     ),
     "without its end": ([make_outage_events("A", 0, 0)[0], *make_outage_events("A", 60, 70)], [3, 10]),
     "of version 0.4": (
@@ -210,7 +219,7 @@ OUTAGES = {
 
 
 @pytest.mark.parametrize(("events", "seconds"), OUTAGES.values(), ids=OUTAGES)
-def test_each_outage_counts_once(events: list[Event], seconds: list[float | None]) -> None:
+def test_each_outage_counts_once_and_each_failover_keeps_its_figure(events: list[Event], seconds: list[float]) -> None:
     assert [entry["outage"] and entry["outage"]["ms"] / 1000 for entry in summarize_incidents(*events)] == seconds
 
 
@@ -218,7 +227,7 @@ SUSPICION = (10.5, "A", "guests_offline", "critical", {"began_at": 0, "suspected
 TRIAL = make_handover_events(10, "A", "B", "a trial")
 OWNERS = {
     "a trial in vain": ([*make_outage_events("A", 0, 40), *TRIAL], ("guests_offline", "A")),
-    "a trial that helps": ([*TRIAL, SUSPICION, make_outage_events("A", 0, 12)[1]], ("active", "B")),
+    "a trial that helps": ([*TRIAL, SUSPICION, make_outage_events("A", 0, 12)[1]], ("guests_offline", "A")),
     "a cause after the trial": (
         [*TRIAL, SUSPICION, make_outage_events("A", 0, 40)[1], *make_outage_events("B", 12, 40)],
         ("guests_offline", "B"),
@@ -264,8 +273,8 @@ def test_a_drained_failover_is_no_outage(forwarded: bool, in_time: bool) -> None
     ],
 )
 def test_degraded_writes_are_titled_by_their_cause(kind: str, at: float, title: str) -> None:
-    (incident,) = summarize_incidents((0, "A", "degraded", "critical", ""), (at, "A", kind, "critical", ""))
-    assert incident["kind"] == title
+    incidents = summarize_incidents((0, "A", "degraded", "critical", ""), (at, "A", kind, "critical", ""))
+    assert [incident["kind"] for incident in incidents] == ([kind] if title == kind else [title, kind])
 
 
 TAKEOVER = [*make_takeover_events(0, "B", "A stopped answering", 160), (0.5, "B", "peer_lost", "warning", "")]
@@ -280,8 +289,10 @@ STEP_DOWN = "Became passive: both gateways were active (split-brain), and B had 
     ],
     ids=["both notice it", "the loser notices it first"],
 )
-def test_a_split_brain_is_not_listed_as_a_plain_takeover(end: list[Event]) -> None:
-    [incident] = summarize_incidents(*TAKEOVER, *end)
+def test_a_split_brain_has_its_own_line_and_length(end: list[Event]) -> None:
+    takeover, incident = summarize_incidents(*TAKEOVER, *end)
+    assert [takeover] == summarize_incidents(*TAKEOVER)
+    assert text.describe_figure(incident) == "Lasted about 40 s"
     assert text.describe_incident(incident) == "Both gateways were active (split-brain)"
     assert (text.describe_incident_severity(incident)[1], incident["outage"]) == ("✕", None)
 
@@ -311,8 +322,8 @@ def test_a_split_brain_with_an_outage_is_listed_once_and_in_order() -> None:
         (40, "B", "both_active", "critical", ""),
         (40.1, "A", "passive", "warning", STEP_DOWN),
     )
-    assert [entry["kind"] for entry in incidents] == ["both_active", "guests_offline"]
-    assert incidents[0]["at"] < incidents[1]["at"]
+    assert [entry["kind"] for entry in incidents] == ["active", "both_active", "guests_offline"]
+    assert incidents[1]["at"] < incidents[2]["at"]
 
 
 @pytest.mark.parametrize("at", [-90, -20, 60])
@@ -324,6 +335,92 @@ def test_a_takeover_hides_no_dead_spare_and_no_failed_rehearsal(at: float, kinds
 
 def test_on_the_strip_an_outage_outranks_a_failover() -> None:
     bodies = make_bodies((*TAKEOVER, (1, "B", "alarm_peer", "critical", ""), *make_outage_events("B", 180, 210)))
-    incidents = timeline.group_incidents(timeline.sort_events(bodies), bodies)
-    [(mark, more)] = timeline.choose_incidents_for_timeline(incidents, span_s=3600)
+    [(mark, more)] = choose_incidents_for_timeline(find_incidents(bodies), span_s=3600)
     assert (mark.lead.kind, more) == ("guests_offline", 1)
+
+
+def make_alarm_events(node: str, key: str, began_at: float, ended_at: float) -> list[Event]:
+    return [(began_at, node, f"alarm_{key}", "critical", ""), (ended_at, node, f"alarm_{key}", "info", "")]
+
+
+#: Each begins at 0, and is over after 15 s. With the kind and the figure of its line.
+HAPPENINGS = {
+    "a failover": (make_handover_events(0, "B", "A"), "active", "Outage: 5 ms"),
+    "an outage": (
+        [*make_alarm_events("B", "carrier_wan0", 0, 14), *make_outage_events("B", 0, 15)],
+        "guests_offline",
+        "Outage: about 15 s",
+    ),
+    "the sync cable": (
+        [*make_alarm_events("A", "path_sync", 0, 14), *make_alarm_events("B", "path_sync", 0.7, 14.3)],
+        "alarm_path_sync",
+        "Lasted about 14 s",
+    ),
+    "the spare's guest cable": (
+        [
+            *make_alarm_events("B", "path_lan0 (Ethernet)", 0, 15),
+            *make_alarm_events("B", "peer_carrier_lan0", 0.2, 15),
+            *make_alarm_events("A", "carrier_lan0", 0.5, 13.5),
+            *make_alarm_events("A", "path_lan0 (Ethernet)", 1, 15),
+        ],
+        "alarm_carrier_lan0",
+        "Lasted about 13 s",
+    ),
+    "the spare's database": (
+        [
+            (0, "B", "degraded", "critical", ""),
+            *make_alarm_events("A", "database", 2, 14),
+            *make_alarm_events("B", "peer_database", 2.5, 14),
+            *make_alarm_events("B", "degraded", 5, 15),
+        ],
+        "alarm_database",
+        "Lasted about 12 s",
+    ),
+}
+
+
+def postpone(event: Event, seconds: float) -> Event:
+    at, node, kind, severity, content = event
+    later = content if isinstance(content, str) else {name: time + seconds for name, time in content.items()}
+    return at + seconds, node, kind, severity, later
+
+
+@pytest.mark.parametrize("apart_s", [17, 70, 600])
+@pytest.mark.parametrize("first", HAPPENINGS)
+def test_no_later_event_changes_a_line(first: str, apart_s: float) -> None:
+    events, *line = HAPPENINGS[first]
+    [alone] = summarize_incidents(*events)
+    assert [alone["kind"], text.describe_figure(alone)] == line
+    for later, *later_line in HAPPENINGS.values():
+        one, other = summarize_incidents(*events, *(postpone(event, apart_s) for event in later))
+        assert one == alone
+        assert [other["kind"], text.describe_figure(other)] == later_line
+
+
+def test_a_fault_that_outlasts_its_outage_has_its_own_line() -> None:
+    incidents = summarize_incidents(*make_alarm_events("A", "carrier_wan0", 0, 900), *make_outage_events("A", 0, 20))
+    assert [text.describe_figure(entry) for entry in incidents] == ["Lasted about 15 min", "Outage: about 20 s"]
+
+
+def test_faults_at_the_same_time_have_a_line_each() -> None:
+    events = [event for key in ("carrier_lan1", "path_sync", "disk") for event in make_alarm_events("B", key, 2, 30)]
+    kinds = [entry["kind"] for entry in summarize_incidents(*make_handover_events(0, "A", "B"), *events)]
+    assert kinds == ["active", "alarm_carrier_lan1", "alarm_path_sync", "alarm_disk"]
+
+
+def test_every_warning_belongs_to_a_line_so_that_former_links_lead_there() -> None:
+    events = [*TAKEOVER, (-60, "A", "stall", "warning", ""), (-30, "A", "stall", "warning", "")]
+    bodies = make_bodies((*events, *(event for happening, _, _ in HAPPENINGS.values() for event in happening)))
+    listed = [event for incident in find_incidents(bodies) for event in incident.events]
+    assert len(listed) == len(set(listed))
+    assert {event for event in bodies if event.severity != "info"} <= set(listed)
+
+
+@pytest.mark.parametrize(
+    ("at", "key", "is_planned"), [(10, "peer", True), (10, "degraded", True), (10, "disk", False), (70, "peer", False)]
+)
+def test_maintenance_explains_the_absence_of_its_gateway(at: float, key: str, is_planned: bool) -> None:
+    announcement = (0, "A", "peer_maintenance", "info", {"began_at": 0, "ended_at": 60})
+    [incident] = summarize_incidents(announcement, *make_alarm_events("A", key, at, at + 30))
+    assert incident["severity"] == ("info" if is_planned else "critical")
+    assert text.describe_incident(incident).startswith("In maintenance") == is_planned

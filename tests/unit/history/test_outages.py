@@ -29,7 +29,7 @@ class Gateway:
         self.now += after_s
         store = SimpleNamespace(record=self.record, events=lambda _limit: self.stored[::-1])
         self.recorder = outages.OutageRecorder(
-            store, self, self.get_status, print, lambda: sampled_at, lambda: self.app_outage_s
+            store, self, self.get_status, print, lambda: sampled_at, lambda: self.app_outage_s, list
         )
         self.recorder.start()
 
@@ -45,7 +45,7 @@ class Gateway:
 
     def get_status(self, _asks_peer):
         path = {"ports": ["lan0", "lan1"], "uplinks": [], "served_s": self.served_s}
-        return {"node": {"role": self.role}, "virtual_ips": [], "guest_path": path}
+        return {"node": {"role": self.role}, "peer": None, "virtual_ips": [], "guest_path": path}
 
     def wait(self, seconds):
         for _ in range(seconds):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.history.timeline import MAX_REHEARSAL_FAILBACK_S
+from flask_hsmx_cluster.history.incidents import MAX_REHEARSAL_FAILBACK_S
 from flask_hsmx_cluster.rehearsal.run import FAILBACK_TIMEOUT_S
 
 

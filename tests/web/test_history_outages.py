@@ -1,0 +1,99 @@
+"""The history has every outage of a simulated pair, and none in which one of the gateways served."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from flask import Flask
+
+from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster.history import text
+from flask_hsmx_cluster.testing import Gateway, SimulatedPair
+
+
+@pytest.fixture
+def pair() -> Iterator[SimulatedPair]:
+    app = Flask("firmware")
+    app.config.update(SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="6.0")
+    HSMXCluster(app, permission=lambda action: True)
+    with SimulatedPair(app) as pair:
+        yield pair
+
+
+def list_incidents(gateway: Gateway) -> list[dict[str, Any]]:
+    gateway.call("incident")  # it fetches the other gateway's events
+    return gateway.call("history", span="hour")["incidents"][::-1]
+
+
+def list_outages_s(gateway: Gateway) -> list[float]:
+    return [each["outage"]["ms"] / 1000 for each in list_incidents(gateway) if each["kind"] == "guests_offline"]
+
+
+def about_30_s() -> list[Any]:
+    """Each deed lets the simulated pair settle for 5 s."""
+    return [pytest.approx(35, abs=4)]
+
+
+@pytest.mark.slow
+def test_a_lone_gateway_without_its_guest_cable_has_an_outage(pair: SimulatedPair) -> None:
+    pair.a.power_off()
+    pair.wait(20)
+    [failover] = list_incidents(pair.b)
+    pair.b.cut("lan")
+    pair.wait(30)
+    pair.b.restore("lan")
+    same, outage = list_incidents(pair.b)
+    assert same == failover
+    assert text.describe_incident(outage) == "Guests were offline"
+    assert list_outages_s(pair.b) == about_30_s()
+    pair.a.power_on()
+    assert list_incidents(pair.a) == list_incidents(pair.b) == [failover, outage]
+
+
+@pytest.mark.slow
+def test_a_takeover_without_a_guest_cable_is_an_outage_once_the_gateways_meet(pair: SimulatedPair) -> None:
+    pair.b.cut("lan")
+    pair.a.power_off()
+    pair.wait(30)
+    assert list_outages_s(pair.b) == []
+    pair.a.power_on()
+    pair.wait(10)
+    assert list_outages_s(pair.a) == list_outages_s(pair.b) == about_30_s()
+
+
+@pytest.mark.slow
+def test_a_cut_off_is_no_outage_while_the_other_gateway_serves(pair: SimulatedPair) -> None:
+    pair.a.cut()
+    pair.wait(60)
+    pair.b.power_off()
+    pair.wait(30)
+    pair.a.restore()
+    assert list_outages_s(pair.a) == [], "it can't know yet"
+    pair.b.power_on()
+    assert list_outages_s(pair.a) == list_outages_s(pair.b) == about_30_s()
+
+
+@pytest.mark.slow
+def test_a_fault_that_returns_has_its_own_line_and_length(pair: SimulatedPair) -> None:
+    for _ in range(2):
+        pair.cut("sync")
+        pair.wait(30)
+        pair.restore("sync")
+    pair.wait(130)
+    assert [incident["lasted_s"] for incident in list_incidents(pair.a)] == 2 * about_30_s()
+
+
+@pytest.mark.slow
+def test_a_reboot_in_maintenance_is_not_red(pair: SimulatedPair) -> None:
+    pair.b.call("maintenance", on=True)
+    pair.b.power_off()
+    [incident] = list_incidents(pair.a)
+    assert (incident["severity"], incident["maintenance"]) == ("info", True)
+
+
+def test_the_list_has_the_other_gateways_half_of_a_failover_at_once(pair: SimulatedPair) -> None:
+    former = pair.active
+    former.call("failover")
+    assert former.call("history")["incidents"][0]["outage"]["node"] == pair.active.name
