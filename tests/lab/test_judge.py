@@ -21,6 +21,7 @@ STEPS = (
 )
 #: The violations that a busy machine can cause. So can a cut just after an upload: files are copied afterwards.
 BY_LOAD = {"offline", "moved for nothing", "swings", "false alarm", "wrong headline", "file out of service"}
+BY_LOAD |= {"outage not in the history", "history invents an outage"}
 
 
 @pytest.mark.parametrize("site", stage.SITES, ids=lambda site: site.name)

@@ -69,6 +69,13 @@ class Move(NamedTuple):
     target: str
 
 
+class Listed(NamedTuple):
+    """A time in which guests were not served, according to a gateway's history."""
+
+    span: Span
+    kind: Literal["outage", "failover", "gap", "blackout"]
+
+
 class Write(NamedTuple):
     """A row, a deletion or a file that a gateway has acknowledged.
 
@@ -125,6 +132,8 @@ class Record:
     :param messages: the subjects that the operator got, each with its time.
     :param broken: the safety invariants that the stage found broken, with a text for each.
     :param stalls: when the machine that runs the judge stood still.
+    :param untried: when no guest tried to browse, or none tried to buy.
+    :param histories: what each gateway's history lists at the end.
     """
 
     own_s: float = 0.0
@@ -143,6 +152,8 @@ class Record:
     messages: list[str] = field(default_factory=list)
     broken: dict[str, str] = field(default_factory=dict)
     stalls: list[Span] = field(default_factory=list)
+    untried: list[Span] = field(default_factory=list)
+    histories: dict[str, list[Listed]] = field(default_factory=dict)
     logs: list[str] = field(default_factory=list)
     holder: str = GATEWAYS[0]
 

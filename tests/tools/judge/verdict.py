@@ -18,6 +18,7 @@ from .harms import (
     Service,
     Trait,
 )
+from .history import judge_histories
 from .record import FOREVER, GATEWAYS, Blow, Finding, Move, Record, Span, merge
 from .waits import list_waits
 
@@ -59,6 +60,7 @@ def judge(record: Record) -> list[Finding]:
         *_judge_moves(record),
         *_judge_swings(record),
         *record.wrong_headlines,
+        *judge_histories(record),
         *(Finding("false alarm", f"{key} at {at:.1f} s") for key, at in record.alarms.items()),
         *(Finding(name, text) for name, text in record.broken.items()),
     ]

@@ -10,6 +10,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Collection, Iterator
+from functools import partial
 from pathlib import Path
 
 import psycopg
@@ -23,8 +24,9 @@ from sample_app.lab.privileges import GROUP, WEB_UID
 from tests.support.waiting import within
 
 from ..headlines import Sight
+from ..history import read_history
 from ..play import NotJudged, Repair
-from ..record import Quarantine, Record, Write
+from ..record import FOREVER, Quarantine, Record, Span, Write
 from ..schedule import Episode, Fault, Pace, Site
 from . import ledger, servers
 from .devices import PATIENCE_S
@@ -47,6 +49,9 @@ _PAGES = [f"pages/{number}.html" for number in range(50)]
 _LOOK_INTERVAL_S = 0.1
 _STATUS_TIMEOUT_S = 1.5
 _REJOIN_S = 20.0
+_HISTORY_S = 30.0
+#: A look that finds no guest trying stands for this long a time.
+_UNTRIED_S = 1.0
 _LOG_CHARACTERS = 60_000
 
 
@@ -63,6 +68,7 @@ def open_pair(episode: Episode, record: Record) -> Iterator[LabPair]:
                 pair.start()
                 yield pair
                 pair.check_invoices()
+                pair.read_histories()
         except (LabError, ClusterError, OSError, psycopg.Error, subprocess.SubprocessError, AssertionError) as error:
             raise NotJudged(f"{type(error).__name__}: {error}") from error
         finally:
@@ -109,6 +115,16 @@ class LabPair:
     def check_invoices(self) -> None:
         if gaps := ledger.list_gaps(self._gateways[self._record.holder]):
             self._record.broken["gap in the invoices"] = f"{len(gaps)} numbers, such as {min(gaps)}"
+
+    def read_histories(self) -> None:
+        """Note the outages that each gateway lists, unless the two have not met again."""
+        if "not whole" in self._record.broken:
+            return
+        for name, gateway in self._gateways.items():
+            within(_HISTORY_S, partial(_has_whole_history, gateway))
+            history = gateway.call("history", limit=100)
+            self._record.histories[name] = list(read_history(history, time.time() - self.now()))
+            self._record.logs.append(f"===== {name}, history\n{json.dumps(history, indent=1)}")
 
     def close(self) -> None:
         self._closed.set()
@@ -215,6 +231,16 @@ class LabPair:
         while not self._closed.wait(_LOOK_INTERVAL_S):
             lit = [gateway for gateway in self._gateways.values() if gateway not in self._hotel.dark]
             self._record.see_holders([gateway.name for gateway in lit if _has_virtual_ip(gateway)], self.now())
+            if not self.selling or self._guests.find_served() is None:
+                self._record.untried.append(Span(self.now() - _UNTRIED_S, self.now()))
+
+
+def _has_whole_history(gateway: Gateway) -> bool:
+    """Return whether a gateway has the other one's record, and has seen the end of each outage."""
+    with contextlib.suppress(ClusterError):  # there may be no incident
+        gateway.call("incident")  # it fetches the other gateway's events
+    history = gateway.call("history", limit=100)
+    return not history["problem"] and all(each.span.end < FOREVER for each in read_history(history, 0.0))
 
 
 def _has_virtual_ip(gateway: Gateway) -> bool:
