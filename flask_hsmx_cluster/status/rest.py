@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from ..core.health.proofs import READY_TIMEOUT_S
+from ..core.health.proofs import READY_TIMEOUT_S, advise_after_refusal
+from ..core.health.verdict import find_open_question
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import poll
 from ..core.node.api import FailOver, GetStatus, SetMaintenance
@@ -19,7 +20,8 @@ READY_POLL_INTERVAL_S = 0.25
 
 @rest.register_disconnect_check(FailOver)
 def will_failover_disconnect_client(request: FailOver, addresses: Collection[str]) -> bool:
-    return _will_client_address_fail_over(addresses, request.force)
+    is_refused = not request.force and find_open_question(send(GetStatus()))
+    return not is_refused and _will_client_address_fail_over(addresses, request.force)
 
 
 @rest.register_disconnect_check(SetMaintenance)
@@ -31,7 +33,9 @@ def _will_client_address_fail_over(addresses: Collection[str], force: bool) -> b
     status = send(GetStatus())
     if not is_any_address_lost_on_failover(status, addresses) or not is_handover_possible(status):
         return False  # The client's address does not move, or the agent will refuse the failover.
-    if not (force or status["readiness"]["ready"]):
+    if force:
+        return status["readiness"].get("can_be_forced", True)
+    if not status["readiness"]["ready"]:
         _wait_for_failover_readiness()
     return True
 
@@ -47,5 +51,5 @@ def _wait_for_failover_readiness() -> None:
             return
     raise RequestRefused(
         Sentence("A failover would not work now. %(why)s", why=join_sentences(readiness["reasons"])),
-        Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk."),
+        advise_after_refusal(readiness.get("can_be_forced", True)),
     )

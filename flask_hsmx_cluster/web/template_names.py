@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from flask import current_app
 
 from ..core.health import text as health_text
+from ..core.health.verdict import find_failed_start_of_spare, find_open_question
 from ..core.i18n import formats
 from ..core.i18n.commands import render_commands_as_html
 from ..core.i18n.translate import TEMPLATE_NAMES
@@ -40,6 +41,9 @@ WORDS = SimpleNamespace(
     details=status_text.list_headline_details,
     faults=status_text.list_faults,
     readiness=status_text.describe_readiness,
+    can_fail_over=status_text.can_fail_over,
+    open_question=find_open_question,
+    failed_start=find_failed_start_of_spare,
     obstacles=status_text.list_obstacles,
     proof_line=status_text.split_readiness_check_text,
     step=status_text.describe_next_step,

@@ -59,7 +59,21 @@ def test_page_reports_a_successful_failover_even_if_the_http_response_is_lost(
     page.get_by_role("link", name="Fail over …").click()
     page.get_by_role("dialog").get_by_role("button", name="Fail over").click(no_wait_after=True)
     if not signed_in:
+        page.locator(".hsmx-outdated").wait_for()
         page.get_by_role("link", name="Log in").click()
+    page.get_by_text("gateway-b is active now.").wait_for()
+
+
+def test_an_answer_that_is_cut_short_during_a_failover_is_no_logout(page: Any, editable: RealAgent) -> None:
+    def answer_badly(_route: Any) -> None:
+        editable.fail_over()
+        page.route("**/status.json*", lambda route: route.fulfill(json={"page": "formed", "node": "b" * 32}), times=1)
+        page.route("**/status.json*", lambda route: route.fulfill(body="{", content_type="application/json"), times=1)
+
+    page.route("**/failover", answer_badly)
+    page.goto(PREFIX + "/")
+    page.get_by_role("link", name="Fail over …").click()
+    page.get_by_role("dialog").get_by_role("button", name="Fail over").click(no_wait_after=True)
     page.get_by_text("gateway-b is active now.").wait_for()
 
 
@@ -87,6 +101,7 @@ def test_confirmation_dialog_describes_the_planned_action(page: Any, editable: R
     page.get_by_role("link", name="Fail over …").click()
     dialog = page.get_by_role("dialog")
     assert "gateway-b takes over 10.0.0.100" in dialog.inner_text()
+    assert page.evaluate("document.activeElement.textContent") == "Cancel"
     dialog.get_by_role("link", name="Cancel").click()
     assert not dialog.is_visible()
     assert "failover" not in dict(editable.calls)

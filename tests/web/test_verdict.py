@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.core.health.alarms import add_peer_alarms
 from flask_hsmx_cluster.core.health.cause_wording import advise_journal
 from flask_hsmx_cluster.core.health.verdict import HEADLINES, judge
+from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.startup.loader import Failure
 from flask_hsmx_cluster.startup.manager import build_not_loaded_alarm
 from flask_hsmx_cluster.status.diagram import draw_diagram
@@ -31,6 +33,7 @@ from flask_hsmx_cluster.testing import Gateway, SimulatedPair
 
 from .conftest import PREFIX
 from .pages import find_texts, primary_buttons
+from .real_agent import RealAgent
 from .replies import alarm
 
 
@@ -463,3 +466,54 @@ def test_the_history_names_a_split_brain_that_a_power_switch_has_ended(pair: Sim
     getattr(pair, switched_off).power_on()
     pair.wait(30)
     assert pair.a.call("incident")["kind"] == "both_active"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("fault", "works"),
+    [
+        (lambda pair: pair.b.cut("lan"), False),
+        (lambda pair: pair.b.call("maintenance", on=True), False),
+        (lambda pair: pair.cut("sync"), True),
+    ],
+    ids=["no guest cable", "maintenance", "no sync cable"],
+)
+def test_a_forced_failover_is_offered_and_advised_only_if_it_works(
+    firmware: Flask, pair: SimulatedPair, fault: Callable[[SimulatedPair], None], works: bool
+) -> None:
+    fault(pair)
+    pair.wait(20)
+    for gateway in (pair.a, pair.b):
+        with gateway.serve():
+            page = firmware.test_client().get(f"{PREFIX}/").text
+        assert ('name="force" value="y"> <span>Fail over anyway' in page) == ('data-key="failover"' in page) == works
+        assert "does not fail back" not in page
+    with pytest.raises(ClusterError) as refusal:
+        pair.a.call("failover")
+    assert ("force the failover" in refusal.value.remedy) == works
+    with nullcontext() if works else pytest.raises(ClusterError, match=r"maintenance|on lan0"):
+        pair.a.call("failover", force=True)
+
+
+@pytest.mark.parametrize("key", ["undecided_tables", "kept_local", "data_unshared", "peer_web_app"])
+def test_a_pair_without_a_spare_never_answers_that_a_failover_would_work(formed_pair: SimulatedPair, key: str) -> None:
+    status = build_status(formed_pair, (key, "warning"), served_s={})
+    assert status["readiness"]["ready"]
+    assert judge(status)["state"] == "unprotected"
+    kind, answer = describe_readiness(status)
+    assert kind == "warn"
+    assert ("stay behind" in answer) == (key != "peer_web_app")
+    assert ("forced" in answer) == (key == "undecided_tables")
+
+
+def test_an_open_question_offers_the_forced_failover_that_it_needs(client: Any, paired: RealAgent) -> None:
+    paired.amend("status", alarms=[alarm("undecided_tables", "warning", "It leaves orders behind.", "")])
+    page = client.get(f"{PREFIX}/failover").text
+    assert "It leaves orders behind." in page
+    assert "Fail over anyway" in page
+    assert "Fail over anyway" not in client.get(f"{PREFIX}/maintenance").text
+
+
+def test_a_gateway_that_serves_is_not_told_that_it_takes_over_again(client: Any, paired: RealAgent) -> None:
+    page = client.post(f"{PREFIX}/maintenance", data={"on": "0"}, follow_redirects=True).text
+    assert "This gateway goes on serving the guests." in page

@@ -170,6 +170,7 @@ def find_handover_obstacle(
     maintenance: bool,
     role: Role,
     any_carrier: bool,
+    plan: Plan | None = None,
 ) -> str:
     """Return why this gateway cannot accept a handover; empty if it can.
 
@@ -189,7 +190,7 @@ def find_handover_obstacle(
     # compared the health already.
     mine = frozenset(cause for cause in mine if cause.kind not in (CauseKind.NO_REFERENCE, CauseKind.UNREACHABLE))
     if motive not in (HandoverReason.HEALTH, HandoverReason.DATA) and is_healthier(mine, theirs):
-        return Sentence("it is less healthy: %(causes)s", causes=describe_health_faults(mine - theirs))
+        return Sentence("it is less healthy: %(causes)s", causes=describe_health_faults(mine - theirs, plan))
     return ""
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from ..rpc.worker_api import FollowerReport
 from .proofs import Proof
@@ -57,6 +57,7 @@ class Snapshot(TypedDict):
     unreached_by_peer: list[str]  #: the ports on which the peer has lost the virtual IP
     alarms: list[AlarmStatus]
     pair_proofs: list[Proof]
+    spare_accepts_role: NotRequired[bool]
     preference: PreferenceStatus | None
     data: CommitStatus
     arbiter: str | None

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from ..decision import tables
 from ..decision.core import Core
-from ..decision.model import CauseKind, Heartbeat, Phase, Role
+from ..decision.model import CauseKind, HandoverReason, Heartbeat, Phase, Role
 from ..health.proofs import ROLES, Proof
 from ..i18n.sentence import Sentence, join_sentences
 
@@ -46,6 +46,21 @@ def list_pair_readiness_checks(core: Core, now: float) -> Iterator[Proof]:
         yield from _check_heartbeats_on_guest_networks(core, now)
     if core.plan.data and core.plan.synchronous:
         yield _build_confirmed_writes_readiness_check(core, heard_at)
+
+
+def would_spare_accept_role(core: Core) -> bool:
+    """Return whether the passive gateway would accept a failover on request. Forcing does not change that."""
+    beat = core.peer
+    if beat is None or core.role is beat.role or core.is_clone_alive():
+        return False
+    own = frozenset(core.health.causes)
+    if core.role is Role.ACTIVE:
+        has_carrier = any(port.carrier for port in beat.ports)
+        spare = beat.causes, own, beat.listening, beat.maintenance, beat.role, has_carrier
+    else:
+        has_carrier = any(port.carrier for port in core.ports.values())
+        spare = own, beat.causes, core.phase is Phase.LISTENING, core.maintenance, core.role, has_carrier
+    return not tables.find_handover_obstacle(HandoverReason.REQUEST, *spare)
 
 
 def _find_role_problems_blocking_failover(core: Core, beat: Heartbeat) -> Iterator[str]:

@@ -31,7 +31,7 @@ from ..health.status import HealthStatus, PathStatus, PeerStatus, PreferenceStat
 from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
 from .datagram import DropReason
-from .proofs import build_missing_peer_readiness_check, list_pair_readiness_checks
+from .proofs import build_missing_peer_readiness_check, list_pair_readiness_checks, would_spare_accept_role
 from .reachability import build_carrier_alarm
 
 if TYPE_CHECKING:
@@ -515,6 +515,7 @@ def snapshot(
         ],
         "alarms": registry.as_dicts(now),
         "pair_proofs": list(list_pair_readiness_checks(core, now)),
+        "spare_accepts_role": would_spare_accept_role(core),
         "preference": _build_preference_status(core),
         "data": _build_commit_status(runtime, now, freshness),
         "arbiter": core.arbiter.reply.name.lower() if core.arbiter.reply is not None else None,

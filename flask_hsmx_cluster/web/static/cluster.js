@@ -288,9 +288,11 @@
         redirect: "manual", referrerPolicy: "no-referrer", signal: AbortSignal.timeout(timeout),
       });
       if (response.status === 204) return {};
-      const news = await response.json().catch(() => ({}));
+      const body = await response.text();  // one that is late or cut short is no answer, and no logout
+      const news = response.headers.get("Content-Type")?.includes("json") ? JSON.parse(body) : {};
       if (news.page) return news;
-      return response.status >= 500 || (news.error && response.status !== 403) ? {lost: true} : {signedOut: true};
+      const isBusy = response.status >= 500 || [408, 429].includes(response.status);
+      return isBusy || (news.error && response.status !== 403) ? {lost: true} : {signedOut: true};
     } catch {
       return {lost: true};
     }
@@ -305,7 +307,10 @@
 
   // Returns whether it is worth looking again soon.
   async function refresh() {
-    if (isAwaited()) return false;
+    if (isAwaited()) {
+      outdating ??= setTimeout(() => outdate(texts.refused, answeredAt), OUTDATED_MS);
+      return false;
+    }
     const due = inside && (inside.open || performance.now() > figuresAt);
     const askedAt = performance.now();
     const news = await ask(`seen=${seen}${due ? `&figures=${inside.open ? "all" : ""}` : ""}`, 5000);
@@ -387,6 +392,7 @@
       if (news.signedOut) {
         window.stop();
         form.closest("dialog")?.close();
+        outdate(texts.refused, answeredAt);
         banner.classList.add("hsmx-ok");
         return say(root.dataset.movedAway, next);
       }
@@ -440,6 +446,7 @@
     if (dialog && dialog.showModal && !event.ctrlKey && !event.metaKey) {
       event.preventDefault();
       dialog.showModal();
+      dialog.querySelector("[data-close]")?.focus();  // a second Enter must not confirm
       return;
     }
     const closer = event.target.closest("[data-close]");
