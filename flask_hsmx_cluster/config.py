@@ -55,7 +55,7 @@ class ConfigVars:
     CONTROL_SOCKET = config_paths.CONTROL_SOCKET
     #: Version of the firmware: a text, or a callable that returns one. Required without ``firmware_version=``.
     FIRMWARE_VERSION = "HSMX_CLUSTER_FIRMWARE_VERSION"
-    #: Display name of this gateway. Default: the host name.
+    #: Display name of this gateway. Default: the host name. The other gateway has a new name within about a minute.
     NODE_NAME = "HSMX_CLUSTER_NODE_NAME"
     #: TCP port on which the web apps listen for each other. Default 80. The same on both gateways.
     HTTP_PORT = "HSMX_CLUSTER_HTTP_PORT"

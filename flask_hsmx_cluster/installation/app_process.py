@@ -87,8 +87,8 @@ class AppProcess:
         with self._lifeline:
             if not wait_until(has_exited, self.exit_timeout_s, _POLL_INTERVAL_S) and self._warns:
                 log.warning(
-                    "This command's copy of the app is killed, because its threads or exit handlers still ran after "
-                    "%g s. The web server is not affected.",
+                    "This command has waited %g s for the threads and exit handlers of its own copy of the app, and "
+                    "ends without them. Its result and the web server are not affected.",
                     self.exit_timeout_s,
                 )
         os.kill(self._pid, signal.SIGKILL)

@@ -43,7 +43,8 @@ DHCLIENT_RULES = Path("/etc/apparmor.d/local/hsmx-cluster-dhclient")
 UPGRADE_DIRECTORY = Path("/var/lib/hsmx-cluster-upgrade")
 NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
 #: Time limit for starting or stopping the agent, in seconds.
-START_TIMEOUT_S = 60.0
+#: Longer than the 90 s after which systemd gives a start up, so that its verdict is the one that counts.
+START_TIMEOUT_S = 100.0
 _SYNC_TIMEOUT_S = 600.0
 
 #: pppd is setuid root. Each setting that is reset here implies NoNewPrivileges, which disables setuid.
@@ -176,7 +177,8 @@ class Installer:
             self._run("systemctl", "start", unit.NAME, timeout_s=START_TIMEOUT_S)
         except ToolFailed as error:
             raise ToolFailed(
-                "The agent does not start.", "For details, run: journalctl -u hsmx-cluster-agent"
+                "The agent has not started yet.",
+                "systemd keeps trying. For details, run: journalctl -u hsmx-cluster-agent",
             ) from error
         if not was_running:
             self._record_change(unit.NAME, "enabled and started")

@@ -149,7 +149,7 @@ def describe_code(reply: api.PairingCode | api.ReplaceResult) -> str:
     return f"Pairing code: {reply['code']}  (valid for {format_duration(reply['expires_in_s'])}, for one gateway)"
 
 
-def _print_code(reply: api.PairingCode | api.ReplaceResult, address: str = "ADDRESS") -> None:
+def _print_code(reply: api.PairingCode, address: str = "ADDRESS") -> None:
     echo(describe_code(reply))
     echo(f"On the other gateway: flask cluster join {address} --sync ADDRESS/PREFIX@PORT")
 
@@ -250,7 +250,9 @@ def replace(yes: bool) -> Output:
 
 def _print_replaced(result: api.ReplaceResult) -> None:
     echo(f"{result['replaced']} was removed from the cluster. This gateway continues alone.")
-    _print_code(result)
+    echo(describe_code(result))
+    echo("On the new machine, as root: flask cluster setup --sync ADDRESS/PREFIX@PORT --join ADDRESS")
+    echo("--sync is the sync address of the former gateway, and --join that of this one.")
 
 
 @command()

@@ -37,6 +37,7 @@ class GatewayStatus(TypedDict):
     """One gateway's certificate and versions.
 
     The optional keys are present only if ``known`` is true. ``age_s`` is the seconds since the gateway last reported.
+    ``is_away`` says that its heartbeats don't arrive, so that everything else is from that report.
     """
 
     node: str
@@ -46,6 +47,7 @@ class GatewayStatus(TypedDict):
     renewed: bool
     before: BaselineStatus | None
     known: bool
+    is_away: NotRequired[bool]
     age_s: NotRequired[float | None]
     https: NotRequired[bool]
     problem: NotRequired[str]

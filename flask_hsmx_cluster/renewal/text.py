@@ -216,9 +216,7 @@ def compare_gateways(renewal: RenewalStatus) -> Iterator[TableRow]:
             lambda gateway: Cell(show(gateway["certificate"]), code=code) if gateway["certificate"] else Cell("–"),
         )
 
-    yield build_table_row(
-        _("Role"), lambda gateway: Cell(describe_role(gateway["role"]) if gateway["role"] != "unknown" else "–")
-    )
+    yield build_table_row(_("Role"), _describe_role)
     if renewal["kind"] in (None, "certificate"):
         yield build_table_row(_("Certificate"), _describe_validity)
         yield certificate_row(_("Valid until"), lambda certificate: format_time(certificate["not_after"]))
@@ -235,6 +233,12 @@ def compare_gateways(renewal: RenewalStatus) -> Iterator[TableRow]:
         yield build_table_row(_("Protocol"), lambda gateway: Cell(str(gateway["protocol"])))
 
 
+def _describe_role(gateway: GatewayStatus) -> Cell:
+    if gateway.get("is_away"):
+        return Cell(describe_role("unknown"), "warn")
+    return Cell(describe_role(gateway["role"]) if gateway["role"] != "unknown" else "–")
+
+
 def _describe_previous_fingerprint(gateway: GatewayStatus) -> Cell:
     fingerprint = gateway["before"]["fingerprint"] if gateway["before"] else ""
     return Cell(format_fingerprint(fingerprint), code=True) if fingerprint else Cell("–")
@@ -249,6 +253,8 @@ def _describe_version(gateway: GatewayStatus, key: Literal["firmware", "version"
 
 def _describe_validity(gateway: GatewayStatus) -> Cell:
     certificate = gateway["certificate"]
+    if gateway.get("is_away"):
+        return Cell(_("cannot be checked now; the details are from its last report"), "warn")
     if not gateway["https"]:
         return Cell(_("not checked: HSMX_CLUSTER_HTTPS is not set on this gateway"), "warn")
     if certificate is None:

@@ -75,8 +75,9 @@ def _build_template_context() -> dict[str, object]:
 def renewal_look() -> PageResponse:
     """Make both gateways probe their certificates now."""
     require_valid_form(forms.ActionForm())
-    send(ReadCertificates())
-    show_message(_("Both certificates have been checked."), "info")
+    is_alone = len(send(ReadCertificates())["gateways"]) == 1
+    message = _("The certificate has been checked.") if is_alone else _("Both certificates have been checked.")
+    show_message(message, "info")
     return redirect(url_for(".renewal"), 303)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from ipaddress import ip_interface
 from typing import NamedTuple
 
@@ -126,10 +126,12 @@ def summarise_differences(before: SettingsJson, after: SettingsJson) -> Differen
     }
 
 
-def map_removed_to_new_addresses(before: SettingsJson, after: SettingsJson, first: str = "") -> dict[str, str]:
+def map_removed_to_new_addresses(
+    before: SettingsJson, after: SettingsJson, first: Collection[str] = ()
+) -> dict[str, str]:
     """Map each removed address to the address that replaces it. Both are without a prefix length.
 
-    :param first: an address that is always included, even if the result is truncated.
+    :param first: addresses that are always included, even if the result is truncated.
     """
     former = _map_addresses_to_locations(before)
     coming = _map_addresses_to_locations(after)
@@ -140,7 +142,7 @@ def map_removed_to_new_addresses(before: SettingsJson, after: SettingsJson, firs
         for address, place in former.items()
         if address not in coming and (place.kind != "own" or place in places)
     ]
-    removed.sort(key=lambda address: address != first)
+    removed.sort(key=lambda address: address not in first)
     return {
         address: _find_replacement_address(address, former[address], former, coming) for address in removed[:MAX_MOVES]
     }

@@ -163,7 +163,7 @@ class SettingsEntryPage(ABC, Generic[Form]):
 
     def check(self, form: Form, wanted: SettingsJson) -> list[Finding]:
         """Validate the changed settings, and return the findings to show in the form."""
-        return rules.check(model.from_dict(wanted), {self.node_id: ports()})
+        return rules.check(model.from_dict(wanted), {self.node_id: ports()}, model.from_dict(self.settings))
 
     def build_form_arguments(self, **data: object) -> dict[str, object]:
         """Return the constructor arguments for a form that is filled from ``data`` and not from the request."""

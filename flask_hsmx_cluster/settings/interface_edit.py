@@ -102,11 +102,15 @@ def build_interface_entries(
 ) -> list[InterfaceJson]:
     """Convert the rows of the interfaces table to settings entries. Ports that were not shown keep their entries.
 
-    An unchanged row creates no entry, so that port stays under each gateway's local network configuration.
+    An unchanged row changes nothing. Addresses that it only shows stay under the local network configuration.
     """
+    ports = list(ports)
     present = {port["name"]: _list_manageable_addresses(port) for port in ports}
     configured = {item["port"] for item in settings.get("interfaces", [])}
+    shown = {(row.port, row.mine, row.other, row.apart) for row in build_interface_rows(settings, node_id, ports)}
     for row in entered:
+        if (row.port, row.mine, row.other, row.apart) in shown:
+            continue
         if row.port in configured or row.other or row.mine != present.get(row.port, ()):
             settings = replace_addresses(settings, row.port, {node_id: row.mine, peer_id: row.other}, row.apart)
     return settings.get("interfaces", [])

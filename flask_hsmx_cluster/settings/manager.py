@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import islice
 
 from ..core.health.alarms import Alarm
@@ -19,7 +20,7 @@ from ..core.rpc.client import MAX_FINDINGS
 from ..core.rpc.dispatch import handles
 from ..core.settings.model import Settings, can_lock_out, from_dict, to_dict
 from ..core.settings.revisions import Revision, is_conflicting_revision_local
-from ..errors import ChecksFailed, PeerUnavailable, RequestRefused
+from ..errors import ChecksFailed, ClusterError, PeerUnavailable, RequestRefused
 from . import api, differences, rules
 from .credentials import strip_passwords
 from .sections import notify as notify_rules
@@ -27,6 +28,7 @@ from .sync import SettingsSync, fill_in_ids_and_passwords
 from .trial import SettingsTrialManager
 
 DELIVER_INTERVAL_S = 5.0
+NAMES_INTERVAL_S = 60.0
 
 
 class SettingsManager(AgentPart, Manager):
@@ -40,7 +42,31 @@ class SettingsManager(AgentPart, Manager):
         self._trials = trials
 
     def periodic_jobs(self) -> Periodic:
-        return {"deliver settings": (DELIVER_INTERVAL_S, self._sync.deliver)}
+        return {
+            "deliver settings": (DELIVER_INTERVAL_S, self._sync.deliver),
+            "names": (NAMES_INTERVAL_S, self._follow_names),
+        }
+
+    def _follow_names(self) -> str:
+        """Save the name that each gateway has given itself. Only the active one does, so that no conflict arises."""
+        state = self._cluster.revision_state()
+        peer = self._rpc.peer_info
+        if state is None or peer is None or self._heartbeat.role != "active":
+            return "the active gateway of a pair keeps them"
+        names = {self._cluster.node_id: self._config.node_name, peer.node_id: peer.name}
+        settings = state.applied.settings
+        nodes = tuple(replace(node, name=names.get(node.node_id) or node.name) for node in settings.nodes)
+        if nodes == settings.nodes:
+            return "unchanged"
+        heard = self._heartbeat.snapshot()["peer"]
+        is_busy = state.conflict or self._sync.pending(state) or self._trials.get_trial()["unconfirmed"]
+        if is_busy or heard is None or heard["role"] != "passive":
+            return "waiting for the other gateway"
+        try:
+            self._sync.propose(replace(settings, nodes=nodes), state.applied.number)
+        except ClusterError as error:
+            return error.message
+        return "saved"
 
     def alarms(self) -> Iterator[Alarm]:
         revision_state = self._cluster.revision_state()

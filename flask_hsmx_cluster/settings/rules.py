@@ -30,13 +30,16 @@ NETWORK_SETTINGS = Sentence("Configure it in Network settings on that gateway fi
 _NODE_ID = re.compile(r"[0-9a-f]{32}")
 
 
-def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[Finding]:
+def check(
+    settings: Settings, ports_by_node: PortsByNode | None = None, present: Settings | None = None
+) -> list[Finding]:
     """Return everything that is wrong with settings, in the order in which a person would fix it.
 
     The upper limits of the lists were checked when the settings were read.
 
     :param ports_by_node: each gateway's network ports, by node id. Port checks are skipped for a gateway without an
         entry.
+    :param present: the settings in force, so that a clash is reported at the new entry.
     """
     now = {node: {port["name"]: port for port in ports} for node, ports in (ports_by_node or {}).items()}
     known = interfaces_rules.overlay_configured_addresses(settings, now)
@@ -51,7 +54,7 @@ def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[
         *_check_own_addresses(settings, known),
         *_check_timing(settings),
         *_check_reference_addresses(settings, known),
-        *networks_rules.check(settings, known),
+        *networks_rules.check(settings, known, present),
         *pppoe_rules.check(settings, known),
         *notify_rules.check(settings),
         *interfaces_rules.check(settings, known),

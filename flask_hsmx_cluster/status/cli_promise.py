@@ -9,7 +9,8 @@ from ..core.cli.base import (
     send,
 )
 from ..core.decision.bounds import Site
-from . import guarantees
+from ..core.node.api import GetStatus
+from . import guarantees, text
 
 
 @command()
@@ -23,6 +24,8 @@ def _print_guarantees(site: Site, formed: bool) -> None:
     timing = site.timing
     if not formed:
         echo("This gateway is not in a cluster. With the default settings:")
+    elif caveat := text.describe_missing_spare(send(GetStatus())):
+        echo(f"! {caveat}")
     echo(f"Guarantees with heartbeats every {timing.interval_s * 1000:.0f} ms and a lease of {timing.lease_s:.0f} s:")
     for guarantee in guarantees.list_guarantees(site):
         echo(f"{'!' if guarantee.endless else ' '} {guarantee.title}")

@@ -100,3 +100,12 @@ def test_cli_prints_the_failover_guarantees(app: Flask, paired: RealAgent) -> No
 def test_the_page_and_the_command_state_what_the_times_assume(app: Flask, paired: RealAgent, assumption: str) -> None:
     assert assumption in app.test_client().get(PAGE).get_data(as_text=True)
     assert assumption in app.test_cli_runner().invoke(args=["cluster", "promise"]).output
+
+
+@pytest.mark.parametrize("peer", [None, {"role": "unknown"}], ids=["it has left", "it is off"])
+def test_the_guarantees_say_that_nothing_can_take_over(
+    client: FlaskClient, paired: RealAgent, peer: dict | None
+) -> None:
+    assert "nothing can take over" not in client.get(PAGE).text
+    paired.amend("status", peer=peer)
+    assert "nothing can take over" in client.get(PAGE).text

@@ -207,3 +207,18 @@ def test_the_other_gateway_is_listed_from_its_join_until_it_leaves(own_app: Flas
         assert [len(gateway.call("renewal")["gateways"]) for gateway in (pair.a, pair.b)] == [2, 2]
         pair.b.call("leave")
         assert [len(gateway.call("renewal")["gateways"]) for gateway in (pair.a, pair.b)] == [1, 1]
+
+
+@pytest.mark.slow
+def test_a_gateway_that_is_away_is_not_shown_as_passive(own_app: Flask) -> None:
+    with SimulatedPair(own_app) as pair:
+        pair.b.power_off()
+        with pair.a.serve():
+            page_text = text(own_app.test_client())
+    assert "Role Active ! Unreachable" in page_text
+    assert "Check both" not in page_text
+
+
+def test_a_lone_gateway_checks_one_certificate(client: Any, paired: RealAgent) -> None:
+    paired.dictate(renewal_look={"gateways": [{}]})
+    assert "The certificate has been checked." in client.post(PAGE + "/look", follow_redirects=True).text

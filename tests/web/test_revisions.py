@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -140,6 +141,18 @@ def test_review_links_the_new_address_if_the_current_one_is_removed(client: Any,
     assert f"You are connected through {LAN_ADDRESS}" in text(page)
     assert get_applied_hold_s(world.a) == 3
     assert f'<a href="https://10.0.0.111:8443{PREFIX}/"' in page.text
+
+
+def test_review_warns_a_browser_that_comes_through_a_port_forward(client: Any, world: World) -> None:
+    connection = SimpleNamespace(getsockname=lambda: (LAN_ADDRESS, 443))
+    page = client.post(
+        f"{PREFIX}/",
+        data={**MOVED, "action": "try"},
+        base_url="https://198.51.100.7:8443",
+        environ_base={"gunicorn.socket": connection},
+    )
+    assert f"You are connected through a port forward to {LAN_ADDRESS}" in text(page)
+    assert get_applied_hold_s(world.a) == 3
 
 
 def test_confirmation_banner_at_the_new_ip_address_links_to_the_old_address(client: Any, world: World) -> None:

@@ -23,14 +23,21 @@ def list_request_target_addresses() -> list[Address]:
 
 
 def list_connected_addresses() -> set[str]:
-    """Return the local addresses that the client is connected to, even if it uses a hostname and a proxy.
+    """Return the local addresses that the client is connected to, even through a hostname, a proxy or a port forward.
 
     Behind a proxy, they come from the kernel's connection table. That table may be long: don't read it for each page.
     """
     addresses = list_request_target_addresses()
-    if _parse_host_header() is None and (caller := _get_client_address()):
-        addresses += [local for local, remote in _list_connections() if remote == caller]
+    host = _parse_host_header()
+    if (host is None or host != _get_socket_address()) and (caller := _get_client_address()):
+        connected = [local for local, remote in _list_connections() if remote == caller]
+        addresses += [] if host in connected else connected
     return {str(address) for address in addresses if not address.is_loopback}
+
+
+def is_forwarded_to(address: str) -> bool:
+    """Return whether a client that is connected to this address has asked for another IP address."""
+    return str(_parse_host_header() or address) != address
 
 
 def _parse_host_header() -> Address | None:

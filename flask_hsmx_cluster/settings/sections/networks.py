@@ -27,12 +27,14 @@ from ..ports import KnownPorts, collect_own_addresses, parse_own_addresses
 
 #: Maximum number of reported validation findings of the same kind.
 MAX_REPORTED = 10
+_AS_VIRTUAL_IP = Sentence("a virtual IP")
 
 
-def check(settings: Settings, known: KnownPorts) -> list[Finding]:
+def check(settings: Settings, known: KnownPorts, present: Settings | None = None) -> list[Finding]:
     """Check networks, aliases and routes.
 
     :param known: the known network ports of each gateway, by node id and then by port name.
+    :param present: the settings in force. Of two entries with one address, the new one is at fault.
     """
     if not (settings.networks or settings.aliases or settings.routes):
         return []
@@ -40,7 +42,7 @@ def check(settings: Settings, known: KnownPorts) -> list[Finding]:
         _check_size_limits(settings),
         _check_network_and_alias_fields(settings),
         _check_ports(settings, known),
-        _check_duplicate_shared_addresses(settings, known),
+        _check_duplicate_shared_addresses(settings, known, present),
         _check_overlapping_shared_networks(settings, known),
         _check_routes(settings),
         _check_router_advertisement_settings(settings),
@@ -163,14 +165,17 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
             )
 
 
-def _check_duplicate_shared_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
+def _check_duplicate_shared_addresses(
+    settings: Settings, known: KnownPorts, present: Settings | None
+) -> Iterator[Finding]:
     own = collect_own_addresses(settings, known)
     # An unreachable gateway is assumed to have its configured addresses.
     own |= {address.ip for entry in settings.interfaces for listed in entry.addresses.values() for address in listed}
-    owners: dict[Address, str] = {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
-    as_network, as_alias = Sentence("a network's gateway address"), Sentence("an IP alias")
-    for where, entry in list_networks_and_aliases(settings):
-        address = entry.address.ip
+    saved = {(kind, address) for _, kind, address in _list_shared_addresses(present)} if present else set()
+    owners: dict[Address, str] = {}
+    for where, kind, address in sorted(_list_shared_addresses(settings), key=lambda each: each[1:] not in saved):
+        if kind == owners.get(address) == _AS_VIRTUAL_IP:
+            continue  # the rules for virtual IPs report that, and an own address
         if address in owners:
             yield Finding(
                 "duplicate",
@@ -180,14 +185,23 @@ def _check_duplicate_shared_addresses(settings: Settings, known: KnownPorts) -> 
                 Sentence("Remove one of the two entries."),
                 f"{where}.address",
             )
-        elif address in own:
+        elif address in own and kind != _AS_VIRTUAL_IP:
             yield Finding(
                 "is_own",
                 Sentence("%(address)s is one gateway's own address.", address=address),
                 Sentence("Choose a free address, or remove it from that gateway's network settings."),
                 f"{where}.address",
             )
-        owners.setdefault(address, as_network if isinstance(entry, Network) else as_alias)
+        owners.setdefault(address, kind)
+
+
+def _list_shared_addresses(settings: Settings) -> Iterator[tuple[str, str, Address]]:
+    """Yield each shared address with its place in the settings, and what it is."""
+    for at, vip in enumerate(settings.virtual_ips):
+        yield f"virtual_ips.{at}", _AS_VIRTUAL_IP, vip.address.ip
+    as_network, as_alias = Sentence("a network's gateway address"), Sentence("an IP alias")
+    for where, entry in list_networks_and_aliases(settings):
+        yield where, as_network if isinstance(entry, Network) else as_alias, entry.address.ip
 
 
 def _check_overlapping_shared_networks(settings: Settings, known: KnownPorts) -> Iterator[Finding]:

@@ -186,4 +186,4 @@ def test_a_command_says_that_it_kills_the_app_unless_it_only_reads_it(
     with closing(AppProcess(None, prints=False, is_program=False, warns=warns)) as child:
         child.exit_timeout_s = 0
     child.close()
-    assert caplog.text.count("is killed") == warns
+    assert caplog.text.count("ends without them") == warns

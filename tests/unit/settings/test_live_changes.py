@@ -156,3 +156,17 @@ def test_a_virtual_ip_does_not_move_to_a_port_without_a_carrier(world: World) ->
     assert failed.value.findings[0].field == "virtual_ips.0.port"
     world.b.heartbeat.own_ports[-1]["carrier"] = True
     assert world.a.service.propose(settings["settings"], settings["revision"])["delivered"]
+
+
+@pytest.mark.parametrize("renamed", "AB")
+def test_both_gateways_learn_a_new_host_name(world: World, renamed: str) -> None:
+    def follow_names() -> str:
+        world.a.service.peer_ports()  # each message carries its sender's name
+        return world.a.jobs()["names"][1]()
+
+    assert follow_names() == "unchanged"
+    object.__setattr__(world.gateways[renamed].agent.config, "node_name", "lobby")
+    assert follow_names() == "saved"
+    for gateway in (world.a, world.b):
+        names = {node["name"] for node in gateway.service.settings()["settings"]["nodes"]}
+        assert names == {"A", "B", "lobby"} - {renamed}
