@@ -6,12 +6,14 @@ import time
 from typing import Any
 
 import pytest
+from sqlalchemy import Column, Integer, MetaData, Table, create_engine
 
 from flask_hsmx_cluster.core.settings.notify import Target
 
 from ..web.conftest import PREFIX
 from ..web.real_agent import RealAgent
 from ..web.replies import TESTED, alarm, dictate_saving, make_event_list, make_follower_status, port
+from .conftest import serving
 from .served_page import page, tolerates_open_sockets
 
 __all__ = ["page"]
@@ -241,6 +243,19 @@ def test_pages_do_not_scroll_horizontally_on_a_phone(page: Any, paired: RealAgen
         page.evaluate("document.querySelectorAll('details').forEach((part) => part.open = true)")
         assert page.evaluate("document.documentElement.scrollWidth") <= 360
         assert page.evaluate(CUT_OFF) == [], "no column of a table is out of sight"
+
+
+def test_what_is_shared_fits_a_phone_in_german(browser: Any, make_app: Any) -> None:
+    metadata = MetaData()
+    for name, info in (("log", {"cluster": "bulk"}), ("licence", {}), ("guest", {})):
+        Table(name, metadata, Column("id", Integer, primary_key=True), info=info)
+    app = make_app(HSMX_CLUSTER_LANGUAGE="de", db=create_engine("postgresql+psycopg:///unused"), metadata=metadata)
+    with serving(app) as address, browser.new_context(viewport={"width": 360, "height": 740}) as context:
+        page = context.new_page()
+        page.goto(f"{address}{PREFIX}/coverage")
+        page.get_by_text("Rückstand möglich").first.wait_for()
+        page.evaluate("document.querySelectorAll('details').forEach((part) => part.open = true)")
+        assert page.evaluate("document.documentElement.scrollWidth") <= 360
 
 
 def test_long_event_text_does_not_widen_the_page_on_a_phone(page: Any, paired: RealAgent) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterator
+from datetime import datetime
 from functools import partial
 from html import unescape
 from pathlib import Path
@@ -14,8 +15,11 @@ import pytest
 
 import flask_hsmx_cluster
 from flask_hsmx_cluster import features
+from flask_hsmx_cluster.core.health.alarms import attribute_to_gateway
 from flask_hsmx_cluster.core.health.titles import EVENT_TITLES
+from flask_hsmx_cluster.core.health.verdict import HEADLINES
 from flask_hsmx_cluster.core.i18n.formats import format_milliseconds
+from flask_hsmx_cluster.core.i18n.sentence import join_sentences
 from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
 from flask_hsmx_cluster.history import machine, text
@@ -140,6 +144,29 @@ def test_event_texts_are_escaped_and_name_the_user(client: Any, pair: Pair) -> N
         assert "<b>" not in page
         assert "✓" not in page
     assert "Alarm cleared: other gateway unreachable" in events
+
+
+def test_an_incident_across_midnight_and_a_change_of_time_keeps_its_order_and_length(client: Any, pair: Pair) -> None:
+    """Santiago's clocks go from 24:00 to 01:00 on that night."""
+    pair.now = datetime.fromisoformat("2030-09-07T23:59:00-04:00").timestamp()
+    pair.record("B", "alarm_disk", "warning", "The disk is nearly full.")
+    pair.now += 120
+    pair.record("B", "alarm_disk", "info", "Over: The disk is nearly full.")
+    client.set_cookie("hsmx_zone", "America/Santiago")
+    link = re.findall(r'href="([^"]+/incidents/[^"]+)">Alarm: disk', client.get(f"{PREFIX}/history").text)[0]
+    page = strip_tags(client.get(link).text)
+    assert "Lasted about 2 min" in page
+    assert re.search(r"23:59:00\.002 .* nearly full\. .*(8 Sep|Sep 8)\S* 01:01:00\.004 \+2 min", page)
+
+
+def test_an_outage_names_its_cause_once_and_a_check_in_the_readers_language(make_app: Any) -> None:
+    cause = attribute_to_gateway("B", "The provider is down.", "")[0]
+    outage = {"kind": "guests_offline", "failover": False, "node": "B"}
+    with make_app(HSMX_CLUSTER_LANGUAGE="de").test_request_context(f"{PREFIX}/"):
+        reason = text.describe_reason({**outage, "text": join_sentences([HEADLINES["offline"], cause], ": ")})
+        title = text.describe_event_kind("alarm_guests_DHCP on lan0")
+    assert (reason.count("B"), "offline" in reason) == (1, False)
+    assert ("lan0" in title, "DHCP on" in title) == (True, False)
 
 
 def test_an_unknown_incident_id_is_explained(client: Any, pair: Pair) -> None:
