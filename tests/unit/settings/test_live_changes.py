@@ -159,13 +159,18 @@ def test_a_virtual_ip_does_not_move_to_a_port_without_a_carrier(world: World) ->
 
 
 @pytest.mark.parametrize("renamed", "AB")
-def test_both_gateways_learn_a_new_host_name(world: World, renamed: str) -> None:
+def test_both_gateways_learn_a_new_host_name(world: World, renamed: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def follow_names() -> str:
         world.a.service.peer_ports()  # each message carries its sender's name
         return world.a.jobs()["names"][1]()
 
     assert follow_names() == "unchanged"
     object.__setattr__(world.gateways[renamed].agent.config, "node_name", "lobby")
+    assert follow_names() == "waiting for the other gateway"
+    snapshot = world.a.heartbeat.snapshot
+    monkeypatch.setattr(
+        world.a.heartbeat, "snapshot", lambda: snapshot() | {"peer": snapshot()["peer"] | {"role": "passive"}}
+    )
     assert follow_names() == "saved"
     for gateway in (world.a, world.b):
         names = {node["name"] for node in gateway.service.settings()["settings"]["nodes"]}

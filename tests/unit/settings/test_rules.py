@@ -282,7 +282,8 @@ def test_virtual_ip_with_another_prefix_than_its_network_gets_one_warning(addres
 
 @pytest.mark.parametrize("new", ["virtual_ips", "networks"])
 def test_a_clash_with_a_saved_alias_is_reported_at_the_new_entry(new: str) -> None:
-    saved = {**to_dict(GOOD), "aliases": [{"address": "10.0.0.20/32", "port": "lan0"}]}
+    saved = to_dict(replace(GOOD, virtual_ips=GOOD.virtual_ips[:1]))
+    saved["aliases"] = [{"address": "10.0.0.20/32", "port": "lan0"}]
     entries = [*saved.get(new, ()), {"address": "10.0.0.20/24", "port": "lan0"}]
     findings = rules.check(from_dict({**saved, new: entries}), None, from_dict(saved))
     [finding] = (finding for finding in findings if finding.key == "duplicate")
