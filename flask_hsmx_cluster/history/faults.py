@@ -46,9 +46,13 @@ class Report:
         return self.start.at
 
     @property
+    def is_alarm(self) -> bool:
+        return self.start.kind.startswith(EVENT_PREFIX)
+
+    @property
     def until(self) -> float:
         """An event that is no alarm has no end. It stands for the moments until its alarm is raised."""
-        if not self.start.kind.startswith(EVENT_PREFIX):
+        if not self.is_alarm:
             return self.at + MAX_LOSS_DELAY_S
         return self.end.at if self.end else math.inf
 
@@ -103,8 +107,12 @@ def _find_parent(report: Report, reports: Sequence[Report]) -> Report | None:
     node = report.start.node
     near = [other for other in reports[first:last] if other.until >= report.at]
     same = (other for other in near[: near.index(report)] if other.get_key_on(node) == report.key)
-    causes = (other for name in _list_causes(report.key) for other in near if fnmatchcase(other.get_key_on(node), name))
-    return next(same, None) or next((cause for cause in causes if cause is not report), None)
+    # What was too short for an alarm explains none.
+    others = [other for other in near if other is not report and other.is_alarm >= report.is_alarm]
+    causes = (
+        other for name in _list_causes(report.key) for other in others if fnmatchcase(other.get_key_on(node), name)
+    )
+    return next(same, None) or next(causes, None)
 
 
 def _list_causes(key: str) -> Iterator[str]:

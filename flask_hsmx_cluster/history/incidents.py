@@ -188,7 +188,7 @@ def _list_faults(
     for group in faults.group_reports(faults.list_reports(events)):
         lead = group[0]
         starts = [report.start for report in group]
-        if owner := _find_takeover_from(lead, takeovers) or _find_outage_of(lead, outages):
+        if owner := _find_takeover_from(lead, takeovers) or _find_outage_of(lead, outages, bodies):
             owner.events += starts
         else:
             is_planned = _is_due_to_maintenance(lead, announcements, bodies)
@@ -200,14 +200,16 @@ def _find_takeover_from(fault: Report, takeovers: Sequence[Incident]) -> Inciden
     return _find_near(takeovers, fault.at) if fault.key == "peer" else None
 
 
-def _find_outage_of(fault: Report, outages: Sequence[Incident]) -> Incident | None:
-    """Return the outage that began with a fault, unless the fault has outlasted it."""
+def _find_outage_of(fault: Report, outages: Sequence[Incident], bodies: Bodies) -> Incident | None:
+    """Return the outage that began with a fault and is of its kind, unless the fault has outlasted it."""
     kind = identify(fault.key).kind
     for incident in outages if kind.stops or kind.is_doubt else ():
         if (
             outage := incident.outage
         ) and outage.began_at - MAX_LOSS_DELAY_S <= fault.at <= incident.at + MAX_HANDOVER_S:
-            return incident if fault.until <= outage.ended_at + MAX_LOSS_DELAY_S else None
+            is_total = outage.start.kind == "cut_off" or bodies[outage.start]["text"].startswith(HEADLINES["offline"])
+            is_cause = is_total != (kind.stops == "some") and fault.until <= outage.ended_at + MAX_LOSS_DELAY_S
+            return incident if is_cause else None
     return None
 
 

@@ -42,7 +42,11 @@ def make_bodies(events: tuple[Event, ...]) -> dict[EventHeader, dict]:
             "node": node,
             "evidence": ["It began about 3 s earlier."],
         }
-        | ({"text": content} if isinstance(content, str) else {"text": "5 ms, 5 s", "facts": content})
+        | (
+            {"text": content}
+            if isinstance(content, str)
+            else {"text": "Guests are offline: 5 ms, 5 s", "facts": content}
+        )
         for number, (at, node, kind, severity, content) in enumerate([(-1000.0, "A", "active", "info", ""), *events])
     }
 
@@ -400,6 +404,17 @@ def test_no_later_event_changes_a_line(first: str, apart_s: float) -> None:
 def test_a_fault_that_outlasts_its_outage_has_its_own_line() -> None:
     incidents = summarize_incidents(*make_alarm_events("A", "carrier_wan0", 0, 900), *make_outage_events("A", 0, 20))
     assert [text.describe_figure(entry) for entry in incidents] == ["Lasted about 15 min", "Outage: about 20 s"]
+
+
+def test_a_moment_without_heartbeats_hides_no_pulled_cable() -> None:
+    incidents = summarize_incidents((0, "B", "hold", "warning", ""), *make_alarm_events("A", "path_sync", 5, 20))
+    assert [entry["kind"] for entry in incidents] == ["hold", "alarm_path_sync"]
+
+
+def test_a_wait_for_data_hides_no_pulled_cable() -> None:
+    wait = [(3, "B", "guests_offline", "critical", "Nobody can log in"), (15, "B", "guests_served", "info", "15 s")]
+    incidents = summarize_incidents(*make_alarm_events("A", "carrier_wan0", 0, 14), *wait)
+    assert [entry["kind"] for entry in incidents] == ["alarm_carrier_wan0", "guests_offline"]
 
 
 def test_faults_at_the_same_time_have_a_line_each() -> None:
