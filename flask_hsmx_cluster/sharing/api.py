@@ -17,6 +17,9 @@ from ..replication.api import COVERAGE_TOPIC
 from ..replication.scope.scope import MAX_JSON, MAX_TABLES
 
 ANSWER_COMMAND: Final = "hsmx-cluster share"
+CHECK_SERVED_DATA: Final = Sentence(
+    "Check which data is served. Rows that were not copied in time are in quarantine or in the archive."
+)
 #: Counting stops at these numbers.
 MAX_COUNTED_ROWS: Final = 10_000_000
 MAX_COUNTED_FILES: Final = 100_000

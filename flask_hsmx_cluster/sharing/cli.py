@@ -8,7 +8,8 @@ from typing import Final
 import click
 
 from ..core.cli.base import Output, command, echo, send
-from ..core.cli.waiting import retry
+from ..core.cli.waiting import Lasting, retry
+from ..core.health.text import get_active_gateway
 from ..core.node.api import GetStatus
 from ..errors import ConfigError, RequestRefused
 from ..replication.inventory_api import LARGE_OBJECTS
@@ -42,13 +43,15 @@ def share(gateway: str, keep_local: bool, names: Sequence[str]) -> Output:
         send(api.DecideTables(names=tables, answer="shared"))  # its refusal has the line
     chosen = send(api.ChooseData(gateway=gateway, names=wanted))
     if chosen.get("is_copying"):
-        retry(_require_copy, COPY_TIMEOUT_S, interval_s=1.0)
+        retry(lambda: _require_copy(chosen["gateway"]), COPY_TIMEOUT_S, interval_s=1.0)
     text = f"The data of {chosen['gateway']} counts: {_join(chosen['names'])}. The other one's is archived."
     return Output({"shared": [], "chosen": {"gateway": chosen["gateway"], "names": chosen["names"]}}, text)
 
 
-def _require_copy() -> None:
+def _require_copy(source: str) -> None:
     status = send(GetStatus())
+    if (active := get_active_gateway(status)) and active["name"] != source:
+        raise Lasting("The role has moved meanwhile.", api.CHECK_SERVED_DATA)
     for alarm in status["alarms"]:
         if alarm["key"].removeprefix("peer_").startswith("files_asks_"):  # the copy waits for the operator
             echo(f"{alarm['text']} {alarm['remedy']}", err=True)

@@ -7,7 +7,8 @@ from dataclasses import replace
 
 from ..replication.inventory_api import HostTable
 from ..replication.rules import ANSWERED, IN_KEY, INHERITED
-from ..replication.scope.scope import TableScope
+from ..replication.scope.patterns import expand
+from ..replication.scope.scope import Scope, TableScope
 from .record import NO_DECISION, Decision, Stand
 from .tables import is_declared_shared, is_undeclared
 
@@ -34,13 +35,29 @@ def merge(ours: Decisions, theirs: Decisions) -> dict[str, Decision]:
     return {**ours, **{name: choose(decision, ours.get(name, decision)) for name, decision in theirs.items()}}
 
 
+def list_inherited(tables: Iterable[HostTable], scope: Scope) -> list[str]:
+    """Return the tables that are published against their names, or only because a migration has filled them."""
+    by_name = {each.name for each in scope.formerly_shared}
+    return [
+        table.name
+        for table in tables
+        if table.sent
+        and table.is_independent
+        and (
+            table.declared_as in by_name
+            if table.declared_as
+            else is_declared_shared(table) and not expand(scope.patterns, [(table.schema, table.table)])
+        )
+    ]
+
+
 def follow_declarations(
     decisions: Decisions, tables: Iterable[HostTable], peers_key: Collection[str] | None, inherited: Collection[str]
 ) -> Decisions:
     """Return the decisions as the declarations leave them.
 
     :param peers_key: the tables in the other gateway's key, or None while they are not known.
-    :param inherited: the tables that are published against their names.
+    :param inherited: see :func:`list_inherited`.
     """
     for table in tables:
         name, decision = table.name, decisions.get(table.name, NO_DECISION)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import Enum
-from typing import Final, Literal, NamedTuple
+from typing import Final, NamedTuple
 
 from ..replication.inventory_api import Amount
 
@@ -29,11 +29,13 @@ class Side(NamedTuple):
     """What one gateway says of it.
 
     :param declared: a digest of what it is to share, :data:`LOCAL`, or "" if nothing declares it.
-    :param keeps: how much of that it does not publish. Of a directory, it never keeps ``all``.
+    :param keeps: it does not publish all of that.
+    :param is_new: it keeps a whole table that has appeared with its declaration, and so was never local before.
     """
 
     declared: str
-    keeps: Literal["nothing", "part", "all"] = "nothing"
+    keeps: bool = False
+    is_new: bool = False
     exists: bool = True
 
 
@@ -54,7 +56,7 @@ class Facts(NamedTuple):
 def find_state(facts: Facts, amounts: Sequence[Amount] = ()) -> State:
     """Return the state. If that is ``UNMEASURED``, call this again with the active and the passive gateway's data."""
     active, passive = facts.active, facts.passive
-    if active.keeps == passive.keeps == "nothing":
+    if not active.keeps and not passive.keeps:
         if not facts.is_open or active.declared or passive.declared:
             return State.AS_DECLARED
         if not facts.is_same_release:  # a question would stop the upgrade, or the way back, halfway
@@ -64,14 +66,12 @@ def find_state(facts: Facts, amounts: Sequence[Amount] = ()) -> State:
         return State.UNDECIDED if Amount.equals(*amounts) else State.LEFT_BEHIND
 
     # A pattern may cover a table that the passive gateway has yet to create.
-    is_agreed = active.declared == passive.declared or (
-        facts.is_same_release and active.keeps != "nothing" and not passive.exists
-    )
+    is_agreed = active.declared == passive.declared or (facts.is_same_release and active.keeps and not passive.exists)
     if facts.is_led:
         return State.SAFE if is_agreed else State.KEPT
-    if is_agreed and (active.keeps, passive.keeps) == ("all", "nothing"):
-        return State.SAFE  # of less than a whole table, the passive gateway may have begun to share its own version
-    if not is_agreed and active.keeps == "nothing":
+    if is_agreed and active.is_new and not passive.keeps:
+        return State.SAFE  # the passive gateway has only what its own migration or app has put there
+    if not is_agreed and not active.keeps:
         return State.KEPT  # what only the passive gateway declares is not served yet
     if not amounts:
         return State.UNMEASURED

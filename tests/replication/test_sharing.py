@@ -316,6 +316,11 @@ def test_model_that_only_the_spare_has_lacked_is_a_question_only_if_it_has_serve
     assert bool(pair.b.ledger.kept.names) == has_served
     pair.settle()
     assert api.describe(pair.a.sharing.differences) == ("radius (a: 0, b: 1)" if has_served else "")
+    if has_served:
+        pair.a.sql("INSERT INTO radius VALUES ('meanwhile')")
+        pair.move_role()
+        pair.settle()
+        assert "radius" in pair.b.list_alarms()["kept_local"], "a move of the role answers nothing"
 
 
 @pytest.mark.parametrize("by_pattern", [False, pytest.param(True, marks=thorough)])
@@ -450,6 +455,7 @@ def test_replacement_gateway_asks_about_a_table_that_was_new_and_empty_when_it_j
 def test_undecided_table_is_read_again_only_after_it_was_written(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
     pair = begin()
     run_on_both(pair, "CREATE TABLE month_1 AS SELECT generate_series(1, 100) AS id")
+    run_on_both(pair, "CREATE TABLE day_1 () INHERITS (month_1)")
     monkeypatch.setattr(inventory, "measure", measure := Mock(wraps=inventory.measure))
 
     def reads_nothing() -> bool:
@@ -461,7 +467,7 @@ def test_undecided_table_is_read_again_only_after_it_was_written(begin: Begin, m
     assert (pair.a.sharing.states, pair.a.list_alarms()) == ({"public.month_1": State.UNDECIDED}, {})
     with pytest.raises(RequestRefused, match="No question is open"):  # as from an outdated page
         pair.a.undecided.decide_tables(api.DecideTables(names=("public.month_1",), answer="local", is_asked=True))
-    pair.b.sql("UPDATE month_1 SET id = 0 WHERE id = 1")
+    pair.b.sql("INSERT INTO day_1 VALUES (0)")
     wait_until(lambda: list_undecided(pair.a) == {"public.month_1": True})
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.replication.inventory_api import HostTable
-from flask_hsmx_cluster.replication.rules import IN_KEY
-from flask_hsmx_cluster.replication.scope.scope import TableScope
+from flask_hsmx_cluster.replication.rules import IN_KEY, rule_why
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.sharing import decisions
 from flask_hsmx_cluster.sharing.record import Decision
 
@@ -46,3 +46,18 @@ def test_decision_follows_the_declarations(
 ) -> None:
     table = HostTable("public", "minibar", 7, wanted=wanted, sent=BY_FIRMWARE, is_independent=True)
     assert decisions.follow_declarations({NAME: before} if before else {}, [table], peers_key, ()) == {NAME: after}
+
+
+def test_only_published_tables_that_nothing_declares_are_inherited() -> None:
+    def publish(name: str, wanted: TableScope | None, has_model: bool = False) -> HostTable:
+        return HostTable("public", name, 7, (), f"public.{name}" * has_model, wanted, BY_FIRMWARE, is_independent=True)
+
+    by_name = TableScope("public", "licenses", "local", why=rule_why("a licence"))
+    scope = Scope(patterns=(TableScope("public", "rad*", "shared"),), formerly_shared=(by_name,))
+    found = [
+        *(publish(name, by_name, has_model=True) for name in ("licenses", "license_plate")),
+        *(publish(name, BY_FIRMWARE) for name in ("filled_by_migration", "radacct")),
+        publish("voucher", BY_FIRMWARE, has_model=True),
+        publish("model_lost", None),
+    ]
+    assert decisions.list_inherited(found, scope) == ["public.licenses", "public.filled_by_migration"]

@@ -11,9 +11,9 @@ from flask_hsmx_cluster.sharing.states import LOCAL, Facts, Side, State, find_st
 
 SIDES = {
     "shares": Side("x"),
-    "keeps": Side("x", "all"),
-    "keeps part": Side("x", "part"),
-    "keeps other": Side("y", "all"),
+    "keeps": Side("x", keeps=True),
+    "keeps new": Side("x", keeps=True, is_new=True),
+    "keeps other": Side("y", keeps=True),
     "local": Side(LOCAL),
     "guesses": Side(""),
     "lacks": Side("", exists=False),
@@ -40,9 +40,10 @@ TABLE = [
     ("guesses", "lacks", OPEN, "UNDECIDED" + " LEFT_BEHIND" * 5),
     ("keeps", "keeps", {}, "SAFE SAFE SAFE DISPUTED DISPUTED DISPUTED"),
     ("shares", "keeps", {}, "SAFE SAFE SAFE DISPUTED DISPUTED DISPUTED"),
-    ("keeps part", "shares", {}, "SAFE SAFE SAFE DISPUTED DISPUTED DISPUTED"),
-    ("keeps", "lacks", {}, "SAFE"),
-    ("keeps", "shares", {}, "SAFE"),
+    ("keeps", "shares", {}, "SAFE SAFE SAFE DISPUTED DISPUTED DISPUTED"),
+    ("keeps new", "keeps new", {}, "SAFE SAFE SAFE DISPUTED DISPUTED DISPUTED"),
+    ("keeps new", "lacks", {}, "SAFE"),
+    ("keeps new", "shares", {}, "SAFE"),
     ("keeps", "keeps", LED, "SAFE"),
     ("keeps", "local", OTHER_RELEASE, "KEPT KEPT KEPT DISPUTED DISPUTED DISPUTED"),
     ("keeps", "keeps other", OTHER_RELEASE, "KEPT KEPT KEPT DISPUTED DISPUTED DISPUTED"),
@@ -59,7 +60,7 @@ def test_state(active: str, passive: str, more: dict[str, bool], states: str) ->
     assert " ".join(state.name for state in found) == states
 
 
-def test_rows_that_the_spare_has_kept_are_replaced_only_after_an_answer() -> None:
-    keeping = [side for side in SIDES.values() if side.keeps != "nothing"]
-    for active, passive, is_same_release, is_open in product(SIDES.values(), keeping, (False, True), (False, True)):
-        assert find_state(Facts(active, passive, is_same_release, is_open), DATA["other rows"]) is not State.SAFE
+def test_spares_rows_are_replaced_unasked_only_in_a_table_that_was_never_local() -> None:
+    for active, passive, is_same_release, is_open in product(SIDES.values(), SIDES.values(), *[(False, True)] * 2):
+        if find_state(Facts(active, passive, is_same_release, is_open), DATA["other rows"]) is State.SAFE:
+            assert active.is_new and not passive.keeps
