@@ -21,6 +21,7 @@ from flask_hsmx_cluster.replication.streams import publications, subscriptions
 from flask_hsmx_cluster.replication.streams.slots import create_slots, drop_all_slots
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from flask_hsmx_cluster.replication.worker_api import GetForkPoint, LeaveCluster, StandBy
+from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until
 
 from .conftest import FOLLOWER, PASSWORD, Pair
@@ -199,6 +200,21 @@ def test_replicator_remembers_applied_wal_positions_until_a_promotion_stores_the
     assert subscriptions.read_subscription_states(b.connection) == []
     for closable in (a, b, replicator):
         closable.close()
+
+
+def test_active_gateway_counts_only_the_seconds_with_shared_writes(server: PostgresServer) -> None:
+    """The count reveals a restored snapshot. On an idle pair, it would wear the disks."""
+    a = GatewayDatabase(server, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    a.promote(1)
+    replicator = build_replicator(a)
+    for number in range(5):
+        if number % 2:
+            a.connection.execute("INSERT INTO voucher VALUES (%s)", (number,))
+        replicator.upkeep.maintain_active()
+    counts = a.connection.execute("SELECT last_value FROM hsmx_cluster.sequence_position WHERE name ^@ 'wrote '")
+    assert counts.fetchall() == [(2,)]
+    a.close()
+    replicator.close()
 
 
 def test_applied_wal_positions_are_forgotten_when_replicating_from_a_different_server(pair: Pair) -> None:

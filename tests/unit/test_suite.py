@@ -64,6 +64,7 @@ DATA_LOSS_TESTS = {
     "a takeover while behind": "lab/test_newest_data.py::test_gateway_that_is_behind",
     "an emptied database": "lab/test_database_replaced.py",
     "a reverted database": "replication/test_timelines.py::test_database_reverted",
+    "a restored snapshot": "replication/test_snapshots.py::test_restored_snapshot",
     "a cloned disk": "lab/test_clones.py::test_a_cloned_disk",
     "reset settings": "lab/test_data_settings.py",
     "an altered stream": "lab/test_data_streams.py",

@@ -164,7 +164,7 @@ class DatabaseRole:
         return {"on": request.on}
 
     def maintain_active(self, connection: Connection) -> None:
-        """Do what a promotion has left for later, and send the sequences' positions to the peer."""
+        """Do what a promotion has left for later, and send the sequences' positions and the count of writes."""
         setup = self._databases.setup
         if self.is_peer_starting() or not promotion.complete_promotion(connection, setup.scope, setup.peer_id):
             return
@@ -174,7 +174,10 @@ class DatabaseRole:
             with self.promotion_lock:  # nothing may follow the last write of a handover
                 if schema.is_writable(connection):
                     self._sequences.publish_positions(connection)
-        connection.execute(b"DELETE FROM hsmx_cluster.commit_check", prepare=True)
+        if connection.execute(b"DELETE FROM hsmx_cluster.commit_check", prepare=True).rowcount:
+            with self.promotion_lock:
+                if schema.is_writable(connection):
+                    timelines.count_writes(connection, setup.node_id)
 
     # -- demotion ----------------------------------------------------------------------------------------------
 

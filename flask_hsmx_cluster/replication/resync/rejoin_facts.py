@@ -80,6 +80,8 @@ def _detect_reverted_peer_database(gateways: Gateways, streams: Sequence[Diverge
         (state.origin_lsn, state.name == SUBSCRIPTION) for state in subscriptions.read_subscription_states(own)
     ]
     positions += [(stream.start_lsn, False) for stream in streams]
+    # A gateway that has been active since has no subscriptions, but its promotion has recorded their position.
+    positions.append((fetch_first_value(own, "SELECT coalesce(fork_lsn, '0/0')::text FROM hsmx_cluster.node"), True))
     evidence = [timelines.detect_reverted_publisher(peer, gateways.peer_id, lsn, own, main) for lsn, main in positions]
     evidence.append(timelines.detect_reverted_passive_gateway(peer, own))
     return next(filter(None, evidence), "")

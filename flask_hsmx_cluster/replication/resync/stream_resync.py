@@ -101,7 +101,8 @@ class StreamResync:
                     raise
                 strategy = "resume"  # the apply worker keeps retrying, and its alarm reports the cause
         if strategy == "resume":
-            origins.advance_origin(self._own, self._stream.subscription, self._find_start_position())
+            # Not to the slot's position, which may lie in a new run of the peer. That would look like a lost timeline.
+            origins.advance_origin(self._own, self._stream.subscription, self._stream.start_lsn)
         return strategy
 
     def _replace_from_snapshot(self, timeout_s: float) -> Strategy:
