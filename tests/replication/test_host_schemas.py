@@ -510,6 +510,23 @@ def test_failover_passes_the_drawn_numbers_but_not_the_imported_ones(host: Host,
     assert gateways.app(gateways.b, "INSERT INTO t DEFAULT VALUES RETURNING id") == [((drawn + 1001) * step,)]
 
 
+@pytest.mark.parametrize("is_reported", [True, False])
+@pytest.mark.parametrize("declared", [{"columns": ("id",), "local": ("v",)}, {"sequences": ("t_id_seq",)}])
+def test_local_column_or_models_sequence_does_not_lead_into_imported_ids(
+    host: Host, declared: dict[str, object], is_reported: bool
+) -> None:
+    gateways = host(T, shared("t", **declared))
+    gateways.app(gateways.a, "INSERT INTO t VALUES (1000000)")
+    gateways.arrives("SELECT count(*) FROM t", [(1,)])
+    if is_reported:
+        assert SharedSequences(gateways.b.connection, gateways.scope).advance_ahead_of_peer(gateways.b.connection)
+        SharedSequences(gateways.a.connection, gateways.scope).publish_positions(gateways.a.connection)
+    gateways.app(gateways.a, "INSERT INTO t DEFAULT VALUES")
+    gateways.arrives("SELECT count(*) FROM t", [(2,)])
+    gateways.promote(gateways.b, gateways.a)
+    assert gateways.app(gateways.b, "INSERT INTO t DEFAULT VALUES RETURNING id") == [(1002,)]
+
+
 @pytest.mark.parametrize(("own", "expected"), [(1_001_001, 1002), (500_000, 500_001)])
 def test_sequence_of_the_passive_gateway_is_not_left_among_ids_that_were_imported_since(
     host: Host, own: int, expected: int

@@ -131,8 +131,12 @@ class SequenceCatalog:
 def _shared_sequences(rows: Sequence[TupleRow], scope: Scope) -> Iterator[SequenceDefinition]:
     local = {(entry.schema, entry.table) for entry in scope.tables if entry.kind == "local"}
     own = {(entry.schema, entry.table, name) for entry in scope.tables for name in entry.local}
-    whole = {(entry.schema, entry.table) for entry in scope.shared() if not entry.rows and not entry.columns}
+    unfiltered = {(entry.schema, entry.table): entry.columns for entry in scope.shared() if not entry.rows}
     declared = {name for entry in scope.shared() for name in entry.sequences}
+    models: dict[str, set[Name]] = defaultdict(set)
+    for entry in scope.tables:
+        for name in entry.sequences:
+            models[name].add((entry.schema, entry.table))
     fed: dict[TupleRow, list[SequenceColumn]] = defaultdict(list)
     for *sequence, schema, table, column, maximum, indexed, table_oid, _rights in rows:
         columns = fed[tuple(sequence)]
@@ -144,6 +148,9 @@ def _shared_sequences(rows: Sequence[TupleRow], scope: Scope) -> Iterator[Sequen
             continue
         fits = [column.most for column in columns if column.most is not None]
         known = bool(columns) and not by_model
+        # A model that names the sequence is taken to use it for the column that the catalog has.
+        users_are_known = bool(columns) and models[name] | models[f"{schema}.{name}"] <= {col.table for col in columns}
+        shared = (col.table in unfiltered and col.name in (unfiltered[col.table] or (col.name,)) for col in columns)
         yield SequenceDefinition(
             oid,
             (schema, name),
@@ -154,7 +161,7 @@ def _shared_sequences(rows: Sequence[TupleRow], scope: Scope) -> Iterator[Sequen
                 min([maximum, *fits]),
                 cycles,
                 visible=known and not cycles and all(column.most is not None and column.indexed for column in columns),
-                all_shared=known and all(column.table in whole for column in columns),
+                all_shared=users_are_known and all(shared),
             ),
             tuple(columns),
         )

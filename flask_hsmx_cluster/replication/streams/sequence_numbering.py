@@ -50,12 +50,19 @@ class SequenceNumbering:
         plenty = (self.most - self.least) // abs(self.step) >= SAFETY_MARGIN * _ONE_IN_VISIBLE
         return SAFETY_MARGIN // 10 * abs(self.step) if plenty and not self.cycles else 0
 
+    def furthest(self, *numbers: int) -> int:
+        """Return the number that the sequence reaches last."""
+        return (max if self.step > 0 else min)(numbers)
+
     def is_beyond_gap(self, number: int, last: int) -> bool:
         """Return whether a number is too far ahead of ``last`` to have been drawn after it."""
         return not self.cycles and (number - last) // self.step > MAX_GAP
 
     def follow(self, last: int, used: Iterable[int]) -> int:
-        """Return the furthest of these numbers that no wide gap parts from ``last``; ``last`` if there is none."""
+        """Return the furthest of these numbers that no wide gap parts from ``last``; ``last`` if there is none.
+
+        The numbers beyond such a gap were imported. Whatever moves a sequence past rows asks this how far to go.
+        """
         for number in sorted(used, reverse=self.step < 0):
             if (number - last) * self.step > 0 and not self.is_beyond_gap(number, last):
                 last = number

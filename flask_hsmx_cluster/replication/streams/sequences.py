@@ -129,9 +129,9 @@ class SharedSequences:
             if numbering.cycles or not used:
                 continue
             own = _read_position(connection, sequence)
-            last = (max if numbering.step > 0 else min)(used) if own is None else numbering.follow(own, used)
-            is_behind = own is None or (last - own) * numbering.step > 0
-            if is_behind and (target := numbering.target(own, last, ())) is not None:
+            position = numbering.start - numbering.step if own is None else own
+            last = numbering.follow(position, used)
+            if last != position and (target := numbering.target(own, last, ())) is not None:
                 connection.execute(_MOVE_FORWARD, (sequence.oid, target, numbering.step))
 
     @contextlib.contextmanager
@@ -176,26 +176,40 @@ class SharedSequences:
         targets = {}
         for sequence in self._all:
             numbering, own_value, positions = sequence.numbering, own[sequence.oid], reported.get(sequence.label, ())
-            furthest = max if numbering.step > 0 else min
-            last = highest = furthest(used.get(sequence.oid, ()), default=None)
-            if (
-                self._tables
-                and positions
-                and highest is not None
-                and numbering.is_beyond_gap(highest, furthest(positions))
-            ):
-                last = self._tables.read_last_drawn(connection, sequence, furthest(positions), highest)
-                # Version 0.11 has moved it just past the imported numbers, and so does a pass before the first report.
-                # The import may have grown since, so that the sequence would give out numbers that are in use.
-                if own_value is not None and numbering.is_beyond_gap(own_value, last):
-                    end = self._tables.read_last_drawn(connection, sequence, own_value, highest)
-                    if (end == highest or end != own_value) and (own_value - end) // numbering.step <= SAFETY_MARGIN:
-                        own_value, last = (last, last) if numbering.all_shared else (own_value, end)
+            last = None
+            if self._tables and sequence.oid in used:
+                highest = numbering.furthest(*used[sequence.oid])
+                own_value, last = _avoid_imports(connection, self._tables, sequence, own_value, positions, highest)
             if (target := numbering.target(own_value, last, positions, leap)) is not None:
                 targets[sequence.oid] = target
         if targets:
             connection.execute(_MOVE, (list(targets), list(targets.values())), prepare=True)
         return len(targets)
+
+
+def _avoid_imports(
+    connection: Connection,
+    tables: NumberedTables,
+    sequence: SequenceDefinition,
+    own: int | None,
+    reported: Sequence[int],
+    highest: int,
+) -> tuple[int | None, int]:
+    """Return the position from which this gateway's sequence goes on, and the last drawn number up to ``highest``."""
+    numbering = sequence.numbering
+    known = numbering.furthest(*reported) if reported else numbering.start - numbering.step
+    if not numbering.is_beyond_gap(highest, known):
+        return own, highest
+    last = tables.read_last_drawn(connection, sequence, known, highest)
+    if not reported:  # if no number is near the start, the older rows may have been deleted
+        return own, highest if last == known else last
+    # Before the first report, or in an older version, the sequence may have moved just past the imported numbers.
+    # The import may have grown since, so that the sequence would give out numbers that are in use.
+    if own is not None and numbering.is_beyond_gap(own, last):
+        end = tables.read_last_drawn(connection, sequence, own, highest)
+        if (end == highest or end != own) and (own - end) // numbering.step <= SAFETY_MARGIN:
+            return (last, last) if numbering.all_shared else (own, end)
+    return own, last
 
 
 def _build_position_sql(sequence: SequenceDefinition) -> sql.Composed:
