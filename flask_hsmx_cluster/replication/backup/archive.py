@@ -4,7 +4,8 @@
 entries are taken out of the table of contents as it passes by. An archive that was written to a pipe has no offsets,
 so the rows behind it are copied as they are.
 
-A *note* is appended to the header's field for ``pg_dump``'s version: a checksum of all that follows, and the node ids.
+A *note* is appended to the header's field for ``pg_dump``'s version: a checksum of all that follows, the node ids,
+and the shared tables. ``pg_restore`` prints it in a comment, from which :mod:`.script` takes those.
 """
 
 from __future__ import annotations
@@ -21,8 +22,11 @@ from typing import IO, Final
 from ...core.linux import file_io
 from ...errors import RequestRefused
 from ..postgres.connections import Connection, fetch_first_value
+from ..scope.scope import Scope
+from .contents import choose_contents
 from .giving_way import GaveWay, give_way_to_replication
 from .login import Login, Member
+from .script import format_shared_tables
 
 _OPTIONS: Final = ("--format=custom", "--exclude-schema=hsmx_cluster|hsmx_cluster_aside*", "--no-subscriptions")
 #: The kinds of objects that the cluster has outside its schemas, and how their names begin.
@@ -50,15 +54,17 @@ LOOKS: Final = 10
 #: How often a dump is attempted, if it is aborted because it blocks replication.
 ATTEMPTS: Final = 10
 _NO_CHECKSUM: Final = b"0" * 64
-#: The header, and with it the note, ends within this many bytes.
+#: The note's checksum and node ids are within this many bytes.
 _HEADER_BYTES: Final = 1024
 _CHUNK_BYTES: Final = 64 * 1024
 
 
-def write_backup(login: Login, path: Path, force: bool = False) -> None:
+def write_backup(login: Login, path: Path, declared: Scope, force: bool = False) -> list[str]:
     """Write a backup that only this user can read. An existing file stays until the new one is complete.
 
+    :param declared: what counts as shared on a gateway without a peer.
     :param force: accept rows that may be old.
+    :return: sentences about what is left out.
     :raises RequestRefused: ``pg_dump`` has failed, or this gateway lacks rows of the active one.
     :raises OSError: the file cannot be written.
     """
@@ -66,23 +72,22 @@ def write_backup(login: Login, path: Path, force: bool = False) -> None:
     if path.exists() and not path.is_file():
         raise RequestRefused(f"{path} is not a regular file.", "Name the file that the backup is to be written to.")
     with file_io.open_replacement(path) as file:
-        _write_undisturbed(login, file, force)
+        return _write_undisturbed(login, file, declared, force)
 
 
-def send_backup(login: Login, pipe: IO[bytes], force: bool = False) -> int:
-    """Write a backup to a pipe, and return its size. It is completed first, so a slow reader keeps no table locked."""
+def send_backup(login: Login, pipe: IO[bytes], declared: Scope, force: bool = False) -> tuple[int, list[str]]:
+    """Write a backup to a pipe, and also return its size. It is completed first, so a slow reader locks no table."""
     with tempfile.TemporaryFile() as file:
-        _write_undisturbed(login, file, force)
+        notes = _write_undisturbed(login, file, declared, force)
         file.seek(0)
         shutil.copyfileobj(file, pipe)
-        return file.tell()
+        return file.tell(), notes
 
 
-def _write_undisturbed(login: Login, file: IO[bytes], force: bool) -> None:
+def _write_undisturbed(login: Login, file: IO[bytes], declared: Scope, force: bool) -> list[str]:
     for _ in range(ATTEMPTS):
         with suppress(GaveWay):
-            _write_archive(login, file, force)
-            return
+            return _write_archive(login, file, declared, force)
         file.seek(0)
         file.truncate()
     raise RequestRefused(
@@ -91,7 +96,7 @@ def _write_undisturbed(login: Login, file: IO[bytes], force: bool) -> None:
     )
 
 
-def _write_archive(login: Login, file: IO[bytes], force: bool) -> None:
+def _write_archive(login: Login, file: IO[bytes], declared: Scope, force: bool) -> list[str]:
     member = login.read_member()
     if member.node_id and fetch_first_value(login.connection, _IS_COPYING):
         raise RequestRefused("This gateway is still copying the shared rows.", "Take the backup on the active gateway.")
@@ -100,8 +105,10 @@ def _write_archive(login: Login, file: IO[bytes], force: bool) -> None:
             "This gateway does not receive the other gateway's changes, so its rows may be old.",
             "Take the backup on the other gateway, or add --force. `flask cluster status` says what has stopped.",
         )
+    contents = choose_contents(login.connection, Scope(()) if member.peer_id else declared)
     note = b"; sha256 %s; gateway %s; peer %s;" % (_NO_CHECKSUM, member.node_id.encode(), member.peer_id.encode())
-    with give_way_to_replication(login), login.dump(*_OPTIONS) as dump:
+    note += format_shared_tables(contents.shared)
+    with give_way_to_replication(login), login.dump(*_OPTIONS, *contents.options) as dump:
         before, _, after = _Rewriter(dump).rewrite_head(note).partition(_NO_CHECKSUM)
         file.write(before + _NO_CHECKSUM + after)
         checksum = hashlib.sha256(after)
@@ -110,6 +117,7 @@ def _write_archive(login: Login, file: IO[bytes], force: bool) -> None:
             checksum.update(chunk)
         file.seek(len(before))
         file.write(checksum.hexdigest().encode())
+    return contents.notes
 
 
 def _has_present_rows(connection: Connection) -> bool:

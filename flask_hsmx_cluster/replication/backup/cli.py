@@ -19,7 +19,7 @@ from flask.cli import ScriptInfo
 from ...core.cli import stdout
 from ...core.cli.app_use import needs_app
 from ...core.cli.base import AS_APP_KEY, Output, echo, send, subcommand
-from ...errors import ClusterError, RequestRefused, cause_of
+from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
 from ..api import GetScope
 from ..cli import database
 from ..migration.api import ReportRestore
@@ -41,7 +41,7 @@ def backup(file: str, force: bool) -> Output:
     """Back up the app's database to a file.
 
     Run this as root or as the app's user, on either gateway. FILE is an archive for pg_restore, without the cluster's
-    objects. With - it goes to the standard output.
+    objects. With - it goes to the standard output. It names each local table that it cannot read, and leaves it out.
     """
     from .archive import send_backup, write_backup  # imported late, because it loads the database driver
 
@@ -50,14 +50,19 @@ def backup(file: str, force: bool) -> Output:
     path = Path(file)
     output = _take_standard_output() if file in ("-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1") else None
     place = "the standard output" if output else path
+    declared = Scope(())
+    with suppress(ConfigError):  # a wrong declaration must not stop the backups
+        declared = host_database().declared().scope
     with _log_in(f"{'The standard output' if output else path} cannot be written") as login:
         if output or path.is_fifo():
             with nullcontext(output) if output else path.open("wb") as pipe:
-                size = send_backup(login, pipe, force)
+                size, notes = send_backup(login, pipe, declared, force)
                 pipe.flush()
         else:
-            write_backup(login, path, force)
+            notes = write_backup(login, path, declared, force)
             size = path.stat().st_size
+    for note in notes:
+        echo(note, err=True)
     return Output({"file": str(path), "bytes": size}, f"The backup is in {place} ({size:,} bytes).")
 
 
@@ -68,7 +73,7 @@ def _take_standard_output() -> IO[bytes]:
     return click.get_current_context().with_resource(stdout.take_for_bytes())
 
 
-def restore_file(file: str, local: bool, confirmed: bool) -> Output:
+def restore_file(file: str, local: bool, skip_missing: bool, confirmed: bool) -> Output:
     """Restore a backup, after a confirmation."""
     from ..commands import connect_as_superuser
     from .restore import restore_backup
@@ -77,11 +82,22 @@ def restore_file(file: str, local: bool, confirmed: bool) -> Output:
     if path is None and not confirmed:
         raise click.UsageError("Add --yes. The command cannot ask while the backup is its standard input.")
     as_superuser = partial(connect_as_superuser, None, host_database().url()) if os.geteuid() == 0 else None
+    metadata = host_database().tables()
+    models = {table.name for table in metadata.tables.values()} if metadata is not None else set()
     with _log_in(f"{path or 'The backup'} cannot be restored") as login:
         if not confirmed:
             rows = "all shared rows, and this gateway's local data," if local else "all shared rows"
             click.confirm(f"Replace {rows} by those of {file}? Later changes are lost.", abort=True, err=True)
-        report = restore_backup(login, path, _read_scope(login), local, as_superuser, report_restore_to_agent)
+        report = restore_backup(
+            login,
+            path,
+            _read_scope(login),
+            local,
+            as_superuser,
+            report_restore_to_agent,
+            skip_missing=skip_missing,
+            has_model=models.__contains__,
+        )
     return Output({"file": str(path or file), "local": local, **asdict(report)}, lambda _reply: _print_report(report))
 
 

@@ -20,11 +20,12 @@ from psycopg import errors, sql
 from ...errors import RequestRefused
 from ..postgres import old_rows
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables
-from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.connections import Connection
 from ..postgres.search_path import HOST_ONLY
 from ..prepare import table_checks
 from ..scope.scope import Scope
 from ..storage import schema
+from ..streams.sequence_numbering import MAX_GAP, SequenceNumbering
 from .foreign_keys import read_foreign_keys, skip_orphaned_bulk_rows
 from .formats import open_script
 from .login import Login, Member
@@ -51,8 +52,8 @@ FROM (
 """
 #: Selects each sequence, with the column that owns it, and whether that column holds plain numbers.
 _SEQUENCES: Final = f"""
-SELECT seqrelid, ARRAY[nspname, relname]::text[], seqincrement, seqmin, seqmax, attrelid, attname::text,
-    atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
+SELECT seqrelid, ARRAY[nspname, relname]::text[], seqstart, seqincrement, seqmin, seqmax, seqcycle,
+    attrelid, attname::text, atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
 FROM pg_sequence
 LEFT JOIN pg_depend ON (classid, objid, refclassid) = ('pg_class'::regclass, seqrelid, 'pg_class'::regclass)
     AND deptype IN ('a', 'i')
@@ -60,6 +61,12 @@ LEFT JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
 JOIN pg_class c ON c.oid = seqrelid JOIN pg_namespace n ON n.oid = relnamespace WHERE {HOST_ONLY}
 """
 _LAST_NUMBER: Final = "SELECT last_value::numeric - (NOT is_called)::int::numeric * {step}::numeric FROM {sequence}"
+#: Selects the numbers beyond a sequence's position. Of those that are close together, the outer two show all wide gaps.
+_NUMBERS_BEYOND: Final = """
+SELECT min({column}), max({column}) FROM {staging}
+WHERE ({column} - ({last})::numeric) * {step} > 0 AND (({end})::numeric - {column}) * {step} > 0
+GROUP BY div({column} - ({last})::numeric, {width}) ORDER BY div({column} - ({last})::numeric, {width}) LIMIT 100000
+"""
 
 
 def restore_backup(
@@ -69,6 +76,9 @@ def restore_backup(
     local: bool = False,
     connect_as_superuser: Callable[[], Connection] | None = None,
     while_locking: Callable[[], AbstractContextManager[None]] = nullcontext,
+    *,
+    skip_missing: bool = False,
+    has_model: Callable[[str], bool] = lambda _table: True,
 ) -> Report:
     """Replace the shared rows by those of a backup.
 
@@ -76,6 +86,8 @@ def restore_backup(
     :param local: replace the local tables, rows and columns too.
     :param connect_as_superuser: lets the restore act as the owners of tables that are not the app's.
     :param while_locking: a context around the steps during which the app's writes wait.
+    :param skip_missing: go on without the shared tables that only one of backup and database has.
+    :param has_model: returns whether the app has a model for the table of this name.
     :raises RequestRefused: the gateway is passive, or the backup is damaged or does not fit.
     :raises OSError: the file cannot be read.
     """
@@ -89,11 +101,14 @@ def restore_backup(
             transaction.enter_context(connection.transaction())  # only now, because a pipe may have been slow
             transaction.enter_context(owners.suspend_event_triggers())
             transaction.enter_context(owners.stand_in_for_superusers())
-            staging = Staging(owners, lines, tables, declared, local)
+            staging = Staging(owners, lines, tables, declared, local, skip_missing)
             staging.load()
-        restored = staging.list_restorable_tables(is_whole=origin is not None)
+        is_whole, origin = origin is not None, origin or staging.origin
+        restored = staging.list_restorable_tables(
+            is_whole, origin is not None and origin.is_opposite(member), has_model
+        )
         skipped = skip_orphaned_bulk_rows(owners, restored)
-        differences, notes = _match(owners, restored, origin or staging.origin, member, local)
+        differences, notes = _match(owners, restored, origin, member, local)
         transaction.enter_context(while_locking())
         _lock(owners, restored)
         for difference in differences:
@@ -207,31 +222,28 @@ def _list_unsteady_relations(table: SharedTable) -> list[int]:
 
 
 def _advance_sequences(owners: Owners, tables: Sequence[SharedTable], last_numbers: Mapping[Name, int]) -> None:
-    """Move sequences past the backup's numbers. None goes back, because quarantined rows keep their numbers."""
+    """Move sequences past the numbers that the backup has drawn. None goes back: quarantined rows keep theirs."""
     connection = owners.connection
     numbered = {(table.oid, column): table for table in tables for column in table.columns}
-    for oid, name, step, least, most, owner, column, plain in connection.execute(_SEQUENCES.encode()).fetchall():
+    for oid, name, *limits, owner, column, plain in connection.execute(_SEQUENCES.encode()).fetchall():
         table = numbered.get((owner, column))
-        if owner and not table:  # the sequence belongs to a column that is not restored
+        if not table and (owner or tuple(name) not in last_numbers):  # its column is not restored, or it has no number
             continue
-        numbers = [last_numbers.get(tuple(name))]
-        if table and plain:  # a passive gateway's sequence may lag behind its rows
-            used = sql.SQL("SELECT {0}({1}) FROM {2} WHERE {1} BETWEEN {3} AND {4} AND {1} <> {5}").format(
-                sql.SQL("max" if step > 0 else "min"),
-                sql.Identifier(column),
-                get_staging_table(table),
-                least,
-                most,
-                most if step > 0 else least,
-            )
-            numbers.append(fetch_first_value(connection, used.as_string()))
-        known = [number for number in numbers if number is not None]
-        if not known:
-            continue
-        wanted = max(known) if step > 0 else min(known)
+        numbering = SequenceNumbering(*limits)
         sequence = sql.Identifier(*name).as_string()
-        present = owners.read([oid], _LAST_NUMBER.format(step=step, sequence=sequence))
-        if (wanted - int(present)) * step > 0:
+        present = int(owners.read([oid], _LAST_NUMBER.format(step=numbering.step, sequence=sequence)))
+        wanted = numbering.furthest(present, last_numbers.get(tuple(name), present))
+        if table and plain:  # a passive gateway's sequence may lag behind its rows
+            query = sql.SQL(_NUMBERS_BEYOND).format(
+                column=sql.Identifier(column),
+                staging=get_staging_table(table),
+                last=wanted,
+                step=numbering.step,
+                end=numbering.end,
+                width=MAX_GAP * numbering.step,
+            )
+            wanted = numbering.follow(wanted, (number for pair in connection.execute(query) for number in pair))
+        if wanted != present:
             # After RESTART, setval() is rolled back with the transaction.
             owners.alter(oid, f"ALTER SEQUENCE {sequence} RESTART")
             owners.alter(oid, f"SELECT pg_catalog.setval({oid}::oid, {wanted})")

@@ -1,14 +1,16 @@
 """Reads the rows out of the SQL script that ``pg_dump`` or ``pg_restore`` has printed. None of it is run.
 
-A restore needs only the COPY data, the sequences' values, and how tables are partitioned. :mod:`.staging` loads them.
+A restore needs only the COPY data, the sequences' values, how tables are partitioned, and which were shared.
+:mod:`.staging` loads them.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import IO, Final, NamedTuple
+from urllib.parse import quote_plus, unquote_plus
 
 from ...errors import RequestRefused
 from ..postgres.catalog import Name
@@ -28,6 +30,8 @@ _CREATE: Final = re.compile(rb"CREATE (?:UNLOGGED )?TABLE %s" % _NAME)
 _INHERITS: Final = re.compile(rb"\nINHERITS \(%s" % _NAME)
 _ATTACH: Final = re.compile(rb"ALTER TABLE ONLY %s ATTACH PARTITION %s" % (_NAME, _NAME))
 _SETVAL: Final = re.compile(rb"SELECT pg_catalog\.setval\('%s', (-?\d+), true\);" % _NAME)
+_PUBLISH: Final = re.compile(rb"ALTER PUBLICATION hsmx_cluster(?:_rows|_bulk)? ADD TABLE ONLY %s" % _NAME)
+_SHARED: Final = re.compile(rb"-- Dumped by pg_dump .*; shared([ -~]*);$")
 _ENCODING: Final = re.compile(rb"SET client_encoding = '(\w+)';")
 
 
@@ -37,6 +41,13 @@ class TableData(NamedTuple):
     name: Name
     columns: list[str]
     rows: Iterator[bytes]
+
+
+def format_shared_tables(names: Iterable[Name]) -> bytes:
+    """Return the end of a backup's note, from which a :class:`Script` learns which tables were shared."""
+    return (
+        b" shared%s;" % "".join(f" {quote_plus(schema)}/{quote_plus(name)}" for schema, name in sorted(names)).encode()
+    )
 
 
 class Script:
@@ -53,6 +64,8 @@ class Script:
         self.parents: dict[Name, Name | None] = {}
         #: The partitions of each partitioned table that the script creates.
         self.partitions: dict[Name, list[Name]] = {}
+        #: The tables that were shared, if the script has a backup's note or the cluster's publications.
+        self.shared: set[Name] | None = None
         pieces = iter(partial(file.readline, 2 * MAX_STATEMENT_BYTES), b"")
         # COPY escapes a value's carriage returns, so any other is from Windows' line ends.
         self._lines = (piece.replace(b"\r", b"") for piece in pieces)
@@ -91,6 +104,9 @@ class Script:
             self.partitions.get(parent, []).append(partition)
         elif match := _SETVAL.match(statement):
             self.last_numbers[self._parse_name(match[1].replace(b"''", b"'"))] = int(match[2])
+        elif match := _PUBLISH.match(statement):
+            self.shared = self.shared or set()
+            self.shared.add(self._parse_name(match[1]))
         elif match := _ENCODING.match(statement):
             self.encoding = match[1].decode()
 
@@ -113,6 +129,9 @@ class Script:
                 raise RequestRefused(
                     "The file holds several dumps.", "Nothing was changed. Use one dump of the app's database."
                 )
+            elif match := _SHARED.match(line):
+                words = (word.partition("/") for word in match[1].decode().split())
+                self.shared = {(unquote_plus(schema), unquote_plus(name)) for schema, _, name in words}
             elif line.startswith(b"\\restrict "):
                 awaited.add(b"\\un" + line[1:])
             else:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import IO, Final
 
@@ -43,10 +43,17 @@ class Staging:
     :param lines: the backup as an SQL script.
     :param tables: all of the host's tables.
     :param local: whether the rows of local tables are needed too.
+    :param skip_missing: whether to go on without the shared tables that only one of backup and database has.
     """
 
     def __init__(
-        self, owners: Owners, lines: IO[bytes], tables: Sequence[SharedTable], scope: Scope, local: bool
+        self,
+        owners: Owners,
+        lines: IO[bytes],
+        tables: Sequence[SharedTable],
+        scope: Scope,
+        local: bool,
+        skip_missing: bool,
     ) -> None:
         self.script = Script(lines, partial(fetch_first_value, owners.connection, "SELECT convert_from(%s, %s)"))
         #: Where the dump was taken, if it has the cluster's tables.
@@ -57,6 +64,7 @@ class Staging:
         self._tables = tables
         self._scope = scope
         self._local = local
+        self._skip_missing = skip_missing
         self._roots = {(part.schema, part.name): table for table in tables for part in table.relations}
         self._created: set[int] = set()
         self._found: Counter[Name] = Counter()
@@ -66,26 +74,57 @@ class Staging:
 
         :raises RequestRefused: the database has no place for some of them.
         """
+        unknown: dict[Name, TableData] = {}
         for data in self.script.read_tables():
             self._found[data.name] += 1
             if data.name == (SCHEMA, "node"):
                 self._read_origin(data)
             elif (table := self._roots.get(data.name)) is None:
-                self._skip_unknown_table(data)
+                if self._has_rows_of_host(data):
+                    unknown[data.name] = data
             elif self._is_wanted(table) or _is_version_table(table):
                 self._load_table(table, data)
+        # Only now, because a dump's publications come after its rows.
+        missing = [".".join(name) for name, data in unknown.items() if self._would_be_wanted(data)]
+        if missing and not self._skip_missing:
+            raise RequestRefused(
+                f"The backup has the table{'s' * (len(missing) > 1)} {', '.join(missing)}, which this database lacks.",
+                "Nothing was changed. Create each such table or partition on both gateways, and restore again. "
+                "Or add --skip-missing to restore without those rows.",
+            )
+        self.notes += [f"{'.'.join(name)}: not restored, because this database lacks it" for name in unknown]
 
-    def list_restorable_tables(self, is_whole: bool) -> list[SharedTable]:
+    def list_restorable_tables(
+        self, is_whole: bool, is_from_peer: bool, has_model: Callable[[str], bool]
+    ) -> list[SharedTable]:
         """Return the tables whose rows are to be replaced.
 
-        :param is_whole: whether ``backup`` has written the dump, so that no option has left a partition out.
+        :param is_whole: whether ``backup`` has written the dump, so that no option has left a table or a
+            partition out.
+        :param is_from_peer: whether the other gateway has written it.
+        :param has_model: takes a table's name. Such a table belongs to the firmware, so each of its backups has it.
         :raises RequestRefused: the backup lacks a shared table's rows, or has another revision.
         """
         for table in filter(_is_version_table, self._tables):
             self._require_same_revision(table)
         restorable = []
-        for table in filter(self._is_wanted, self._tables):
-            if not (lacking := self._find_lacking_part(table, is_whole)):
+        shared = self.script.shared
+        for table in self._tables:
+            was_shared = None if shared is None else (table.schema, table.name) in shared
+            if not self._is_wanted(table):
+                if was_shared:
+                    self.notes.append(f"{table}: left as it is, because it is local now")
+            elif lacking := self._find_lacking_part(table, is_whole):
+                is_newer = is_whole and not has_model(table.name)
+                if table.wanted.declared and not (_is_version_table(table) or is_newer or self._skip_missing):
+                    raise _build_refusal(
+                        f"The backup lacks the table {lacking}, or its rows.",
+                        " Or add --skip-missing to leave that table as it is.",
+                    )
+                self.notes.append(f"{table}: left as it is, because the backup lacks it")
+            elif is_from_peer and was_shared is False and not self._local:
+                self.notes.append(f"{table}: left as it is, because the backup has the other gateway's local rows")
+            else:
                 self._create(table)
                 self._owners.write(table.oid, sql.SQL("ANALYZE {}").format(get_staging_table(table)))
                 restorable.append(table)
@@ -94,10 +133,6 @@ class Staging:
                     for part in table.partitions
                     if not (part.partitioned or any(self._found[each.schema, each.name] for each in (part, table)))
                 ]
-            elif table.wanted.declared and not _is_version_table(table):
-                raise _build_refusal(f"The backup lacks the table {lacking}, or its rows.")
-            else:
-                self.notes.append(f"{table}: left as it is, because the backup lacks it")
         return restorable
 
     def _is_wanted(self, table: SharedTable) -> bool:
@@ -125,26 +160,20 @@ class Staging:
             for row in data.rows:
                 copy.write(row)
 
-    def _skip_unknown_table(self, data: TableData) -> None:
+    def _has_rows_of_host(self, data: TableData) -> bool:
         if _CLUSTER_SCHEMA.match(data.name[0]) or next(data.rows, None) is None:
-            return
-        if fetch_first_value(self._owners.connection, _OF_EXTENSION, *data.name):
-            return
-        name = ".".join(data.name)
-        if self._would_be_wanted(data):
-            raise RequestRefused(
-                f"The backup has the table {name}, which this database lacks.",
-                "Nothing was changed. Create that table or partition on both gateways, and restore again.",
-            )
-        self.notes.append(f"{name}: not restored, because this database lacks it")
+            return False
+        return not fetch_first_value(self._owners.connection, _OF_EXTENSION, *data.name)
 
     def _would_be_wanted(self, data: TableData) -> bool:
-        """Return whether a table that the database lacks is declared, or was a part of a table that is restored."""
+        """Return whether a table that the database lacks was shared, is declared, or was a part of a restored one."""
         parents = dict(self.script.parents)
         name: Name | None = data.name
         while name:
             if table := self._roots.get(name):
                 return self._is_wanted(table)
+            if name in (self.script.shared or ()):
+                return True
             if declared := self._scope.find(*name) or find_longest_matching_pattern(self._scope.patterns, *name):
                 return self._local or declared.kind != "local"
             name = parents.pop(name, None)
@@ -191,9 +220,9 @@ def _list_other_columns(table: SharedTable, data: TableData) -> list[str]:
     return sorted(set(data.columns) ^ {*table.columns, *table.local})
 
 
-def _build_refusal(difference: str) -> RequestRefused:
+def _build_refusal(difference: str, other_way: str = "") -> RequestRefused:
     return RequestRefused(
         difference,
         "Nothing was changed. The backup needs this database's shared tables and revision. For an older backup, load "
-        "it into an empty database, migrate that, and back it up again.",
+        f"it into an empty database, migrate that, and back it up again.{other_way}",
     )

@@ -450,11 +450,12 @@ def test_roots_backup_logs_in_as_the_apps_user_and_keeps_its_own_rights_to_files
         users.append(os.geteuid())
         return mock.Mock(info=mock.Mock(server_version=0))
 
-    def write_backup(session: login.Login, path: Path, _force: bool) -> None:
+    def write_backup(session: login.Login, path: Path, _declared: object, _force: bool) -> list[str]:
         with session.dump() as dump:
             path.write_bytes(dump.read())
         with session.run("pg_restore") as script:
             users.append(int(script.read().split()[0]))
+        return []
 
     users: list[int] = []
     (home / "env").touch(0o600)
