@@ -6,12 +6,14 @@ import argparse
 import itertools
 import random
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
 from tests.bench.results import REPOSITORY, describe_commit
+from tests.compatibility.installation import extract_release
 
 from .deeds import Operator
 from .play import NOT_JUDGED, PATIENCE_S, Outcome, play, shrink
@@ -20,13 +22,19 @@ from .steps import KINDS, draw, split
 
 def main(arguments: Sequence[str]) -> int:
     options = _parse(arguments)
+    with tempfile.TemporaryDirectory(prefix="judged-") as directory:
+        source = extract_release(options.former, Path(directory, "source")) if options.former else REPOSITORY
+        return _judge(options, source)
+
+
+def _judge(options: argparse.Namespace, source: Path) -> int:
     commit = options.former or describe_commit()
     out = options.out or REPOSITORY / ".work" / "bench" / f"judge-operator-{commit}"
     began = time.monotonic()
 
     def play_as(name: str, choose: Callable[[Operator], Iterable[str]]) -> Outcome:
         print(f"{name}, on {commit}", flush=True)
-        return play(choose, out / name, options.former, options.patience)
+        return play(choose, out / name, source, options.patience)
 
     def replay(name: str, steps: Sequence[str]) -> Outcome:
         return play_as(name, lambda _operator: steps)

@@ -75,7 +75,7 @@ class Operator:
         """Wait until nothing is wrong, let the hotel write, and wait again."""
         self.hotel.note_declarations()
         self._await_order()
-        for name in [name for name, table in self.hotel.tables.items() if table.is_in_use]:
+        for name in [name for name, table in self.hotel.tables.items() if table.is_in_use or table.is_copied]:
             self._write(name, 1)
         self._await_order()
 

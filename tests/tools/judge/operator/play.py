@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from sample_app.lab.privileges import REPOSITORY
+
 from .deeds import Operator, Violated
 from .guests import Guests
 from .hotel import open_hotel
@@ -29,7 +31,7 @@ class Outcome:
 
 
 def play(
-    choose: Callable[[Operator], Iterable[str]], logs: Path, commit: str = "", patience_s: float = PATIENCE_S
+    choose: Callable[[Operator], Iterable[str]], logs: Path, source: Path = REPOSITORY, patience_s: float = PATIENCE_S
 ) -> Outcome:
     """Take the chosen steps until one ends in a violation. Those that are not possible are left out.
 
@@ -41,7 +43,7 @@ def play(
         lines.append(f"{time.strftime('%X')} {line}")
         print(lines[-1], flush=True)
 
-    with open_site(hotel, commit) as site:
+    with open_site(hotel, source) as site:
         guests = Guests(site, hotel)
         operator = Operator(site, hotel, guests, patience_s, lambda line: tell(f"    {line}"))
         try:

@@ -24,7 +24,7 @@ from sample_app.lab.forming import create, ends, join
 from sample_app.lab.gateway import lose_memory
 from sample_app.lab.namespace import run
 from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
-from tests.compatibility.installation import PACKAGE, Installation, extract_release
+from tests.compatibility.installation import PACKAGE, Installation
 
 from .audit import Sight
 from .hotel import LOG, Hotel
@@ -68,21 +68,20 @@ def define_tax(rate: int) -> str:
 
 
 @contextlib.contextmanager
-def open_site(hotel: Hotel, commit: str = "") -> Iterator[Site]:
+def open_site(hotel: Hotel, source: Path) -> Iterator[Site]:
     """Give two gateways that have the hotel's firmware and tables, and are not started.
 
-    :param commit: whose package they run; empty for the working tree's.
+    :param source: the tree whose package they run.
     """
     with tempfile.TemporaryDirectory(prefix="operator-") as name:
         directory = Path(name)
         directory.chmod(0o755)  # the gateways' users read it
         programs = shutil.copytree(Path(__file__).with_name("programs"), directory / "programs")
-        source = extract_release(commit, directory / "source") if commit else REPOSITORY
         lab = Lab(app="shop:create_app", postgres=True)
         site = Site(lab, hotel, directory, has_key=KEY in (source / PACKAGE / "config.py").read_text())
         for gateway in lab.gateways:
-            package = directory / f"package-{gateway.name}" if commit else REPOSITORY
-            if commit:
+            package = source if source == REPOSITORY else directory / f"package-{gateway.name}"
+            if package != source:
                 gateway.environment["PYTHONPATH"] = str(package)
                 Installation(gateway).begin(source)
             release = site.home(gateway) / "app" / "release.json"
