@@ -64,17 +64,21 @@ FROM part JOIN pg_type t USING (oid) LEFT JOIN pg_enum e ON e.enumtypid = t.oid 
 """
 #: Schema and name of a table.
 Name = tuple[str, str]
-#: Selects each requested table, followed by its partitions. ``OFFSET 0`` makes each a lookup in an index: the planner
-#: expects 1,000 partitions of every table, and would read all of ``pg_class`` for each.
+#: Selects each requested table, followed by its partitions. ``OFFSET 0`` makes each a lookup in an index.
+#: ``pg_partition_tree()`` would lock the partitions before their table, and so deadlock with the app's DROP of one.
 _RELATIONS: Final = b"""
-SELECT w.place, n.nspname::text, c.relname::text, c.oid, c.relkind = 'p',
+WITH RECURSIVE part (place, oid, level) AS (
+    SELECT w.place, root.oid, 0
+    FROM unnest(%s::text[], %s::text[]) WITH ORDINALITY AS w (schema_name, table_name, place)
+    CROSS JOIN LATERAL (SELECT r.oid FROM pg_class r JOIN pg_namespace s ON s.oid = r.relnamespace
+                        WHERE s.nspname = w.schema_name AND r.relname = w.table_name) AS root
+    UNION ALL
+    SELECT place, inhrelid, level + 1 FROM part JOIN pg_partitioned_table ON partrelid = part.oid
+    JOIN pg_inherits ON inhparent = part.oid AND NOT inhdetachpending)
+SELECT place, n.nspname::text, c.relname::text, c.oid, c.relkind = 'p',
        c.relkind IN ('r', 'p') AND c.relpersistence = 'p', c.relreplident::text
-FROM unnest(%s::text[], %s::text[]) WITH ORDINALITY AS w (schema_name, table_name, place)
-CROSS JOIN LATERAL (SELECT r.oid FROM pg_class r JOIN pg_namespace s ON s.oid = r.relnamespace
-                    WHERE s.nspname = w.schema_name AND r.relname = w.table_name) AS root
-CROSS JOIN LATERAL (SELECT root.oid, 0 UNION SELECT relid, level FROM pg_partition_tree(root.oid)) AS part (oid, level)
-CROSS JOIN LATERAL (SELECT * FROM pg_class WHERE oid = part.oid OFFSET 0) AS c
-JOIN pg_namespace n ON n.oid = c.relnamespace ORDER BY w.place, part.level, c.oid
+FROM part CROSS JOIN LATERAL (SELECT * FROM pg_class WHERE oid = part.oid OFFSET 0) AS c
+JOIN pg_namespace n ON n.oid = c.relnamespace ORDER BY place, level, c.oid
 """
 # Selects the unique and exclusion indexes. Key indexes count even while they are invalid.
 _INDEXES: Final = b"""
@@ -362,7 +366,8 @@ def _read_definitions(
         for oid, key, *properties in connection.execute(_INDEXES, (oids,)):
             indexes[oid].append(Index(tuple(key), *properties))
         for oid, definition, steady in connection.execute(_CHECKS, (oids,)):
-            checks[oid][_RESTORED.sub(_normalize_constraint, definition).removesuffix(" NOT VALID")] = steady
+            if definition:  # otherwise its partition has just been dropped
+                checks[oid][normalize_expressions(definition).removesuffix(" NOT VALID")] = steady
         for place, schema, name, oid, partitioned, logged, identity in relations:
             relation = Relation(schema, name, oid, partitioned, logged, identity, tuple(indexes[oid]), checks[oid])
             trees[names[place - 1]].append(relation)
@@ -432,6 +437,11 @@ def _read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, di
     for table, type_oid, name, *properties in rows:
         columns_by_table[table][name] = Column(types[type_oid], name, *properties)
     return columns_by_table
+
+
+def normalize_expressions(definition: str) -> str:
+    """Return a definition as PostgreSQL prints it in a database that was not restored from a dump."""
+    return _RESTORED.sub(_normalize_constraint, definition)
 
 
 def _normalize_constraint(array: re.Match[str]) -> str:
