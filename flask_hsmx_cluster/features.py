@@ -23,6 +23,7 @@ FEATURES = (
     "settings",
     "replication",
     "replication.backup",
+    "replication.definitions",
     "replication.migration",
     "replication.quarantine",
     "services",

@@ -48,6 +48,7 @@ SECTIONS = {
         Entry("database", "replication.cli", "Manage PostgreSQL and the shared data."),
         Entry("files", "files.cli", "Show and control file replication."),
         Entry("coverage", "replication.cli_coverage", "Show which tables and columns are shared."),
+        Entry("definitions", "replication.definitions.cli", "Compare the definitions of both databases."),
         Entry("share", "sharing.cli", "Answer a question about what is shared."),
         Entry("verify", "replication.quarantine.cli", "Compare the data of both gateways."),
         Entry("migrate", "replication.migration.cli", "Apply a firmware's migrations to the pair."),

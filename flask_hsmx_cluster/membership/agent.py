@@ -6,6 +6,7 @@ from ..arbiter.manager import ArbiterManager
 from ..core.node.agent import Agent
 from ..firewall.manager import FirewallManager
 from ..network.manager import NetworksManager
+from ..replication.definitions.manager import DefinitionsManager
 from ..replication.manager import ReplicationManager
 from .create import CreateHandler
 from .invitation import InvitationManager
@@ -23,7 +24,8 @@ def register(agent: Agent) -> None:
 
     path_mtu = agent.add(PathMtuMonitor(agent))
     preflight = agent.add(LocalPreflight(agent, firewall, path_mtu, replication, arbiter, networks))
-    invitations = agent.add(InvitationManager(agent, replication))
+    definitions = agent.get(DefinitionsManager)
+    invitations = agent.add(InvitationManager(agent, replication, definitions))
     agent.add(CreateHandler(agent, preflight, invitations, replication))
-    agent.add(JoinManager(agent, agent.post, path_mtu, replication))
+    agent.add(JoinManager(agent, agent.post, path_mtu, replication, definitions))
     agent.add(LeaveHandler(agent, invitations, agent.failover.hand_over))

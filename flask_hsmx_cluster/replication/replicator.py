@@ -8,6 +8,7 @@ from __future__ import annotations
 from .checks.audit import ServerAudit
 from .checks.checks import CheckTask
 from .databases import Databases
+from .definitions.reader import DefinitionReader
 from .failover.follower_monitor import FollowerMonitor
 from .handlers.follower import Follower
 from .handlers.handover import Handover
@@ -72,6 +73,7 @@ class Replicator:
             self.monitor,
             migrator,
             TableInventory(databases),
+            DefinitionReader(databases),
             QuarantineView(databases.connection, lambda: databases.setup),
             ReapplyRunner(
                 databases.open, lambda: databases.setup, lambda: databases.open_peer("hsmx_cluster quarantine")

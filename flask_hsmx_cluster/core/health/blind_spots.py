@@ -7,7 +7,10 @@ from .alarm_kinds import DATABASE_DOWN, LINK_KINDS, PEER_ABSENT, PEER_DATABASE_D
 #: Once a check can run again, it finds a lasting fault within this many seconds.
 RECHECK_S = 45.0
 
-_REPLICATION = ("not_following", "apply_stopped", "apply_blocked", "data_behind", "schema_*", "quarantine_*")
+_SCHEMA = ("schema_*", "schema_partition")
+_DEFINITIONS = ("definitions_differ", "indexes_differ")
+_STREAMS = ("not_following", "apply_stopped", "apply_blocked", "data_behind")
+_REPLICATION = (*_STREAMS, *_SCHEMA, *_DEFINITIONS, "quarantine_*")
 _COPYING = ("files_failed_*", "files_behind_*", "files_asks_*", "files_undeclared_*")
 _CONNECTIONS = ("conntrack_sync", "conntrack_link")
 _DIFFERENCES = ("arbiter_differs", "scopes_differ", "secret_key", "settings_undelivered", "settings_unfit")
@@ -36,7 +39,7 @@ KINDS_OF_ONE_ROLE = (
     "pppoe_*",
     "routes",
     "files_skipped_*",
-    "schema_*",
+    *_SCHEMA,
     "guests_*",
     "service_*",
 )

@@ -23,6 +23,7 @@ from ..failover import promotion, timelines
 from ..failover.apply_flush import ApplyFlushController
 from ..migration import set_aside
 from ..migration.migrator import Migrator
+from ..partitions.follower import PartitionFollower
 from ..postgres.connections import FAST_KEEPALIVES, Connection, connect, fetch_first_value
 from ..postgres.failures import translate_errors
 from ..postgres.names import FOLLOWING
@@ -73,6 +74,9 @@ class Follower:
             lambda: databases.setup.peer_id,
         )
         self._launcher = ReplicationLauncherWatchdog(lambda: databases.open_peer("hsmx_cluster launcher"))
+        self.partitions = PartitionFollower(
+            lambda: databases.open(FOLLOWING), lambda: databases.open_peer("hsmx_cluster partitions", **FAST_KEEPALIVES)
+        )
         self.task = CopyOrRejoinTask(
             lambda: databases.open(FOLLOWING),
             lambda: databases.setup.scope,
@@ -140,6 +144,7 @@ class Follower:
             if self._databases.peer_dsn:
                 self._flush_control.logins.reset_if_changed(self.stalls.stall)
                 self._flush_control.ensure_running()
+                self.partitions.maintain(connection)
                 self._launcher.observe(connection, streams, time.monotonic(), self.stalls.retries.delay_s)
 
     def is_following(self, connection: Connection, streams: Sequence[subscriptions.SubscriptionState]) -> bool:
@@ -176,6 +181,7 @@ class Follower:
     def retry_now(self) -> None:
         self.stalls.retry_now()
         self._flush_control.logins.reset()
+        self.partitions.logins.reset()
 
     # -- stopping ----------------------------------------------------------------------------------------------
 

@@ -121,6 +121,7 @@ class Monitor:
             *self._audit.findings(),
             *self._role.commits.findings(),
             *self._migrator.views.findings(),
+            *self._follower.partitions.findings,
             *dropped,
         )
         urgent = [finding.as_dict() for finding in findings]

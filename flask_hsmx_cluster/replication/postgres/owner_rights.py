@@ -361,8 +361,12 @@ class TableOwnerTransaction:
         """
         if table not in self._roles:
             self._roles[table] = fetch_first_value(self.connection, "SELECT hsmx_cluster.acting_role(%s::oid)", table)
+        return self.as_role(self._roles[table], search_path)
+
+    def as_role(self, role: int, search_path: Sequence[str] = SAFE_PATH) -> TableOwnerSession:
+        """Return a session that runs statements as the role with this oid. No other role can stand in for DDL."""
         path = sql.SQL(", ").join(map(sql.Identifier, search_path)).as_string(self.connection)
-        owner = TableOwnerSession(self.connection, self._roles[table], path)
+        owner = TableOwnerSession(self.connection, role, path)
         self._acting.setdefault(owner.role, owner)
         return owner
 

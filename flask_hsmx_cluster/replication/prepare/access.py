@@ -419,6 +419,7 @@ _PEER_GRANTS = {
     "life": "SELECT, UPDATE (follower_lsn)",
     "local_part": "SELECT, DELETE",
     "node": "SELECT (fork_lsn, own_lsn)",
+    "partition": "SELECT",
     "quarantine": "SELECT",
     "redefined": "SELECT, DELETE",
 }

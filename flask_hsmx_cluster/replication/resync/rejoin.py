@@ -27,6 +27,7 @@ from ...core.i18n.sentence import Sentence
 from ..api import RejoinSummary
 from ..failover import timelines
 from ..failover.promotion import ForkPoint
+from ..partitions import follower as partitions
 from ..postgres.catalog import (
     Name,
     SchemaMismatch,
@@ -143,7 +144,9 @@ class _Rejoin:
         self._recreate_peer_slots([plan.stream for plan in plans if plan.recreates_peer_slot])
         self._subscribe()
 
-        # 5. Replace the rows that differ, and start each stream.
+        # 5. Take over the peer's partitions, replace the rows that differ, and start each stream.
+        replaces_rows = self._stalled or facts.own_markers or any(plan.compares_all_rows for plan in plans)
+        partitions.follow_before_resync(self._own, self._peer, bool(replaces_rows))
         for plan in plans:
             self._resync_stream(plan, was_passive, facts.only_migrated)
 

@@ -18,6 +18,7 @@ from typing import Final
 from ..postgres import owner_rights
 from ..postgres.connections import Connection, fetch_first_value, table
 from ..scope.scope import Scope
+from . import partition_register
 
 _HEAD: Final = """RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET session_replication_role = replica"""
@@ -334,6 +335,8 @@ _TRIGGERS: Final = {
     "on_type_change": "ddl_command_end WHEN TAG IN ('ALTER TYPE')",
     "on_refresh": "ddl_command_end WHEN TAG IN ('CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW')",
     "on_drop": "sql_drop WHEN TAG IN ('DROP TRIGGER')",
+    "on_partitioning": "ddl_command_end WHEN TAG IN ('ALTER TABLE', 'CREATE TABLE')",
+    "on_partition_drop": "sql_drop WHEN TAG IN ('DROP TABLE', 'DROP SCHEMA')",
     "on_data_drop": "sql_drop WHEN TAG IN ('ALTER TABLE', 'DROP TABLE')",
 }
 
@@ -352,6 +355,7 @@ def install(connection: Connection) -> None:
     """Create or update the event triggers. They are dropped with the cluster's schema."""
     owner_rights.install(connection)
     connection.execute(_FUNCTIONS.encode())
+    connection.execute(partition_register.FUNCTIONS.encode())
     for statement in list_repairs(connection):
         connection.execute(statement.encode())
 

@@ -20,7 +20,7 @@ from ..postgres.names import PUBLICATION, PUBLICATION_BULK, PUBLICATION_ROWS, PU
 from ..postgres.row_sql import join_identifiers
 from ..prepare import table_checks
 from ..scope.scope import Scope, TableScope
-from ..storage import event_triggers, local_data, long_values, publication_checks
+from ..storage import event_triggers, local_data, long_values, partition_register, publication_checks
 from ..storage.schema import grant_read_to_owners
 from ..storage.schema import read_peer_id as recorded_peer_id
 from . import sequence_trigger
@@ -64,6 +64,7 @@ def publish(connection: Connection, scope: Scope) -> None:
             _create_publication(connection, PUBLICATION_BULK, [*map(_published_tables_sql, bulk)], _ALL)
         local_data.record_local_parts(connection)
         publication_checks.record_publications(connection)
+        partition_register.note_partitions(connection)
         event_triggers.record_local_columns(connection, scope)
         grant_read_to_owners(connection)
     _drop_slots_of_altered_publications(connection)

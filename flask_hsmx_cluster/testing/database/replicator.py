@@ -13,6 +13,8 @@ from ...core.rpc.worker import WorkerDispatcher
 from ...core.values import write
 from ...errors import RequestRefused
 from ...replication import api, inventory_api, worker_api
+from ...replication.definitions import worker_api as definitions_api
+from ...replication.definitions.comparison import Definitions
 from ...replication.failover.condition import DatabaseCondition
 from ...replication.peer_api import ServerInfo
 from ...replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
@@ -106,6 +108,23 @@ class Replicator:
     def survey(self, request: worker_api.SurveyDatabase) -> DatabasePreflightReport:
         tables = {table.scope.name: (digest(table.scope.name), digest(table.columns)) for table in self._server.tables}
         return cast_reply(request, write(DatabasePreflightReport(_PORT, _VERSION, "1", tables, 0, None, ())))
+
+    @handles(definitions_api.Summarize)
+    def summarize_definitions(self) -> definitions_api.SummaryReply:
+        found = Definitions(self._server.definitions)
+        return {
+            "summary": definitions_api.Summary(
+                major_version=_VERSION // 10000,
+                revision="",
+                is_migrating=False,
+                digests=found.digests,
+                portable=found.portable,
+            )
+        }
+
+    @handles(definitions_api.ListDefinitions)
+    def list_definitions(self, request: definitions_api.ListDefinitions) -> definitions_api.Page:
+        return Definitions(self._server.definitions).get_page(request.buckets)
 
     @handles(worker_api.CountRows)
     def count_rows(self) -> worker_api.RowCounts:

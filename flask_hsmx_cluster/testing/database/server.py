@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from sqlalchemy import Connection, Engine
 
+from ...replication.definitions.worker_api import Definition
 from ..machine.machine import Machine
 from .quarantine import Quarantine
 from .tables import RowChange, SharedTable
@@ -33,6 +34,7 @@ class Server:
     :param follows: it subscribes to the other server.
     :param is_streaming: the other server received its changes at the last look.
     :param unreplicated: its transactions that the other server has not received.
+    :param definitions: its functions, triggers and the like, as far as the gateways compare them.
     """
 
     machine: Machine
@@ -50,6 +52,7 @@ class Server:
     follows: bool = False
     is_streaming: bool = False
     unreplicated: list[Transaction] = field(default_factory=list)
+    definitions: list[Definition] = field(default_factory=list)
     quarantine: Quarantine = field(default_factory=Quarantine)
 
     @property

@@ -1,0 +1,252 @@
+"""Compares this gateway's definitions with its peer's every few seconds, and raises the alarm. Both agents do."""
+
+from __future__ import annotations
+
+import json
+import logging
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from ...core import values
+from ...core.health.alarms import Alarm
+from ...core.i18n.sentence import Sentence
+from ...core.linux import file_io
+from ...core.linux.clock import boot_time_s, poll
+from ...core.node.manager import Manager
+from ...core.node.part import AgentCore, AgentPart
+from ...core.node.scheduler import Periodic
+from ...core.rpc.dispatch import handles
+from ...errors import ClusterError, RequestRefused, cause_of
+from ...version import __version__
+from ..config import NOT_PREPARED
+from ..manager import ReplicationManager
+from ..process import ReplicatorProcess
+from . import api, peer_api, worker_api
+from .comparison import MAX_PAGE_BYTES, Comparison, Difference, Lister, compare, make_digest
+from .text import join_names
+from .worker_api import Page, Summary, SummaryReply
+
+log = logging.getLogger(__name__)
+FILE_NAME: Final = "definitions.json"
+INTERVAL_S: Final = 10.0
+#: A difference raises the alarm after this many seconds. Until then, somebody may be on the way to the other gateway.
+ALARM_DELAY_S: Final = 120.0
+#: A result stays for this many seconds while a database or the peer doesn't answer.
+MAX_AGE_S: Final = 60.0
+#: How many seconds a comparison waits for both catalogs.
+READ_TIMEOUT_S: Final = 15.0
+READ_POLL_INTERVAL_S: Final = 0.5
+_NOT_YET: Final = Sentence("The definitions have not been compared yet.")
+
+
+@dataclass(frozen=True)
+class _Result:
+    """:param since: when each object began to differ, by its name."""
+
+    obstacle: str = _NOT_YET
+    summaries: tuple[Summary, Summary] | None = None
+    differences: dict[str, Difference] = field(default_factory=dict)  #: by their fingerprints
+    since: dict[str, float] = field(default_factory=dict)
+
+
+def await_summary(ask: Callable[[], SummaryReply]) -> Summary:
+    """:raises RequestRefused: a gateway is still reading its catalog."""
+    for _attempt in poll(READ_TIMEOUT_S, READ_POLL_INTERVAL_S):
+        if summary := ask()["summary"]:
+            return summary
+    raise RequestRefused(_NOT_YET, Sentence("Try again in a moment."))
+
+
+class DefinitionsManager(AgentPart, Manager):
+    """Knows the differences, and which of them an operator has accepted. It refuses nothing and moves no role."""
+
+    def __init__(
+        self, core: AgentCore, replication: ReplicationManager | None, worker: ReplicatorProcess | None
+    ) -> None:
+        super().__init__(core)
+        self._replication = replication
+        self._worker = worker
+        self._path = Path(core.config.state_dir, FILE_NAME)
+        self._accepted = self._load()
+        self._lock = threading.Lock()
+        self._result = _Result()
+        self._compared_at = 0.0
+
+    def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
+        if self._replication:
+            jobs: Periodic = {Sentence("data: definitions"): (INTERVAL_S, self.compare)}
+            self._replication.supervisor.when_shared(lambda: schedule(jobs))
+
+    def on_leave(self) -> None:
+        self._result = _Result()
+
+    # -- comparing ----------------------------------------------------------------------------------------------
+
+    def compare(self) -> str:
+        with self._lock:
+            try:
+                self._result = self._compare()
+                self._compared_at = boot_time_s()
+            except ClusterError as error:  # other alarms tell of it
+                if boot_time_s() - self._compared_at > MAX_AGE_S or self._result.obstacle:
+                    self._result = _Result(error.message)
+                return error.message
+        return self._result.obstacle or Sentence("OK")
+
+    def _compare(self) -> _Result:
+        if self._worker is None or not self._worker.shared:
+            return _Result(NOT_PREPARED)
+        peer = self._store.peer()
+        if self._cluster.peer() is None or peer is None:
+            return _Result(Sentence("The other gateway has not joined yet."))
+        different = _Result(Sentence("The definitions are not compared while the gateways run different releases."))
+        if (peer.firmware, peer.version) != (self._config.firmware_version, __version__):
+            return different
+        own = await_summary(self.summarize)
+        theirs = await_summary(lambda: self._rpc.send(peer_api.PeerSummarize()))
+        if own["is_migrating"] or theirs["is_migrating"] or own["revision"] != theirs["revision"]:
+            return different
+        if (own, theirs) == self._result.summaries:
+            return self._result
+        found = compare(
+            own,
+            theirs,
+            self.list_definitions,
+            lambda buckets: self._rpc.send(peer_api.PeerListDefinitions(buckets=buckets)),
+        ).differences
+        now = boot_time_s()
+        differences = {self._make_fingerprint(each, peer.node_id): each for each in found}
+        # An accepted object that changes again gets the whole delay.
+        waiting = {each.name for key, each in self._result.differences.items() if key not in self._accepted}
+        since = {each.name: self._result.since[each.name] if each.name in waiting else now for each in found}
+        return _Result("", (own, theirs), differences, since)
+
+    def compare_before_joining(self, summarize_peer: Callable[[], SummaryReply], list_peer: Lister) -> Comparison:
+        worker = self._worker
+        if worker is None or self._replication is None:
+            return Comparison([], [])
+        theirs = await_summary(summarize_peer)
+        with self._replication.supervisor.run_without_config() as (dsn, _scope):
+            own = await_summary(lambda: worker.send(worker_api.Summarize(dsn=dsn)))
+            return compare(
+                own, theirs, lambda buckets: worker.send(worker_api.ListDefinitions(buckets=buckets)), list_peer
+            )
+
+    def _make_fingerprint(self, difference: Difference, peer_id: str) -> str:
+        """Return a value that is the same on both gateways, until either definition changes."""
+        sides = (self._cluster.node_id, difference.own), (peer_id, difference.peer)
+        return make_digest(difference.name, *sorted(node + (each["digest"] if each else "") for node, each in sides))
+
+    @handles(peer_api.PeerSummarize)
+    def summarize(self) -> SummaryReply:
+        is_set_up = self._replication and self._replication.supervisor.applied
+        return self._worker.send(worker_api.Summarize()) if self._worker and is_set_up else {"summary": None}
+
+    def list_definitions(self, buckets: list[int]) -> Page:
+        if self._worker is None:
+            raise RequestRefused(NOT_PREPARED)
+        return self._worker.send(worker_api.ListDefinitions(buckets=buckets))
+
+    @handles(peer_api.PeerListDefinitions)
+    def list_definitions_for_peer(self, request: peer_api.PeerListDefinitions) -> Page:
+        return self.list_definitions(request.buckets)
+
+    # -- telling ------------------------------------------------------------------------------------------------
+
+    def alarms(self) -> Iterator[Alarm]:
+        result, now = self._result, boot_time_s()
+        lasting = [
+            each
+            for fingerprint, each in result.differences.items()
+            if fingerprint not in self._accepted and now - result.since[each.name] >= ALARM_DELAY_S
+        ]
+        if not lasting:
+            return
+        names = join_names([each.name for each in sorted(lasting, key=lambda each: each.is_index)])
+        remedy = Sentence(
+            "Make the same change on both gateways. The page “What is shared” has the SQL. If the difference is "
+            "intended, accept it there, or run `%(command)s`.",
+            command=api.ACCEPT_COMMAND,
+        )
+        if all(each.is_index for each in lasting):
+            text = Sentence(
+                "Queries may be slower after a failover, because only one gateway has these: %(names)s.", names=names
+            )
+            yield Alarm("indexes_differ", "warning", text, remedy)
+        else:
+            text = Sentence(
+                "A failover would change what the database does, because the gateways differ in these: %(names)s.",
+                names=names,
+            )
+            yield Alarm("definitions_differ", "warning", text, remedy)
+
+    @handles(api.GetDifferences)
+    def get_differences(self, request: api.GetDifferences) -> api.Differences:
+        if request.is_fresh:
+            self.compare()
+        return self._describe(self._result)
+
+    def _describe(self, result: _Result) -> api.Differences:
+        peer = self._cluster.peer()
+        listed: list[api.Difference] = []
+        size = 0
+        for fingerprint, each in sorted(result.differences.items(), key=lambda item: item[0] in self._accepted):
+            sides = (self._config.node_name, each.own), (peer.name if peer else "", each.peer)
+            sql = {gateway: definition["sql"] if definition else "" for gateway, definition in sides}
+            entry = api.Difference(name=each.name, sql=sql, is_accepted=fingerprint in self._accepted)
+            size += len(json.dumps(entry))
+            if listed and size > MAX_PAGE_BYTES:
+                break
+            listed.append(entry)
+        return api.Differences(
+            differences=listed,
+            open=len(result.differences.keys() - self._accepted),
+            more=len(result.differences) - len(listed),
+            digest=make_digest(*result.differences),
+            obstacle=result.obstacle,
+        )
+
+    # -- accepting ----------------------------------------------------------------------------------------------
+
+    @handles(api.AcceptDifferences)
+    def accept(self, request: api.AcceptDifferences) -> api.Differences:
+        self.compare()
+        result = self._result
+        if result.obstacle:
+            raise RequestRefused(result.obstacle, Sentence("Try again later."))
+        if request.digest not in ("", make_digest(*result.differences)):
+            raise RequestRefused(Sentence("The differences have changed meanwhile."), Sentence("Reload the list."))
+        names = [each.name for key, each in result.differences.items() if key not in self._accepted]
+        fingerprints = list(result.differences)[: peer_api.MAX_ACCEPTED]
+        self._rpc.send(peer_api.PeerAccept(fingerprints=fingerprints))
+        self._save(fingerprints)
+        if names:
+            text = Sentence("These definitions may differ between the gateways: %(names)s.", names=join_names(names))
+            self._store.record("definitions_accepted", "info", text)
+        return self._describe(result)
+
+    @handles(peer_api.PeerAccept)
+    def accept_for_peer(self, request: peer_api.PeerAccept) -> None:
+        self._save(request.fingerprints)
+
+    def _save(self, fingerprints: list[str]) -> None:
+        try:
+            file_io.write(self._path, json.dumps(fingerprints))
+        except OSError as error:
+            raise RequestRefused(
+                Sentence("%(path)s cannot be written: %(cause)s.", path=str(self._path), cause=cause_of(error)),
+                Sentence("Try again later."),
+            ) from None
+        self._accepted = frozenset(fingerprints)
+
+    def _load(self) -> frozenset[str]:
+        try:
+            return frozenset(values.read(list[str], json.loads(self._path.read_bytes())))
+        except FileNotFoundError:
+            return frozenset()
+        except (OSError, ValueError, RecursionError) as error:
+            log.warning("%s cannot be read, so no difference counts as accepted: %s", self._path, cause_of(error))
+            return frozenset()

@@ -1,0 +1,26 @@
+"""The requests that the two agents send each other about their definitions."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from ...core.rpc.request import PeerRequest
+from ...core.values import max_length
+from .worker_api import Buckets, Digest, Page, SummaryReply
+
+#: So many fingerprints fit into a message.
+MAX_ACCEPTED: Final = 30_000
+
+
+class PeerSummarize(PeerRequest[SummaryReply], name="definitions_summary", timeout_s=3.0, direct=True):
+    """Ask for the digests of the other gateway's definitions."""
+
+
+class PeerListDefinitions(Buckets, PeerRequest[Page], name="definitions_list", timeout_s=10.0):
+    """Ask for the other gateway's definitions in the first of these buckets."""
+
+
+class PeerAccept(PeerRequest[None], name="definitions_accept", timeout_s=10.0):
+    """Tell the other gateway which differences are accepted from now on."""
+
+    fingerprints: Annotated[list[Digest], max_length(MAX_ACCEPTED)]

@@ -1,0 +1,228 @@
+"""Creates, detaches and drops the passive gateway's partitions.
+
+Each change is a transaction in the replica role, so that no trigger fires. Whatever may run the host's code, or has
+text from the peer's catalog, runs as the table's owner.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Final
+
+import psycopg
+from psycopg import sql
+
+from ..postgres import owner_rights
+from ..postgres.connections import Connection, fetch_first_value
+from ..storage import partition_register
+from ..storage.partition_register import Partition
+from .plan import Missing
+
+log = logging.getLogger(__name__)
+_Runner = Callable[[str], object]
+_OWNER: Final = "SELECT relowner FROM pg_class WHERE oid = %s::regclass"
+_PARENT: Final = "SELECT inhparent::regclass::text FROM pg_inherits WHERE inhrelid = %s::regclass"
+_CONDITION: Final = "SELECT coalesce(pg_get_partition_constraintdef(%s::regclass), 'true')"
+_HAS_PAGES: Final = "SELECT sum(pg_relation_size(relid)) > 0 FROM pg_partition_tree(%s::regclass)"
+_TABLESPACE: Final = """SELECT ' TABLESPACE ' || quote_ident(spcname)
+FROM pg_class c JOIN pg_tablespace t ON t.oid = reltablespace WHERE c.oid = %s::regclass"""
+_DEFAULT: Final = """SELECT partdefid::regclass::text FROM pg_partitioned_table
+WHERE partrelid = %s::regclass AND partdefid <> 0"""
+_COLUMNS: Final = """SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute
+WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''"""
+_MAY_CREATE: Final = "SELECT has_schema_privilege(%s::oid, %s, 'CREATE')"
+_INHERITED: Final = "INCLUDING ALL EXCLUDING INDEXES EXCLUDING IDENTITY EXCLUDING STATISTICS EXCLUDING COMMENTS"
+_GUARDS: Final = b"""
+SELECT format('DROP TRIGGER %%I ON %%s', tgname, tgrelid::regclass) FROM pg_trigger
+WHERE tgrelid IN (SELECT hsmx_cluster.tree(%s::regclass)) AND tgname ~ '^hsmx_cluster_guard' AND tgtype & 1 = 0
+"""
+_MARK_FOR_RESYNC: Final = b"""
+INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name)
+SELECT gen_random_uuid(), nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE c.oid = %s::regclass
+"""
+_OWNER_NAME: Final = "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s::regclass"
+#: Selects what a partition doesn't inherit from its parent, as the statements that add it and remove it.
+_OWN_PARTS: Final = b"""
+SELECT format('ALTER TABLE %%s ADD CONSTRAINT %%I %%s', conrelid::regclass, conname, pg_get_constraintdef(oid)),
+    format('ALTER TABLE %%s DROP CONSTRAINT %%I', conrelid::regclass, conname)
+FROM pg_constraint WHERE conrelid = %(name)s::regclass AND contype IN ('c', 'f', 'p', 'u', 'x')
+    AND coninhcount = 0 AND conparentid = 0
+UNION ALL
+SELECT replace(pg_get_indexdef(indexrelid), ' ON ONLY ', ' ON '), 'DROP INDEX ' || indexrelid::regclass
+FROM pg_index JOIN pg_class c ON c.oid = indexrelid WHERE indrelid = %(name)s::regclass AND indisvalid
+    AND NOT relispartition AND NOT EXISTS (SELECT FROM pg_constraint WHERE (conrelid, conindid) = (indrelid, c.oid))
+UNION ALL
+SELECT concat('GRANT ', what, ' TO ', whom, CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END),
+    concat('REVOKE ', what, ' FROM ', whom)
+FROM pg_class c, LATERAL (
+        SELECT coalesce(relacl, acldefault('r', relowner)), ''
+        UNION ALL SELECT attacl, format(' (%%I)', attname) FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped
+    ) AS lists (acl, columns), aclexplode(acl),
+    concat(privilege_type, columns, ' ON ', c.oid::regclass) AS what,
+    coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') AS whom
+WHERE c.oid = %(name)s::regclass AND whom !~ '^hsmx_cluster_' AND privilege_type <> 'MAINTAIN'
+"""
+
+
+class PartitionChanges:
+    """Changes this gateway's partitions after the peer's.
+
+    :param refills: whether a table is marked for a resync if it lacks rows that no stream will bring.
+    """
+
+    def __init__(self, own: Connection, peer: Connection, refills: bool) -> None:
+        self._own = own
+        self._peer = peer
+        self._refills = refills
+
+    def create(self, missing: Missing) -> None:
+        """Create a partition with its own partitions. Attaching, unlike ``PARTITION OF``, doesn't wait for readers."""
+        entry = missing.peer
+        tree = list(walk(missing))
+        with self._as_owner_of(missing.parent, [each.peer.name for each in tree]) as run:
+            self._build(run, missing, missing.parent)
+            self._take_rows_from_default(run, missing)
+            run(f"ALTER TABLE {missing.parent} ATTACH PARTITION {entry.name} {entry.bound}")
+            for each in tree:
+                self._own.execute("SELECT hsmx_cluster.adopt(%s, %s)", (entry.root, each.peer.name))
+                partition_register.store(self._own, each.peer, each.peer.name, "attached")
+            is_streamed = all(each.peer.is_streamed and each.former is None for each in tree)
+            if not is_streamed and (missing.former or fetch_first_value(self._peer, _HAS_PAGES, entry.name)):
+                self.refill(entry.root)
+            for each in tree:
+                self.complete(each.peer.name)
+
+    def _build(self, run: _Runner, missing: Missing, model: str) -> None:
+        name = missing.peer.name
+        if missing.former and missing.former.name == name:  # it was detached only here, and may have been written
+            self._own.execute(
+                "INSERT INTO hsmx_cluster.unreplicated VALUES (%s) ON CONFLICT DO NOTHING", (missing.peer.root,)
+            )
+        else:
+            key = fetch_first_value(self._peer, "SELECT ' PARTITION BY ' || pg_get_partkeydef(%s::regclass)", name)
+            place = fetch_first_value(self._own, _TABLESPACE, model)
+            run(f"CREATE TABLE {name} (LIKE {model} {_INHERITED}){key or ''}{place or ''}")
+        for child in missing.children:
+            self._build(run, child, model)
+            if fetch_first_value(self._own, _PARENT, child.peer.name) is None:
+                run(f"ALTER TABLE {name} ATTACH PARTITION {child.peer.name} {child.peer.bound}")
+
+    def _take_rows_from_default(self, run: _Runner, missing: Missing) -> None:
+        """Move the rows that have arrived before their partition."""
+        if default := fetch_first_value(self._own, _DEFAULT, missing.parent):
+            condition = fetch_first_value(self._peer, _CONDITION, missing.peer.name)
+            columns = fetch_first_value(self._own, _COLUMNS, missing.parent)
+            self._own.execute(f"LOCK {default}".encode())
+            run(
+                f"WITH moved AS (DELETE FROM {default} WHERE {condition} RETURNING *) "
+                f"INSERT INTO {missing.peer.name} ({columns}) SELECT {columns} FROM moved",
+            )
+
+    def complete(self, name: str) -> None:
+        """Give a partition that was created here the owner, rights, indexes and constraints of the peer's.
+
+        What fails is left out, because the rows matter more. The comparison of definitions then names it.
+        """
+        with owner_rights.transaction(self._own, as_replica=True):
+            owner = fetch_first_value(self._peer, _OWNER_NAME, name)
+            if owner != fetch_first_value(self._own, _OWNER_NAME, name):
+                with self._attempt(name):
+                    self._own.execute(f"ALTER TABLE {name} OWNER TO {sql.Identifier(owner).as_string()}".encode())
+            ours, theirs = _read_own_parts(self._own, name), _read_own_parts(self._peer, name)
+            statements = [removal for addition, removal in ours.items() if addition not in theirs]
+            statements += [addition for addition in theirs if addition not in ours]
+            for statement in statements:
+                with self._attempt(name), self._as_owner_of(name, [name]) as run:
+                    run(statement)
+
+    @contextmanager
+    def _attempt(self, name: str) -> Iterator[None]:
+        try:
+            with self._own.transaction():
+                yield
+        except (psycopg.ProgrammingError, psycopg.IntegrityError, psycopg.DataError) as error:
+            log.warning("The partition %s is not quite like the active gateway's: %s", name, error.diag.message_primary)
+
+    def detach(self, mine: Partition, entry: Partition) -> None:
+        """Detach a partition, unless it has left the table with its parent, as on the peer."""
+        with self._own.transaction():
+            is_shared = fetch_first_value(
+                self._own, "SELECT pg_partition_root(%s) = %s::regclass", mine.name, mine.root
+            )
+            if is_shared or not entry.parent:
+                condition = fetch_first_value(self._own, _CONDITION, mine.name)
+                with self._as_owner_of(mine.parent) as run:
+                    run(f"ALTER TABLE {mine.parent} DETACH PARTITION {mine.name}")
+                    for (statement,) in self._own.execute(_GUARDS, (mine.name,)).fetchall():
+                        self._own.execute(statement)
+                if is_shared and self._has_peer_rows(mine.root, condition):
+                    self.refill(mine.root)
+            partition_register.store(self._own, entry, mine.name, "detached")
+
+    def _has_peer_rows(self, root: str, condition: str) -> bool:
+        """Return whether the peer may have such rows in another partition by now. Here they went to the former one."""
+        if "satisfies_hash_partition" not in condition:  # which names this gateway's oid
+            with suppress(psycopg.ProgrammingError):
+                return bool(fetch_first_value(self._peer, f"SELECT EXISTS (SELECT FROM {root} WHERE {condition})"))
+        return True
+
+    def drop(self, mine: Partition, entry: Partition) -> None:
+        """Drop a detached partition. Its own partitions stay, as tables, until there is evidence for them too."""
+        children = "SELECT ARRAY(SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = %s::regclass)"
+        with self._as_owner_of(mine.name) as run:
+            for child in fetch_first_value(self._own, children, mine.name):
+                run(f"ALTER TABLE {mine.name} DETACH PARTITION {child}")
+            run(f"DROP TABLE {mine.name}")
+            partition_register.store(self._own, entry, "", "dropped")
+
+    def rename(self, mine: Partition, entry: Partition) -> None:
+        (schema, table), (new_schema, new_table) = (self._split(each.name) for each in (mine, entry))
+        with owner_rights.transaction(self._own, as_replica=True):
+            if table != new_table:
+                names = sql.Identifier(schema, table), sql.Identifier(new_table)
+                self._own.execute(sql.SQL("ALTER TABLE {} RENAME TO {}").format(*names))
+            if schema != new_schema:
+                names = sql.Identifier(schema, new_table), sql.Identifier(new_schema)
+                self._own.execute(sql.SQL("ALTER TABLE {} SET SCHEMA {}").format(*names))
+
+    def refill(self, root: str) -> None:
+        """Have a resync replace the rows of a table."""
+        if self._refills:
+            self._own.execute(_MARK_FOR_RESYNC, (root,))
+
+    def _split(self, name: str) -> list[str]:
+        return list(fetch_first_value(self._own, "SELECT parse_ident(%s)", name))
+
+    @contextmanager
+    def _as_owner_of(self, table: str, creating: Sequence[str] = ()) -> Iterator[_Runner]:
+        """Begin a transaction, and yield a function that runs a statement as the role that owns a table.
+
+        :param creating: it may create objects beside these tables until the commit. On the peer, an administrator may
+            have done that for it.
+        """
+        with owner_rights.transaction(self._own, as_replica=True) as owners:
+            role = fetch_first_value(self._own, _OWNER, table)
+            grantee = sql.SQL(fetch_first_value(self._own, "SELECT %s::oid::regrole::text", role))
+            schemas = {self._split(name)[0] for name in creating}
+            closed = [
+                sql.Identifier(each) for each in schemas if not fetch_first_value(self._own, _MAY_CREATE, role, each)
+            ]
+            for schema in closed:
+                self._own.execute(sql.SQL("GRANT CREATE ON SCHEMA {} TO {}").format(schema, grantee))
+            yield lambda statement: owners.as_role(role).execute(sql.SQL(statement))
+            for schema in closed:
+                self._own.execute(sql.SQL("REVOKE CREATE ON SCHEMA {} FROM {}").format(schema, grantee))
+
+
+def _read_own_parts(connection: Connection, name: str) -> dict[str, str]:
+    return dict(connection.execute(_OWN_PARTS, {"name": name}).fetchall())
+
+
+def walk(missing: Missing) -> Iterator[Missing]:
+    """Yield a missing partition, and then those below it."""
+    yield missing
+    for child in missing.children:
+        yield from walk(child)

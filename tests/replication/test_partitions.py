@@ -1,0 +1,376 @@
+"""The passive gateway repeats the active one's changes of partitions, and removes one only on evidence."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import psycopg
+import pytest
+
+from flask_hsmx_cluster.replication.failover import timelines, write_fence
+from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
+from flask_hsmx_cluster.replication.partitions.follower import PartitionFollower, follow_partitions
+from flask_hsmx_cluster.replication.postgres.catalog import read_shared_tables
+from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, PUBLICATIONS
+from flask_hsmx_cluster.replication.prepare import access
+from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, first_copy
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.streams import subscriptions
+from flask_hsmx_cluster.replication.streams.publications import publish
+from tests.support.waiting import wait_until
+
+from .conftest import OWNER, Pair
+from .gateways import Gateway, TwoGateways
+
+TABLES = f"""
+SET ROLE {OWNER};
+CREATE TABLE sale (day int, id int, note text, PRIMARY KEY (day, id)) PARTITION BY RANGE (day);
+CREATE TABLE sale_1 PARTITION OF sale FOR VALUES FROM (10) TO (20);
+CREATE TABLE log (day int, line text) PARTITION BY LIST (day);
+CREATE TABLE log_rest PARTITION OF log DEFAULT;
+CREATE TABLE alembic_version (version_num varchar(32) PRIMARY KEY);
+RESET ROLE;
+CREATE ROLE reader;
+"""
+SCOPE = Scope((TableScope("public", "sale", "shared"), TableScope("public", "log", "bulk")))
+SALE_2 = "CREATE TABLE sale_2 PARTITION OF sale FOR VALUES FROM (20) TO (30)"
+ROWS = "SELECT tableoid::regclass::text, t::text FROM {} AS t ORDER BY 1, 2"
+NAMES = "SELECT relname, relispartition FROM pg_class WHERE relname ~ '^(sale|log|old)_' AND relkind IN ('r', 'p')"
+
+
+class Partitioned(TwoGateways):
+    """``a`` is active and has a sale in ``sale_1``."""
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair, TABLES, SCOPE)
+        self.active, self.passive = self.a, self.b
+        self.fork = ForkPoint(1, "0/0", "0/0")
+        self.follower = PartitionFollower(lambda: connect(self.passive.server.dsn), self.open_peer)
+        for each in (self.a, self.b):
+            write_fence.arm(each.connection, self.scope)
+            access.grant_peer_privileges(each.connection)
+        write_fence.grant_lease(self.a.connection, 1, 1e9)
+        self.write("INSERT INTO sale VALUES (10, 1)")
+        self.follow()
+
+    def open_peer(self) -> Connection:
+        peer = connect(self.active.server.dsn)
+        peer.execute(f"SET ROLE {PEER_ROLE}")
+        return peer
+
+    def write(self, *statements: str, on: Gateway | None = None) -> None:
+        with (on or self.active).server.connect(user=OWNER, autocommit=True) as connection:
+            for statement in statements:
+                connection.execute(statement)
+
+    def follow_once(self) -> bool:
+        with connect(self.passive.server.dsn) as own, self.open_peer() as peer:
+            return self.follower.follow(own, peer)
+
+    def follow(self) -> None:
+        """Do what the agent does, until the passive gateway has everything."""
+        wait_until(self.follow_once, lambda: str(self.follower.findings))
+        if self.needs_resync():
+            self.resync()
+        self.settle(self.active, self.passive)
+
+    def needs_resync(self) -> bool:
+        return bool(self.passive.execute("SELECT 1 FROM hsmx_cluster.dirty_key"))
+
+    def resync(self, **parameters: Any) -> None:
+        self.rejoin(self.passive, self.active, self.fork, **parameters)
+
+    def fail_over(self) -> None:
+        write_fence.revoke_lease(self.active.connection)
+        self.active, self.passive = self.passive, self.active
+        self.fork = self.promote(self.active, self.passive)
+
+    @contextmanager
+    def stop_active(self) -> Iterator[None]:
+        self.active.connection.close()
+        self.active.server.stop()
+        yield
+        self.active.server.start()
+        self.active.connection = connect(self.active.server.dsn)
+        timelines.assign_server_run_number(self.active.connection, self.active.id)
+        write_fence.grant_lease(self.active.connection, self.term, 1e9)
+
+    def assert_alike(self) -> None:
+        for query in (NAMES + " ORDER BY 1", ROWS.format("sale"), ROWS.format("log")):
+            assert self.passive.execute(query) == self.active.execute(query)
+
+    def has(self, name: str) -> bool:
+        return name in dict(self.passive.execute(NAMES))
+
+
+@pytest.fixture
+def both(pair: Pair) -> Iterator[Partitioned]:
+    gateways = Partitioned(pair)
+    yield gateways
+    gateways.close()
+
+
+def test_new_partitions_follow_with_their_rows_and_need_no_resync(both: Partitioned) -> None:
+    both.write("CREATE TABLE log_1 PARTITION OF log FOR VALUES IN (1)", "INSERT INTO log VALUES (1, 'a'), (2, 'b')")
+    both.settle(both.a, both.b)  # the default partition takes the row meanwhile
+    both.write(
+        SALE_2 + " PARTITION BY HASH (id)",
+        "CREATE TABLE sale_2a PARTITION OF sale_2 FOR VALUES WITH (MODULUS 2, REMAINDER 0)",
+        "CREATE TABLE sale_2b PARTITION OF sale_2 FOR VALUES WITH (MODULUS 2, REMAINDER 1)",
+        "INSERT INTO sale SELECT 20, generate_series(1, 9)",
+        "CREATE TABLE sale_3 (LIKE sale); INSERT INTO sale_3 VALUES (30, 1)",
+        "ALTER TABLE sale ATTACH PARTITION sale_3 FOR VALUES FROM (30) TO (40)",
+    )
+    both.follow_once()
+    assert not both.needs_resync()
+    both.write("UPDATE log SET line = 'c'")
+    both.follow()
+    both.assert_alike()
+    with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+        both.write("INSERT INTO sale_3 VALUES (30, 2)", on=both.b)
+
+
+def test_new_partition_gets_its_owner_rights_indexes_and_constraints_also_from_later_statements(
+    both: Partitioned,
+) -> None:
+    parts = """SELECT pg_get_indexdef(indexrelid) FROM pg_index WHERE indrelid = 'sale_2'::regclass
+        UNION ALL SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 'sale_2'::regclass
+        UNION ALL SELECT concat(relowner::regrole, unnest(relacl)) FROM pg_class WHERE relname = 'sale_2' ORDER BY 1"""
+    both.write("ALTER DEFAULT PRIVILEGES GRANT DELETE ON TABLES TO PUBLIC", on=both.b)
+    both.b.execute("REVOKE CREATE ON SCHEMA public FROM pg_database_owner")
+    both.write(SALE_2, "CREATE INDEX ON sale_2 (lower(note))", "ALTER TABLE sale_2 ADD CONSTRAINT c CHECK (id > 0)")
+    both.follow()
+    assert both.b.execute(parts) == both.a.execute(parts)
+    both.write("ALTER TABLE sale_2 DROP CONSTRAINT c, ADD UNIQUE (note)", "GRANT SELECT ON sale_2 TO PUBLIC")
+    both.a.execute("ALTER TABLE sale_2 OWNER TO reader")
+    both.follow()
+    assert both.b.execute(parts) == both.a.execute(parts)
+    assert both.b.execute("SELECT has_schema_privilege(%s, 'public', 'CREATE')", OWNER) == [(False,)]
+
+
+def test_detach_waits_for_the_last_row_and_the_later_rename_and_drop_follow(both: Partitioned) -> None:
+    with connect(both.b.server.dsn) as blocker, blocker.transaction():
+        blocker.execute("LOCK hsmx_cluster.incarnation")
+        both.a.execute("INSERT INTO hsmx_cluster.incarnation VALUES ('x', 1, gen_random_uuid())")
+        both.write("INSERT INTO sale VALUES (10, 2)", "ALTER TABLE sale DETACH PARTITION sale_1 CONCURRENTLY")
+        assert not both.follow_once()
+        assert ("sale_1", True) in both.b.execute(NAMES)
+    both.follow()
+    both.write("ALTER TABLE sale_1 RENAME TO old_1")
+    both.follow()
+    both.assert_alike()
+    assert both.b.execute("SELECT count(*) FROM old_1") == [(2,)]
+    both.write("UPDATE old_1 SET note = 'local'", on=both.b)
+    both.fail_over()
+    both.resync()
+    both.write("DROP TABLE old_1")
+    both.follow()
+    assert not both.has("old_1")
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        pytest.param(["DROP TABLE sale_1"], id="dropped"),
+        pytest.param(
+            [
+                "DROP TABLE sale_1",
+                "CREATE TABLE sale_1 PARTITION OF sale FOR VALUES FROM (10) TO (20)",
+                "INSERT INTO sale VALUES (11, 2)",
+            ],
+            id="made again",
+        ),
+        pytest.param(
+            ["DROP TABLE sale_1", "CREATE TABLE sale_x PARTITION OF sale DEFAULT", "INSERT INTO sale VALUES (11, 2)"],
+            id="late row",
+        ),
+        pytest.param(
+            [
+                "INSERT INTO log VALUES (1, 'a'), (2, 'b')",
+                "ALTER TABLE log DETACH PARTITION log_rest",
+                "CREATE TABLE log_1 PARTITION OF log FOR VALUES IN (1)",
+                "WITH moved AS (DELETE FROM log_rest WHERE day = 1 RETURNING *) INSERT INTO log TABLE moved",
+                "ALTER TABLE log ATTACH PARTITION log_rest DEFAULT",
+            ],
+            id="default split",
+        ),
+        pytest.param(
+            ["CREATE TABLE log_1 PARTITION OF log FOR VALUES IN (1)", "INSERT INTO log VALUES (1)", "DROP TABLE log_1"],
+            id="never seen",
+        ),
+        pytest.param(["ALTER TABLE sale_1 RENAME TO old_1", SALE_2.replace("sale_2", "sale_1")], id="name used again"),
+    ],
+)
+def test_passive_gateway_ends_with_the_same_partitions_and_rows(both: Partitioned, statements: list[str]) -> None:
+    both.write(*statements)
+    both.settle(both.a, both.b)
+    both.follow()
+    both.assert_alike()
+
+
+def test_partition_with_partitions_is_detached_whole_and_dropped_without_the_one_that_was_kept(
+    both: Partitioned,
+) -> None:
+    children = (f"CREATE TABLE sale_2{n} PARTITION OF sale_2 FOR VALUES IN ({n})" for n in (1, 2))
+    both.write(SALE_2 + " PARTITION BY LIST (id)", *children)
+    both.follow()
+    both.write("ALTER TABLE sale DETACH PARTITION sale_2")
+    both.follow()
+    both.assert_alike()
+    both.write("ALTER TABLE sale_2 DETACH PARTITION sale_21", "DROP TABLE sale_2")
+    both.follow()
+    both.assert_alike()
+    assert both.has("sale_21")
+
+
+def test_partition_that_was_made_on_both_by_hand_works_and_is_dropped_under_its_own_name(both: Partitioned) -> None:
+    both.write(SALE_2.replace("sale_2", "old_2"), on=both.b)
+    both.follow()
+    both.write(SALE_2, "INSERT INTO sale VALUES (20, 1)")
+    both.follow()
+    assert both.b.execute("SELECT count(*) FROM old_2") == [(1,)]
+    both.write("DROP TABLE sale_2")
+    both.follow()
+    both.assert_alike()
+
+
+@pytest.mark.parametrize("removal", ["DROP TABLE sale_1", "ALTER TABLE sale DETACH PARTITION sale_1"])
+def test_partition_that_only_the_passive_gateway_has_removed_returns_with_its_rows(
+    both: Partitioned, removal: str
+) -> None:
+    both.write(removal, on=both.b)
+    both.follow()
+    both.assert_alike()
+
+
+def test_removal_on_the_passive_gateway_is_no_evidence_after_it_has_taken_over(both: Partitioned) -> None:
+    both.write("DROP TABLE sale_1", on=both.b)
+    both.fail_over()
+    both.resync()
+    both.follow()
+    assert both.a.execute("SELECT count(*) FROM sale_1") == [(1,)]
+
+
+def test_drop_that_a_failover_has_cut_off_is_undone(both: Partitioned) -> None:
+    both.write("DROP TABLE sale_1")
+    both.fail_over()
+    both.write("INSERT INTO sale VALUES (10, 2)")
+    both.resync()
+    both.follow()
+    both.assert_alike()
+    assert both.a.execute("SELECT count(*) FROM sale_1") == [(2,)]
+
+
+def test_rows_of_a_partition_that_a_restored_database_lacks_go_to_quarantine(both: Partitioned) -> None:
+    data, snapshot = both.a.server.data, both.a.server.directory / "snapshot"
+    with both.stop_active():
+        subprocess.run(["cp", "-a", data, snapshot], check=True)
+    both.write(SALE_2, "INSERT INTO sale SELECT 20, generate_series(1, 30)")
+    both.follow()
+    subscriptions.pause(both.b.connection)
+    with both.stop_active():
+        shutil.rmtree(data)
+        snapshot.rename(data)
+    with both.open_peer() as peer:
+        follow_partitions(both.b.connection, peer, lambda _entry: True)
+    assert both.b.execute("SELECT count(*) FROM sale_2") == [(30,)]
+    # The job of the restored database makes a partition of that name, and drops it.
+    both.write(SALE_2, "DROP TABLE sale_2")
+    both.resync()
+    both.follow()
+    assert both.has("sale_2")
+    assert sum(row.table_name == "sale" for row in both.b.quarantine()) == 30
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "DROP TABLE sale",
+        "SET application_name = pg_restore; DROP TABLE sale_1",
+        "SET session_replication_role = replica; DROP TABLE sale_1; RESET session_replication_role",
+    ],
+)
+def test_nothing_is_removed_because_the_active_gateway_merely_lacks_it(both: Partitioned, statement: str) -> None:
+    both.a.execute(statement)
+    both.write("CREATE TABLE log_1 PARTITION OF log FOR VALUES IN (1)")
+    both.follow()
+    assert both.b.execute("SELECT count(*) FROM sale_1") == [(1,)]
+
+
+def test_drop_while_the_table_was_local_is_not_repeated(both: Partitioned) -> None:
+    publish(both.a.connection, Scope(SCOPE.tables[1:]))
+    both.write("DROP TABLE sale_1")
+    publish(both.a.connection, both.scope)
+    both.follow()
+    assert both.has("sale_1")
+
+
+def test_nothing_changes_while_the_migrations_differ_or_the_peer_keeps_no_register(both: Partitioned) -> None:
+    both.write("INSERT INTO alembic_version VALUES ('2')", "DROP TABLE sale_1", SALE_2)
+
+    def follow() -> tuple[bool, bool]:
+        with both.open_peer() as peer:
+            follow_partitions(both.b.connection, peer, lambda _entry: True)
+        return both.has("sale_1"), both.has("sale_2")
+
+    assert follow() == (True, False)
+    both.write("INSERT INTO alembic_version VALUES ('2')", on=both.b)
+    both.a.execute(f"REVOKE SELECT ON hsmx_cluster.partition FROM {PEER_ROLE}")
+    assert follow() == (True, False)
+    access.grant_peer_privileges(both.a.connection)
+    assert follow() == (False, True)
+
+
+def test_change_that_fails_is_named_and_holds_up_no_other(both: Partitioned) -> None:
+    both.write("CREATE TABLE sale_2 (mine int)", on=both.b)
+    both.write(SALE_2, "CREATE TABLE log_1 PARTITION OF log FOR VALUES IN (1)")
+    assert not both.follow_once()
+    [finding] = both.follower.findings
+    assert "public.sale_2" in finding.text and "already exists" in finding.text
+    assert both.has("log_1")
+
+
+def test_rejoin_quarantines_own_writes_and_replaces_a_partition_that_is_in_the_way(both: Partitioned) -> None:
+    subscriptions.disable(both.b.connection)
+    wait_until(lambda: not fetch_first_value(both.a.connection, "SELECT bool_or(active) FROM pg_replication_slots"))
+    both.write("INSERT INTO sale VALUES (10, 2)")
+    both.fail_over()
+    both.write("DROP TABLE sale_1", SALE_2.replace("(20)", "(0)"), "INSERT INTO sale VALUES (5, 1), (15, 1)")
+    both.resync()
+    both.follow()
+    both.assert_alike()
+    assert [row.table_name for row in both.a.quarantine()] == ["sale"]
+
+
+def test_initial_copy_creates_the_partitions(both: Partitioned) -> None:
+    subscriptions.drop_local_subscriptions(both.b.connection)
+    both.write(SALE_2, "INSERT INTO sale VALUES (20, 1)")
+    with both.open_peer() as peer:
+        first_copy(both.between(both.b, peer, both.a), both.scope, "1", NOT_BEGUN.copy())
+    assert not both.needs_resync()
+    both.assert_alike()
+
+
+def test_reading_the_catalog_keeps_no_lock_that_the_drop_of_a_partition_needs(both: Partitioned) -> None:
+    with both.open_peer() as peer, peer.transaction():
+        read_shared_tables(peer, PUBLICATIONS)
+        both.write("SET lock_timeout = '5s'", "DROP TABLE sale_1")
+    both.follow()
+    both.assert_alike()
+
+
+def test_thread_follows_while_it_is_maintained(both: Partitioned) -> None:
+    def has_followed() -> bool:
+        both.follower.maintain(both.b.connection)
+        return both.has("sale_2") and not both.has("sale_1")
+
+    threads = threading.active_count()
+    both.write(SALE_2, "DROP TABLE sale_1")
+    wait_until(has_followed)
+    wait_until(lambda: threading.active_count() <= threads)
