@@ -10,6 +10,7 @@ from .ledger import Ledger
 from .manager import SharingManager
 from .measuring import Measurer
 from .undecided import UndecidedTables
+from .waiting import WaitingTables
 
 
 def register(agent: Agent) -> None:
@@ -18,5 +19,8 @@ def register(agent: Agent) -> None:
     if replication:
         replication.pair_scope.prepare = ledger.prepare_scope
     measurer = agent.add(Measurer(agent, worker))
-    sharing = agent.add(SharingManager(agent, ledger, measurer, agent.failover.fail_over, agent.newest_data.may_follow))
+    waiting = agent.add(WaitingTables(agent, worker))
+    sharing = agent.add(
+        SharingManager(agent, ledger, measurer, waiting, agent.failover.fail_over, agent.newest_data.may_follow)
+    )
     agent.add(UndecidedTables(agent, ledger, measurer, sharing))

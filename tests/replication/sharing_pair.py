@@ -21,6 +21,7 @@ from flask_hsmx_cluster.sharing.ledger import Ledger
 from flask_hsmx_cluster.sharing.manager import SharingManager
 from flask_hsmx_cluster.sharing.measuring import Measurer
 from flask_hsmx_cluster.sharing.undecided import UndecidedTables
+from flask_hsmx_cluster.sharing.waiting import WaitingTables
 from tests.support.waiting import wait_until
 
 from .migrating_pair import Gateway, MigratingPair
@@ -53,10 +54,13 @@ class Agent:
         replication = Mock(pair_scope=self._scope, set_up=self.set_up)
         self.ledger = Ledger(core, replication, self.gateway, None)
         measurer = Measurer(core, self.gateway)
-        self.sharing = SharingManager(core, self.ledger, measurer, self.pair.fail_over, lambda: self.may_follow)
+        self.waiting = WaitingTables(core, self.gateway)
+        self.sharing = SharingManager(
+            core, self.ledger, measurer, self.waiting, self.pair.fail_over, lambda: self.may_follow
+        )
         self.undecided = UndecidedTables(core, self.ledger, measurer, self.sharing)
         core.managers += [self.sharing, self.undecided]
-        self.handlers = Dispatcher(PeerRequest, self.sharing, measurer)
+        self.handlers = Dispatcher(PeerRequest, self.sharing, measurer, self.waiting)
         self.set_up()
 
     def set_up(self) -> None:
@@ -83,7 +87,9 @@ class Agent:
         return request.read_reply(json.loads(json.dumps(write(reply) or {})))
 
     def list_alarms(self) -> dict[str, str]:
-        return {alarm.key: alarm.text for part in (self.sharing, self.undecided) for alarm in part.alarms()}
+        return {
+            alarm.key: alarm.text for part in (self.sharing, self.undecided, self.waiting) for alarm in part.alarms()
+        }
 
     def list_at_stake(self, declared: Scope) -> str:
         return api.describe(

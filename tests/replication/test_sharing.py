@@ -508,3 +508,18 @@ def test_table_that_is_shared_against_its_name_outlasts_releases_and_a_replaceme
     pair.a.undecided.decide_tables(api.DecideTables(names=("public.radius",), answer="local"))
     pair.settle()
     assert (is_replicated(pair, "radius"), pair.a.list_alarms(), pair.b.list_alarms()) == (False, {}, {})
+
+
+def test_newly_shared_table_whose_columns_differ_waits_alone(begin: Begin) -> None:
+    pair = begin()
+    pair.a.sql("ALTER TABLE plate ADD room int")
+    pair.install(Scope((*BEFORE.tables[:2], PLATE, BEFORE.tables[3], AFTER.tables[-1])))
+    pair.a.sql("INSERT INTO plate VALUES ('a', 1); INSERT INTO radius VALUES ('a')")
+    pair.settle()
+    assert (pair.b.sql("TABLE plate"), pair.b.sql("TABLE radius")) == ([], [("a",)])
+    for agent in (pair.a, pair.b):
+        assert "public.plate has no column room on b" in agent.list_alarms()["table_waits"]
+    pair.b.sql("ALTER TABLE plate ADD room int")
+    pair.settle()
+    assert pair.b.sql("TABLE plate") == [("a", 1)]
+    assert not pair.a.list_alarms() and not pair.b.list_alarms()

@@ -7,7 +7,7 @@ import click
 from ...core.cli.base import Output, command, echo, send
 from ...errors import RequestRefused
 from . import api
-from .text import format_differences
+from .wording import format_differences
 
 
 @command()

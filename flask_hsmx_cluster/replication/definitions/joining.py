@@ -8,7 +8,7 @@ from ...core.i18n.sentence import Sentence
 from ...errors import Finding
 from . import api
 from .comparison import Comparison
-from .text import MAX_NAMED, join_names
+from .wording import MAX_NAMED, join_names
 
 
 def list_findings(comparison: Comparison, joiner: str, inviter: str, is_same_firmware: bool) -> Iterator[Finding]:

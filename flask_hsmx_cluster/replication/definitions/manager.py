@@ -26,7 +26,7 @@ from ..manager import ReplicationManager
 from ..process import ReplicatorProcess
 from . import api, peer_api, worker_api
 from .comparison import MAX_PAGE_BYTES, Comparison, Difference, Lister, compare, make_digest
-from .text import join_names
+from .wording import join_names
 from .worker_api import Page, Summary, SummaryReply
 
 log = logging.getLogger(__name__)

@@ -1,0 +1,100 @@
+"""Holds back a newly shared table whose rows the passive gateway could not store.
+
+Once the active gateway published it, its first change would stop the stream, and so every other table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..core.node.manager import Manager
+from ..core.node.part import AgentCore, AgentPart
+from ..core.node.peer import UnreadableReply
+from ..core.rpc.dispatch import UnknownRequest, handles
+from ..errors import Finding, RequestRefused
+from ..replication.config import NOT_PREPARED, load_credentials
+from ..replication.prepare.preflight import MAX_LAYOUTS, parse_layouts
+from ..replication.process import ReplicatorProcess
+from ..replication.scope.scope import Scope, TableScope
+from ..replication.scope.table_schema import Layout, compare_layouts
+from ..replication.worker_api import GetLayouts, LayoutList
+from . import api, peer_api
+
+
+class WaitingTables(AgentPart, Manager):
+    """Compares the layouts of the tables that are about to be shared. Both agents do, so that both have the alarm."""
+
+    def __init__(self, core: AgentCore, worker: ReplicatorProcess | None) -> None:
+        super().__init__(core)
+        self._worker = worker
+        self._obstacles: dict[str, Finding] = {}
+
+    def select_fitting(self, parts: peer_api.Parts, names: Collection[str]) -> list[str]:
+        """Return those of these names that need not wait. From now on, the alarm names the others.
+
+        :raises ClusterError: the peer or a database does not answer.
+        """
+        self._obstacles = obstacles = self._find_obstacles(parts, names)
+        return [name for name in names if name not in obstacles]
+
+    def require_fitting(self, parts: peer_api.Parts, names: Collection[str]) -> None:
+        """:raises RequestRefused: one of these tables must wait."""
+        if obstacles := self._find_obstacles(parts, names):
+            raise RequestRefused(*_describe(obstacles))
+
+    def _find_obstacles(self, parts: peer_api.Parts, names: Collection[str]) -> dict[str, Finding]:
+        entries = [(name, part.wanted) for name, part in parts.select(set(names)).tables.items() if part.shared is None]
+        obstacles: dict[str, Finding] = {}
+        with suppress(UnknownRequest):  # Only for 0.12: it lacks the request
+            for start in range(0, len(entries), MAX_LAYOUTS):
+                obstacles.update(self._compare(dict(entries[start : start + MAX_LAYOUTS])))
+        return obstacles
+
+    def _compare(self, tables: Mapping[str, TableScope]) -> Iterator[tuple[str, Finding]]:
+        request = peer_api.DescribeTables(scope=Scope(tuple(tables.values())).to_json())
+        peer = self._cluster.peer()
+        sides = [
+            (self._config.node_name, _parse(self.describe_tables(request))),
+            (peer.name if peer else "", _parse(self._rpc.send(request))),
+        ]
+        (active, sent), (passive, stored) = sides if self._cluster.role() == "active" else reversed(sides)
+        for name, entry in tables.items():
+            if entry.name in sent and entry.name in stored:
+                findings = compare_layouts({entry.name: sent[entry.name]}, stored, active, passive)
+                if obstacle := next((each for each in findings if each.blocking), None):
+                    yield name, obstacle
+
+    @handles(peer_api.DescribeTables)
+    def describe_tables(self, request: peer_api.DescribeTables) -> LayoutList:
+        if self._worker is None:
+            raise RequestRefused(NOT_PREPARED)
+        names = [entry.name for entry in Scope.from_json(request.scope).tables]
+        dsn = load_credentials(self._config.state_dir).dsn
+        return self._worker.send(GetLayouts(dsn=dsn, scope=request.scope, names=names))
+
+    def alarms(self) -> Iterator[Alarm]:
+        if (obstacles := self._obstacles) and self._cluster.peer():
+            text, remedy = _describe(obstacles)
+            yield Alarm("table_waits", "critical", text, remedy)
+
+
+def _describe(obstacles: Mapping[str, Finding]) -> tuple[str, str]:
+    text = Sentence(
+        "These tables are not replicated yet, because they differ between the gateways: %(tables)s.",
+        tables=api.join_names(map(api.shorten_name, obstacles)),
+    )
+    remedy = Sentence(
+        "Give each table the same columns and key on both gateways. It is then copied. The other tables go on "
+        "replicating."
+    )
+    return join_sentences([text, next(iter(obstacles.values())).text]), remedy
+
+
+def _parse(reply: LayoutList) -> dict[str, Layout]:
+    try:
+        return parse_layouts(reply["layouts"])
+    except ValueError:
+        raise UnreadableReply() from None
