@@ -142,8 +142,9 @@ class DefinitionsManager(AgentPart, Manager):
 
     @handles(peer_api.PeerSummarize)
     def summarize(self) -> SummaryReply:
-        is_set_up = self._replication and self._replication.supervisor.applied
-        return self._worker.send(worker_api.Summarize()) if self._worker and is_set_up else {"summary": None}
+        if self._worker is None or self._replication is None or self._replication.supervisor.applied is None:
+            raise RequestRefused(Sentence("Replication is not set up yet."), Sentence("Try again in a moment."))
+        return self._worker.send(worker_api.Summarize())
 
     def list_definitions(self, buckets: list[int]) -> Page:
         if self._worker is None:
