@@ -452,6 +452,19 @@ def test_apply_failure_names_table_cause_and_remedy(host: Host, cause: str, advi
     gateways.arrives("TABLE t", [(1, "a")])
 
 
+def test_uncopied_table_is_reported_only_once_it_has_rows(host: Host) -> None:
+    gateways = host(T + "CREATE TABLE bill (id int PRIMARY KEY)")
+    gateways.renew(shared("t", "bill"))
+    own, peer = gateways.b.connection, gateways.a.connection
+    with peer.transaction():  # the copy's slot waits for this transaction
+        peer.execute("SELECT pg_current_xact_id()")
+        new_tables.subscribe_new_tables(own, peer, gateways.scope)
+        assert [finding.key for finding in checks._check_uncopied_tables(own, None)] == ["table_copying"]
+        assert not list(checks._check_uncopied_tables(own, peer))
+        gateways.app(gateways.a, "INSERT INTO bill VALUES (1)")
+        assert [finding.key for finding in checks._check_uncopied_tables(own, peer)] == ["table_copying"]
+
+
 def test_failed_copy_of_a_new_table_is_reported(host: Host) -> None:
     gateways = host(T + "CREATE TABLE bill (id int PRIMARY KEY)")
     gateways.app(gateways.a, "INSERT INTO bill VALUES (1)")

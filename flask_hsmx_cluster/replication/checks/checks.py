@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
+
+import psycopg
+from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ...core.logs import FailureLog
@@ -19,7 +22,7 @@ from ..config import ReplicatorConfig
 from ..postgres import disk_space
 from ..postgres.apply_errors import find_apply_remedy, find_last_apply_error
 from ..postgres.catalog import Name
-from ..postgres.connections import Connection, connect, fetch_first_value
+from ..postgres.connections import Connection, connect, fetch_first_value, nonblocking_transaction, table
 from ..postgres.failures import translate_errors
 from ..prepare.table_checks import check_tables
 from ..resync.new_tables import resync_recreated_tables, subscribe_new_tables
@@ -66,7 +69,7 @@ def check_database(
         result.findings += migration_state.check_skipped_steps(connection, setup.name)
         result.findings += check_tables(connection, declared.shared_table_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
-        result.findings += _check_uncopied_tables(connection)
+        result.findings += _check_uncopied_tables(connection, peer)
         result.findings += check_retained_wal(connection, setup)
         result.findings += disk_space.check_free_space(fetch_first_value(connection, "SHOW data_directory"))
     # During a pending migration the comparison is skipped, because another alarm already gives the remedy.
@@ -84,11 +87,18 @@ def check_database(
     return result
 
 
-def _check_uncopied_tables(connection: Connection) -> Iterator[Finding]:
+def _check_uncopied_tables(connection: Connection, peer: Connection | None) -> Iterator[Finding]:
     for subscription in subscriptions.PUBLICATIONS_OF:
         for name, copied in subscriptions.read_subscribed_tables(connection, subscription).items():
-            if not copied:
+            if not copied and not (peer and _is_empty_on_peer(peer, name)):
                 yield build_uncopied_tables_finding(name)
+
+
+def _is_empty_on_peer(peer: Connection, name: Name) -> bool:
+    """Return whether a table is seen to have no rows that a failover could miss."""
+    with suppress(psycopg.Error), nonblocking_transaction(peer):
+        return peer.execute(sql.SQL("SELECT FROM {} LIMIT 1").format(table(*name))).rowcount == 0
+    return False
 
 
 def build_uncopied_tables_finding(name: Name) -> Finding:
