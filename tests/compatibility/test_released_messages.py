@@ -28,6 +28,7 @@ TRANSLATION_KEYS = "sentences"
 IGNORED: dict[str, set[str]] = {
     "peer guest_checks": {f"reply.checks.{name} on lan0.failed" for name in ("DHCP", "DNS", "portal", "uplink")},
     "peer proofs": {"reply.untested"},
+    "peer proofs_directly": {"reply.untested"},
     "peer sharing_report": {
         f"{part}.{name}"
         for part in ("arguments.report", "reply")
