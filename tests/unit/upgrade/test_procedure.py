@@ -422,7 +422,7 @@ def test_an_undecided_table_refuses_the_first_gateway_before_its_installer(first
     assert ("`share`" in first.stops(PLAIN).message, first.steps) == (True, [])
     first.undecided, second.undecided = (), ("public.notes",)
     first.upgrade(PLAIN)
-    assert second.upgrade(PLAIN).endswith("--keep-local: notes.")
+    assert second.upgrade(PLAIN).endswith("--keep-local TABLE`: notes.")
 
 
 def test_the_declarations_of_a_new_undecided_model_are_printed(
