@@ -335,10 +335,13 @@ class Archive:
         os.close(os.open(self.path, os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600))
         with closing(sqlite3.connect(self.path)) as db:
             db.executescript(_PRAGMAS)
-            if not db.execute("PRAGMA user_version").fetchone()[0]:
+            if is_new := not db.execute("PRAGMA user_version").fetchone()[0]:
                 db.executescript(_SCHEMA)
             with db:
-                return work(db)
+                result = work(db)
+            if is_new or db.total_changes:
+                self.touch()  # the file system's clock need not be the agent's, as in a simulated pair
+            return result
 
 
 def _get_or_assign_gateway_number(db: sqlite3.Connection, node: str) -> int:
