@@ -116,7 +116,9 @@ class ConfigVars:
     SSH_PORT = "HSMX_CLUSTER_SSH_PORT"
     #: Public host key of this gateway's sshd. Default ``/etc/ssh/ssh_host_ed25519_key.pub``.
     SSH_HOST_KEY = "HSMX_CLUSTER_SSH_HOST_KEY"
-    #: TCP port of the rsync daemon, which old firmware versions use. Default 873. The same on both gateways.
+    #: Set True to copy files over the rsync daemon, unencrypted, and not over ssh. The same on both gateways.
+    RSYNC_DAEMON = "HSMX_CLUSTER_RSYNC_DAEMON"
+    #: TCP port of the rsync daemon. Default 873. The same on both gateways.
     RSYNC_PORT = "HSMX_CLUSTER_RSYNC_PORT"
     #: This gateway's own HTTPS server, as ``ADDRESS:PORT``, whose certificate is watched. Default: none.
     HTTPS = "HSMX_CLUSTER_HTTPS"
@@ -491,7 +493,8 @@ def _read_file_replication_config(values: Mapping[str, Any], state_dir: Path, ht
         )
     host_key = read_path(values, ConfigVars.SSH_HOST_KEY, "/etc/ssh/ssh_host_ed25519_key.pub")
     every_s = _check_integer(ConfigVars.FILES_EVERY, values.get(ConfigVars.FILES_EVERY, 60), 5, 86400)
-    return Files(trees, ports[ConfigVars.SSH_PORT], str(host_key), ports[ConfigVars.RSYNC_PORT], every_s)
+    uses_daemon = _read_bool(values, ConfigVars.RSYNC_DAEMON, False)
+    return Files(trees, ports[ConfigVars.SSH_PORT], str(host_key), ports[ConfigVars.RSYNC_PORT], every_s, uses_daemon)
 
 
 def _read_declaration_list(values: Mapping[str, Any], key: str, read: Callable[[object], T]) -> Iterable[T]:

@@ -1,6 +1,6 @@
 """The host app's declaration of the directories to replicate ("trees"), and the rules that follow from it.
 
-The web app, the agent and the files worker all use it to validate paths, exclude names and choose the transport.
+The web app, the agent and the files worker all use it to validate paths, exclude names.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from itertools import permutations
 from typing import Annotated, Literal
 
 from ..core.i18n.sentence import Sentence
-from ..core.values import REQUIRED, Json, JsonConfig
+from ..core.values import OMIT_DEFAULT, REQUIRED, Json, JsonConfig
 from ..errors import ClusterError, ConfigError
 
 #: Directories for rsync's temporary files, and for complete files that wait to be renamed.
@@ -97,7 +97,7 @@ MAX_PATHS = 200
 #: The maximum number of links in a tree that are compared with the peer's. Further links count as missing on the peer.
 MAX_LINKS = 200
 Transport = Literal["ssh", "rsync"]
-#: From this firmware version on, the gateways' firewalls allow ssh (22/tcp) between them instead of rsync (873/tcp).
+#: Before this firmware version, a firewall may allow only rsync (873/tcp) from the peer, and no ssh (22/tcp).
 FIRST_WITH_SSH = (5, 2, 3)
 
 
@@ -307,8 +307,9 @@ class Files(JsonConfig):
 
     :param ssh_port: TCP port of the system's sshd on both gateways.
     :param ssh_host_key: the public host key of this gateway's sshd.
-    :param rsync_port: TCP port of the rsync daemon, which is used if either gateway's firmware is older than 5.2.03.
+    :param rsync_port: TCP port of the rsync daemon.
     :param every_s: the interval between two full passes, in seconds.
+    :param uses_daemon: files travel over the rsync daemon even if ssh could connect.
     """
 
     UNREADABLE = "The declared directories cannot be read"
@@ -319,6 +320,7 @@ class Files(JsonConfig):
     ssh_host_key: str = "/etc/ssh/ssh_host_ed25519_key.pub"
     rsync_port: int = 873
     every_s: int = 60
+    uses_daemon: Annotated[bool, OMIT_DEFAULT] = False
 
     def __post_init__(self) -> None:
         check_tree_conflicts(self.trees)
@@ -380,19 +382,9 @@ def select_changed_paths_for_peer(paths: set[bytes] | None) -> list[str] | None:
     return texts if all(map(is_safe_relative_path, texts)) else None
 
 
-def choose_transport(own_firmware: str, peer_firmware: str) -> Transport:
-    """Return the common transport: ssh from firmware 5.2.03 on, else the rsync daemon.
-
-    An unreadable version counts as new.
-    """
-    return (
-        "ssh"
-        if all(
-            (parse_version_numbers(version) or FIRST_WITH_SSH) >= FIRST_WITH_SSH
-            for version in (own_firmware, peer_firmware)
-        )
-        else "rsync"
-    )
+def allows_daemon(firmwares: Iterable[str]) -> bool:
+    """Return whether these versions may fall back on the rsync daemon. An unreadable one counts as new."""
+    return any((parse_version_numbers(version) or FIRST_WITH_SSH) < FIRST_WITH_SSH for version in firmwares)
 
 
 def parse_version_numbers(firmware: str) -> tuple[int, ...]:

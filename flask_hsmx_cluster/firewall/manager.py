@@ -81,6 +81,7 @@ class FirewallManager(AgentPart, Manager):
             connections,
             ssh=read_files_config(config.files).ssh_port,
             rsync=read_files_config(config.files).rsync_port,
+            uses_daemon=read_files_config(config.files).uses_daemon,
         )
 
     def maintain_nftables_table(self, coming: RevisionState | None = None) -> str:

@@ -96,7 +96,9 @@ def check_files(
     :param config: this gateway's configuration. Both gateways use the same file transfer ports.
     """
     files = read_files_config(config.files)
-    used = services([own.firmware, peer.firmware], ssh=files.ssh_port, rsync=files.rsync_port)
+    used = services(
+        [own.firmware, peer.firmware], ssh=files.ssh_port, rsync=files.rsync_port, uses_daemon=files.uses_daemon
+    )
     results = probe_ports(routes, [service for service in used if service.use in (Use.SSH, Use.RSYNC)])
     yield from check_probe_results(results, routes, own.name, peer.name, config)
 

@@ -1,7 +1,6 @@
 """The firewall rules that admit the peer, and their text for nftables and iptables.
 
-Files use ssh from firmware 5.2.03 on, and an rsync daemon before. A mixed pair uses the daemon but opens both ports, so
-that neither an upgrade nor a rollback needs a firewall change.
+Files use ssh. Before firmware 5.2.03 they can fall back on an rsync daemon, so both ports are opened.
 """
 
 from __future__ import annotations
@@ -95,17 +94,20 @@ def services(
     *,
     ssh: int = 22,
     rsync: int = 873,
+    uses_daemon: bool = False,
 ) -> tuple[Service, ...]:
     """Return the ports that the peer uses, in the manual's order.
 
     :param firmwares: the known versions of both gateways. An unparsable one opens both ssh and rsync.
     :param connections: whether conntrackd is enabled.
+    :param uses_daemon: whether the app has chosen the rsync daemon.
     """
     versions = [parse_version_numbers(firmware) for firmware in firmwares]
-    with_ssh = any(not version or version >= FIRST_WITH_SSH for version in versions)
+    with_ssh = not uses_daemon or any(not version or version >= FIRST_WITH_SSH for version in versions)
+    with_rsync = uses_daemon or any(version < FIRST_WITH_SSH for version in versions)
     return (
         Service(Use.SETTINGS, "tcp", http),
-        *([Service(Use.RSYNC, "tcp", rsync)] if any(version < FIRST_WITH_SSH for version in versions) else []),
+        *([Service(Use.RSYNC, "tcp", rsync)] if with_rsync else []),
         Service(Use.DATABASE, "tcp", database),
         Service(Use.HEARTBEATS, "udp", heartbeats),
         *([Service(Use.SSH, "tcp", ssh)] if with_ssh else []),

@@ -39,9 +39,8 @@ def describe_firmware(report: FirewallReport) -> str:
             text
             + " "
             + _(
-                "File replication uses TCP port %(rsync)s before firmware 5.2.03, and TCP port %(ssh)s "
-                "from then on. Keep both open until both gateways are upgraded. Then remove the rules "
-                "for %(rsync)s.",
+                "Files travel over ssh, on TCP port %(ssh)s. Before firmware 5.2.03, they use TCP port %(rsync)s "
+                "while ssh cannot connect.",
                 **ports,
             )
         )

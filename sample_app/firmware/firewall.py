@@ -27,7 +27,7 @@ RESULT_FILE = "firewall-result.json"
 TABLE = "firmware_firewall"
 MAX_FILE = 64 * 1024
 MAX_RULES = 100
-#: A firmware of each kind: files go over an rsync daemon before 5.2.03, over ssh since.
+#: A firmware of each kind: before 5.2.03, files may also go over an rsync daemon.
 BEFORE = "5.2.02"
 SINCE = "5.2.03"
 VERSIONS = {"before": BEFORE, "since": SINCE}

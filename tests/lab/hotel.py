@@ -53,6 +53,9 @@ def hotel(
         yield lab
 
 
+CLOSE_SSH = "table inet closed { chain input { type filter hook input priority 0; tcp dport 22 drop; }; }"
+
+
 class SharedHotel:
     """The usual :func:`hotel`, for the tests of several files. It is formed again if a test has left it changed."""
 

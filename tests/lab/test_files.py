@@ -21,7 +21,7 @@ from sample_app.lab.privileges import GROUP, NO_CAPABILITIES, WEB_UID
 from sample_app.lab.sshd import PROGRAM
 from tests.support.waiting import wait_until
 
-from .hotel import put, tree
+from .hotel import CLOSE_SSH, put, tree
 
 pytestmark = pytest.mark.skipif(
     not PROGRAM.exists() or shutil.which("rsync") is None, reason="not installed: openssh-server, rsync"
@@ -303,7 +303,7 @@ def test_file_sync_continues_after_the_directory_is_replaced_by_a_symlink(lab: L
     wait_alike(lab)
 
 
-def test_older_firmware_uses_an_rsync_daemon_restricted_to_the_peer(lab: Lab) -> None:
+def test_older_firmware_uses_an_rsync_daemon_only_while_ssh_cannot_connect(lab: Lab) -> None:
     for gateway in lab.gateways:
         gateway.environment["HSMX_CLUSTER_FIRMWARE_VERSION"] = "5.2.02" if gateway is lab.a else "5.2.03"
         gateway.stop_web()
@@ -312,13 +312,17 @@ def test_older_firmware_uses_an_rsync_daemon_restricted_to_the_peer(lab: Lab) ->
         gateway.start_agent()
         gateway.wait_until_ready()
     active = wait_for_roles(lab)
+    other = lab.other(active)
+    wait_alike(lab)
+    assert {gateway.call("status")["files"]["way"] for gateway in lab.gateways} == {"ssh"}
+    assert not active.namespace.run("ss", "-Hltn", "sport = :873")
+    active.namespace.run("nft", CLOSE_SSH)
     move_behind_link(active, "second")
     put(tree(active) / "old", b"over 873")
-    other = lab.other(active)
-    wait_until(lambda: (tree(other) / "old").exists(), lambda: why(lab), 60)
+    wait_until(lambda: (tree(other) / "old").exists(), lambda: why(lab), 90)
     wait_alike(lab)
-    assert {gateway.call("status")["files"]["way"] for gateway in lab.gateways} == {"rsync"}
-    assert (active.state / ".ssh" / "authorized_keys").read_text() == ""
+    assert other.call("status")["files"]["way"] == "rsync"
+    assert "files_unencrypted" in alarms(other)
     listening = active.namespace.run("ss", "-Hltn", "sport = :873").splitlines()
     assert {line.split()[3] for line in listening} == {
         f"{active.address(port).split('/')[0]}:873" for port in ("sync0", "backup0")
@@ -326,3 +330,6 @@ def test_older_firmware_uses_an_rsync_daemon_restricted_to_the_peer(lab: Lab) ->
     denied = other.namespace.command("rsync", f"rsync://{active.address('sync0').split('/')[0]}/portal/")
     done = subprocess.run(denied, capture_output=True, text=True, env={"RSYNC_PASSWORD": "x", "PATH": os.defpath})
     assert done.returncode and "auth failed" in done.stderr.lower(), done.stderr
+    active.namespace.run("nft", "delete table inet closed")
+    wait_until(lambda: not active.namespace.run("ss", "-Hltn", "sport = :873"), lambda: why(lab), 60)
+    assert other.call("status")["files"]["way"] == "ssh"

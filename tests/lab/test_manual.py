@@ -15,7 +15,7 @@ import pytest
 from sample_app.lab import Gateway
 from sample_app.lab.concentrator import Concentrator
 from tests.support.marks import first_and_thorough
-from tests.support.waiting import wait_until
+from tests.support.waiting import wait_until, within
 
 from . import manual_checks as check
 from .fields import fields
@@ -148,13 +148,16 @@ def test_port_80_carries_pairing_and_settings(pair: Pair) -> None:
 def test_port_873_carries_the_files_of_older_firmware(pair: Pair) -> None:
     """Firmware older than 5.2.03 copies files over TCP port 873.
 
-    Page: **Firewall rules**: files, unencrypted
+    Page: **Firewall rules**: files, unencrypted, while SSH can't connect
     Command: ``flask cluster firewall rules``
     """
     check.let_in(pair, "tcp", 873, ("sync", "backup"))
-    assert check.copied(pair, "Foyer 5.2.02") == "rsync"
-    active, _passive = pair.both()
-    listening = {line.split()[3] for line in active.namespace.run("ss", "-Hltn", "sport = :873").splitlines()}
+    active, passive = pair.both()
+    with check.shut(active, "{ sync0, backup0 }", "tcp dport 22"):
+        assert within(60, lambda: passive.call("status")["files"]["way"] == "rsync")
+        assert check.copied(pair, "Foyer 5.2.02") == "rsync"
+        listening = {line.split()[3] for line in active.namespace.run("ss", "-Hltn", "sport = :873").splitlines()}
+    assert within(60, lambda: passive.call("status")["files"]["way"] == "ssh")
     assert listening == {f"{address(active, port)}:873" for port in ("sync0", "backup0")}
 
 
@@ -201,15 +204,14 @@ def test_the_needed_rules_are_shown_among_the_existing_ones(pair: Pair) -> None:
     Command: ``flask cluster firewall rules --format nft``
     """
     default = {("icmp", "–"), ("tcp", "80"), ("tcp", "443"), ("udp", "53"), ("udp", "1812")}
-    added = {"before 5.2.03": ("873", "22"), "5.2.03 and later": ("22", "873")}
+    added = {"before 5.2.03": ("873", "22"), "5.2.03 and later": ("22",)}
     for part in pair.forming.rules.all("details"):
         title = next(part.all("summary")).text
-        (own, other) = next(ports for heading, ports in added.items() if heading in title)
+        own = next(ports for heading, ports in added.items() if heading in title)
         cells = [[cell.text for cell in row.all("td")] for row in part.all("tr")][1:]
         assert {(row[1], row[2]) for row in cells if "not added yet" not in row[4]} == default
         new = {(row[1], row[2]) for row in cells if "not added yet" in row[4]}
-        assert new == {("tcp", "80"), ("tcp", own), ("tcp", "5432"), ("udp", "5555")}
-        assert ("tcp", other) not in new
+        assert new == {("tcp", "80"), *(("tcp", port) for port in own), ("tcp", "5432"), ("udp", "5555")}
         added = {heading: ports for heading, ports in added.items() if heading not in title}
     assert not added
 

@@ -10,7 +10,7 @@ import pytest
 from flask_hsmx_cluster import features
 from flask_hsmx_cluster.config import ConfigVars
 from flask_hsmx_cluster.core.health.alarm_kinds import KINDS
-from flask_hsmx_cluster.files.config import choose_transport
+from flask_hsmx_cluster.files.config import allows_daemon
 
 from .pages import DOCS, PACKAGE, PAGES, name
 from .reference import COMMAND, GENERATED, find_calls, read_requirements
@@ -47,5 +47,5 @@ def test_the_pages_have_the_labels_that_the_manual_names() -> None:
 @pytest.mark.parametrize(
     ("version", "transport"), [("1.0", "rsync"), ("v1.0", "rsync"), ("5.2.03", "ssh"), ("hotel-1.0", "ssh")]
 )
-def test_the_example_versions_select_the_documented_transport(version: str, transport: str) -> None:
-    assert choose_transport(version, "5.2.03") == transport
+def test_the_example_versions_allow_the_documented_transport(version: str, transport: str) -> None:
+    assert allows_daemon([version, "5.2.03"]) is (transport == "rsync")

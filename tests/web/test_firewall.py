@@ -62,13 +62,13 @@ def test_both_file_sync_ports_are_explained_if_firmware_versions_differ(client: 
     assert "873/tcp" in text
     assert "22/tcp" in text
     assert "other gateway 5.2.02" in text
-    assert "Keep both open" in text
+    assert "while ssh cannot connect" in text
 
 
 def test_a_custom_port_is_listed_with_its_purpose(client: FlaskClient, paired: RealAgent) -> None:
     give_peer_older_firmware(paired, ssh=2222, rsync=8730)
     text = client.get(PAGE).text
-    assert "TCP port 8730 before firmware 5.2.03, and TCP port 2222 from then on" in text
+    assert "on TCP port 2222. Before firmware 5.2.03, they use TCP port 8730" in text
     rows = re.findall(r"(\d+)/tcp</span></th><td[^>]*><code>[^<]*</code></td><td[^>]*>(Files[^<]*)<", text)
     assert set(rows) == {("2222", "Files, over ssh"), ("8730", "Files, over an rsync daemon")}
 

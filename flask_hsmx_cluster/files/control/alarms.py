@@ -13,10 +13,11 @@ from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
 from ...core.node.part import AgentCore, AgentPart
 from ...errors import ClusterError
-from ..config import Files, Transport
+from ..config import Files
 from ..preflight import LOGIN_REMEDY, find_ssh_login_problem, host_key
 from ..state_files import StateFiles
 from .sync_state import SyncState
+from .transport import TransportChoice
 from .tree_alarms import build_archive_alarm, build_tree_alarms
 
 #: Once a copy has run for this many seconds, a failed readiness check is expected and raises no alarm.
@@ -30,13 +31,26 @@ class FileAlarms(AgentPart):
         self._state = state
         self._state_files = StateFiles(core.config.state_dir)
 
-    def build(self, problem: ClusterError | None, transport: Transport, proofs: list[Proof]) -> Iterator[Alarm]:
+    def build(self, problem: ClusterError | None, choice: TransportChoice, proofs: list[Proof]) -> Iterator[Alarm]:
         """Yield the alarms that hold now. ``problem`` is why the worker could not be set up."""
         if problem is not None:
             yield Alarm(
                 "files", "warning", Sentence("Files are not replicated: %(why)s", why=problem.message), problem.remedy
             )
-        if transport == "ssh" and (obstacle := find_ssh_login_problem(self._config.state_dir, host_key(self.files))):
+        if choice.is_fallback:
+            yield Alarm(
+                "files_unencrypted",
+                "warning",
+                Sentence("Files are copied unencrypted, because ssh cannot connect to the other gateway."),
+                Sentence(
+                    "Check its sshd, and let its firewall admit this gateway to TCP port %(port)s. "
+                    "To use the rsync daemon on purpose, set HSMX_CLUSTER_RSYNC_DAEMON on both gateways.",
+                    port=self.files.ssh_port,
+                ),
+            )
+        if choice.transport == "ssh" and (
+            obstacle := find_ssh_login_problem(self._config.state_dir, host_key(self.files))
+        ):
             yield Alarm(
                 "files_login",
                 "warning",

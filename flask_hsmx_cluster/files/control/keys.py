@@ -18,6 +18,7 @@ from ..peer_api import (
     Credentials,
     CredentialsReply,
     ExchangeCredentials,
+    Way,
 )
 from ..preflight import host_key
 from ..worker_api import (
@@ -26,6 +27,7 @@ from ..worker_api import (
 from .jobs import SET_UP_JOB
 from .peer_client import ask_peer
 from .sync_state import SyncState
+from .transport import TransportChoice
 
 log = logging.getLogger(__name__)
 #: Seconds between requests for the peer's keys: once the keys are known, and while they are still unknown.
@@ -36,10 +38,12 @@ CREDENTIALS_RETRY_INTERVAL_S = 3.0
 class KeyExchange(AgentPart):
     """Holds both gateways' credentials. The files worker generates those of this gateway."""
 
-    def __init__(self, core: AgentCore, files: Files, state: SyncState) -> None:
+    def __init__(self, core: AgentCore, files: Files, state: SyncState, choice: TransportChoice) -> None:
         super().__init__(core)
         self._files = files
         self._state = state
+        self._choice = choice
+        self._told: Way = ""  # the way of the last request
         self._own_keys: OwnKeys | None = None
         self._exchanged_at = float("-inf")
         self.peer: Credentials | None = None
@@ -51,19 +55,21 @@ class KeyExchange(AgentPart):
 
     def forget_peer(self) -> None:
         self.peer = None
+        self._choice.forget_peer()
 
     def refresh(self) -> None:
         """Exchange the credentials with the peer again, if that is due."""
         # A pass may fail because the peer has a new host key.
         failing = any(result.error for result in self._state.report.results.values())
         every_s = CREDENTIALS_INTERVAL_S if self.peer and not failing else CREDENTIALS_RETRY_INTERVAL_S
-        if boot_time_s() - self._exchanged_at < every_s:
+        if boot_time_s() - self._exchanged_at < every_s and self._told == self._choice.way:
             return
         self._exchanged_at = boot_time_s()
+        self._told = self._choice.way
         try:
-            self.peer = ask_peer(self._rpc, self._state, ExchangeCredentials(facts=self._get_own_credentials()))[
-                "facts"
-            ]
+            request = ExchangeCredentials(facts=self._get_own_credentials(), way=self._told)
+            reply = ask_peer(self._rpc, self._state, request)
+            self.peer, self._choice.peer_way = reply["facts"], reply.get("way", "")
         except UnreadableReply:
             raise  # the caller raises an alarm
         except (PeerUnavailable, RequestRefused) as error:
@@ -73,10 +79,10 @@ class KeyExchange(AgentPart):
     def answer(self, request: ExchangeCredentials) -> CredentialsReply:
         own = self._get_own_credentials()
         self._state.peer_declares_no_files = False
-        if request.facts != self.peer:
-            self.peer = request.facts
+        if (request.facts, request.way) != (self.peer, self._choice.peer_way):
+            self.peer, self._choice.peer_way = request.facts, request.way
             self._wake(SET_UP_JOB)
-        return {"facts": own}
+        return {"facts": own, "way": self._choice.way}
 
     def _get_own_credentials(self) -> Credentials:
         if not self._own_keys:

@@ -9,7 +9,7 @@ from ...core.node.peer import list_peer_routes
 from ...core.rpc.http_client import PeerRoute
 from ...core.settings.model import DIRECT_LINKS
 from ...core.values import read
-from ..config import Files, Transport, choose_transport
+from ..config import Files
 from ..peer_api import (
     Credentials,
 )
@@ -22,6 +22,7 @@ from ..worker_api import (
     WorkerReport,
 )
 from .sync_state import SyncState
+from .transport import TransportChoice
 
 #: The worker's configuration is resent at this interval, in seconds, which also restarts a dead rsync daemon.
 RECONFIGURE_INTERVAL_S = 10.0
@@ -35,6 +36,7 @@ class WorkerClient(AgentPart):
         self.worker = worker
         self._state = state
         self.files = Files.from_json(core.config.files)  #: what the worker is to replicate
+        self.choice = TransportChoice(self.files.uses_daemon)
         self.configuration: Configure | None = None  #: the last configuration that the worker has accepted
         self._configured_at = float("-inf")
         #: The worker's digests are ignored until it has checked the directories after this time on the boot clock.
@@ -44,11 +46,16 @@ class WorkerClient(AgentPart):
     def build_configuration(self, role: str, peer: Credentials | None) -> Configure:
         routes = self._list_peer_routes()
         credentials = peer or Credentials(key="", host_key="", secret="")
+        known = self._store.peer()
+        firmwares = self._config.firmware_version, known.firmware if known else ""
+        self.choice.update(firmwares, self._state.report.ssh_connects)
         return Configure(
             files=self.files.to_json(),
             state_dir=self._config.state_dir,
             role=role,
-            way=self.choose_transport(),
+            way=self.choice.transport,
+            serves_daemon=self.choice.serves_daemon,
+            probes_ssh=self.choice.needs_probe and self._is_peer_heard_directly(),
             own=[route.local for route in routes],
             peer=PeerKeys(**credentials, addresses=tuple(route.remote for route in routes)),
         )
@@ -75,9 +82,11 @@ class WorkerClient(AgentPart):
         """Return the local and the peer's address of each link, best first."""
         return [(route.local, route.remote) for route in self._list_peer_routes()]
 
-    def choose_transport(self) -> Transport:
-        peer = self._store.peer()
-        return choose_transport(self._config.firmware_version, peer.firmware if peer else "")
+    def _is_peer_heard_directly(self) -> bool:
+        """While the peer or the cables are gone, it means nothing that ssh fails."""
+        return any(
+            path["kind"] in DIRECT_LINKS and path["state"] == "up" for path in self._heartbeat.snapshot()["paths"]
+        )
 
     def _list_peer_routes(self) -> list[PeerRoute]:
         """Return the routes to the peer, best first."""

@@ -190,6 +190,11 @@ def pull_withheld_list(rsync: str, source: Source, tree: Tree, target: str) -> l
     return [rsync, "--ignore-times", "--no-motd", *limits, *options, module + tree.name, target]
 
 
+def build_probe_command(rsync: str, source: Source) -> list[str]:
+    """Return a command that succeeds if the peer's daemon answers. It copies nothing."""
+    return [rsync, "--list-only", f"--timeout={IO_TIMEOUT_S}", *source.argv(_LISTS)]
+
+
 def build_daemon_command(rsync: str, configuration: str, address: str, port: int) -> list[str]:
     """Return the command of a daemon that listens on one of this gateway's addresses."""
     return [rsync, "--daemon", "--no-detach", f"--config={configuration}", f"--address={address}", f"--port={port}"]

@@ -202,7 +202,7 @@ def firewall() -> ResponseReturnValue:
         too_open=firewall_rules.is_too_open,
         both=_build_rules_by_firmware(report, rules) if report else {},
         peers=" ".join(dict.fromkeys(rule["source"] for rule in report["rules"])) if report else "",
-        advised="since" if report and any(service["use"] == Use.SSH for service in report["services"]) else "before",
+        advised="since" if report and all(service["use"] != Use.RSYNC for service in report["services"]) else "before",
         not_in_force=firewall_rules.load_problem(firewall_rules.result_file(current_app.config)),
     )
 

@@ -34,7 +34,9 @@ def ports(*firmwares: str, **more: Any) -> list[str]:
 
 
 def test_required_ports_match_the_manual_for_old_and_new_firmware() -> None:
-    assert ports("5.2.02", "5.2.02") == ["80/tcp", "873/tcp", "5432/tcp", "5555/udp"]
+    assert ports("5.2.02", "5.2.02") == ["80/tcp", "873/tcp", "5432/tcp", "5555/udp", "22/tcp"]
+    assert ports("5.2.02", "5.2.02", uses_daemon=True) == ["80/tcp", "873/tcp", "5432/tcp", "5555/udp"]
+    assert "873/tcp" in ports("5.2.03", "5.2.03", uses_daemon=True)
     assert ports("5.2.03", "5.2.03") == ["80/tcp", "5432/tcp", "5555/udp", "22/tcp"]
 
 
@@ -49,11 +51,11 @@ def test_gateways_with_old_and_new_firmware_open_both_the_ssh_and_rsync_ports() 
         ("5.2.03", {22}),
         ("5.2.3", {22}),
         ("v5.2.03-beta", {22}),
-        ("5.2", {873}),
+        ("5.2", {22, 873}),
         ("5.10", {22}),
         ("6", {22}),
-        ("5.2.02.9", {873}),
-        ("4.9.99", {873}),
+        ("5.2.02.9", {22, 873}),
+        ("4.9.99", {22, 873}),
         ("2024-06", {22}),
         ("nightly", {22, 873}),
         ("", {22, 873}),
