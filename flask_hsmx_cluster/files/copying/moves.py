@@ -12,8 +12,8 @@ from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
 
-from ..config import Tree
-from ..disk.modes import open_subdirectory
+from ..config import FETCHED, Tree
+from ..disk.modes import open_subdirectory, pin
 from ..disk.walk import walk_shared
 from ..tracking.manifest import hash_file
 
@@ -67,3 +67,20 @@ def displace(root: str, path: bytes, holding: str) -> None:
     above = os.fsencode(os.path.relpath(holding, root)).split(b"/")
     with open_subdirectory(root, parents) as source, open_subdirectory(root, above + parents, create=True) as target:
         os.rename(name, name, src_dir_fd=source, dst_dir_fd=target)
+
+
+def is_other_type(root: str, path: bytes, is_directory: bool) -> bool:
+    """Return whether a file is at a path that a folder is to get, or the reverse."""
+    with suppress(OSError), pin(root, path) as place:
+        mode = os.lstat(place).st_mode
+        return stat.S_ISREG(mode) if is_directory else stat.S_ISDIR(mode)
+    return False
+
+
+def install(root: str, path: bytes) -> None:
+    """Move a file or folder from the inbox to its path. Empty folders there give way. No link is followed."""
+    with pin(root, path) as place, pin(root, os.path.join(FETCHED.encode(), path)) as fetched:
+        if not os.path.islink(place):
+            for folder, _folders, _files in os.walk(place, topdown=False):
+                os.rmdir(folder)
+        os.rename(fetched, place)

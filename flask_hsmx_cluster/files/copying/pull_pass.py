@@ -8,15 +8,19 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from pathlib import Path
 
 from ...core.linux.clock import boot_time_s
-from ..config import compile_exclusions, is_local_file, list_parents, select_outermost
+from ..config import FETCHED, compile_exclusions, is_local_file, is_restricted, list_parents, select_outermost
 from ..tracking.withheld import parse_list
 from ..transport import dry_run
 from ..transport.rsync import pull
 from ..transport.rsync_runner import FullPassNeeded
 from . import moves
+from .archive import create_private_directory
 from .sync_pass import SyncPass, remove_staging_directories, require_free_disk_space
 
 #: Runs the command of a dry run with a scope as its input, and returns the changes that it lists.
@@ -30,7 +34,8 @@ class PullPass(SyncPass):
 
     def pull_paths(self, paths: set[str]) -> None:
         """Copy only these files. Without any, the pass tests the connection and the free disk space."""
-        names = sorted(filter(self._admit, map(os.fsencode, paths)))
+        # The comparison that follows deals with a file that takes a folder's place, or the reverse.
+        names = sorted(path for path in map(os.fsencode, paths) if self._admit(path) and not self._is_blocked(path))
         if not names:
             require_free_disk_space(self._tree, 0)
         self._read_withheld_list()
@@ -42,6 +47,9 @@ class PullPass(SyncPass):
                 self._rsync.program, self._source, self._tree, *self._get_rule_files(), paths=True, backup_dir=holding
             )
             self._transfer_files(argv, self._tree, received, _join_paths(names))
+
+    def _is_blocked(self, path: bytes) -> bool:
+        return any(moves.is_other_type(self._tree.path, each, each != path) for each in (path, *list_parents(path)))
 
     def limit_to(self, scope: set[str], undeleted: Iterable[str]) -> None:
         """Make :meth:`pull_tree` a scoped pass.
@@ -98,7 +106,9 @@ class PullPass(SyncPass):
         if is_unfetched and not self._state.is_complete:
             files = (item for item in changes if not item.is_directory)
             self._state.archive.set_unfetched(bool(self._list_undelivered(files, common_ns)))
-        moved = self._pull_moves(changes, repair) if plan.deleted_files or (self._scope and plan.deletions) else {}
+        blocked = self._list_blocked(changes)
+        may_have_moves = blocked or plan.deleted_files or (self._scope and plan.deletions)
+        moved = self._pull_moves(changes, repair, blocked) if may_have_moves else {}
         # A moved file is not new, so deleting it later must still count towards a mass deletion.
         for old in moved.keys() - routine:
             self._state.new.pop(moved[old], None)
@@ -151,31 +161,87 @@ class PullPass(SyncPass):
         is_missing = item.is_deleted and not item.is_directory
         return is_missing and not self._undeleted.isdisjoint((item.path, *list_parents(item.path)))
 
-    def _pull_moves(self, changes: list[dry_run.RsyncItem], repair: bool) -> dict[bytes, bytes]:
-        """Remove the files whose content arrives under another name, and return the new path of each."""
-        leaving = moves.read_sizes(self._tree.path, (item.path for item in changes if item.is_deleted))
-        if {item.size for item in changes if item.is_received}.intersection(leaving.values()):
+    def _list_blocked(self, changes: list[dry_run.RsyncItem]) -> dict[bytes, bool]:
+        """Return the paths at which a file and a folder trade places, and whether each is to get the folder."""
+        coming = (item for item in changes if item.update in ">c" and not is_restricted(item.path))
+        root = self._tree.path
+        return {
+            item.path: item.is_directory for item in coming if moves.is_other_type(root, item.path, item.is_directory)
+        }
+
+    def _pull_moves(
+        self, changes: list[dry_run.RsyncItem], repair: bool, blocked: dict[bytes, bool]
+    ) -> dict[bytes, bytes]:
+        """Remove the files whose content arrives under another name, and return the new path of each.
+
+        rsync would clear a blocked path before anything has arrived. So what belongs there comes through an inbox.
+        """
+        root = self._tree.path
+        gone = (item.path for item in changes if item.is_deleted and item.path not in blocked)
+        leaving = moves.read_sizes(root, gone)
+        inbox = Path(root, FETCHED)
+        waiting = self._download_blocked(inbox, changes, blocked) if blocked else {}
+        if blocked or {item.size for item in changes if item.is_received}.intersection(leaving.values()):
             partly = self._result.partly
-            self._pull_changes(changes, 0, repair)
+            self._pull_changes(changes, 0, repair, blocked)
             # Ignore the errors of that transfer: a file that is yet to be removed may have blocked a new path. The next
             # transfer reports any error that remains.
             self._result.partly = partly
+        if folders := [
+            path for path, is_folder in blocked.items() if is_folder and (inbox / os.fsdecode(path)).is_dir()
+        ]:
+            self._install(folders, waiting, displaces=True)
         with self._state.lock:
             self._state.arrived.difference_update(leaving)
             arrived = list(self._state.arrived)
-        found = moves.find_moves(self._tree.path, leaving, moves.read_sizes(self._tree.path, arrived))
+        found = moves.find_moves(root, leaving, moves.read_sizes(root, arrived))
+        files = {path: waiting[path] for path in blocked if path in waiting}
+        for path, size in files.items():  # a folder may give way to its own last file
+            last = {old: leaving[old] for old in leaving.keys() - found.keys() if path in list_parents(old)}
+            found |= moves.find_moves(root, last, {path: size}, str(inbox)) if len(last) == 1 else {}
         moved = {}
         self._prepare_archive(list(found))
         with self._archive_replaced_and_deleted_files() as (holding, _):
             for old, new in found.items():
                 self._rsync.abort_if_stopped()
                 with contextlib.suppress(OSError):  # rsync then deletes the file, or says why it cannot
-                    moves.displace(self._tree.path, old, holding)
+                    moves.displace(root, old, holding)
                     self._state.arrived.discard(new)
                     moved[old] = new
+        if blocked:
+            self._install(list(files), files, displaces=False)
+            shutil.rmtree(inbox, ignore_errors=True)
         return moved
 
-    def _pull_changes(self, changes: list[dry_run.RsyncItem], deletions: int, repair: bool) -> list[bytes]:
+    def _download_blocked(
+        self, inbox: Path, changes: list[dry_run.RsyncItem], blocked: dict[bytes, bool]
+    ) -> dict[bytes, int]:
+        shutil.rmtree(inbox, ignore_errors=True)  # an earlier pass may have left other files
+        coming = [
+            item
+            for item in changes
+            if item.is_received and not blocked.keys().isdisjoint((item.path, *list_parents(item.path)))
+        ]
+        return self._download(replace(self._tree, path=str(create_private_directory(inbox))), coming)
+
+    def _install(self, paths: list[bytes], files: Iterable[bytes], displaces: bool) -> None:
+        """Move entries from the inbox to their paths.
+
+        :param files: the files in the inbox.
+        :param displaces: a file is at each path, and makes way.
+        """
+        self._prepare_archive(paths if displaces else [])
+        with self._archive_replaced_and_deleted_files() as (holding, received):
+            for path in paths:
+                with contextlib.suppress(OSError):  # rsync then makes way, or says why it cannot
+                    if displaces:
+                        moves.displace(self._tree.path, path, holding)
+                    moves.install(self._tree.path, path)
+                    received += [file for file in files if path in (file, *list_parents(file))]
+
+    def _pull_changes(
+        self, changes: list[dry_run.RsyncItem], deletions: int, repair: bool, skipped: Iterable[bytes] = ()
+    ) -> list[bytes]:
         """Make the changes of a dry run, with at most so many deletions. Return the received files."""
         displaced = [item.path for item in changes if item.update != "." and (deletions or not item.is_deleted)]
         self._prepare_archive(displaced)
@@ -193,7 +259,7 @@ class PullPass(SyncPass):
                     max_deletions=max_deletions,
                     backup_dir=holding,
                     checksum=repair,
-                    skipped=self._obstacles,
+                    skipped=self._obstacles.union(skipped),
                 )
                 self._transfer_files(argv, self._tree, received, scope)
         return received

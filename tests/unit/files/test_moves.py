@@ -6,10 +6,16 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.files.config import Tree, select_changed_paths_for_peer
 from flask_hsmx_cluster.files.copying import moves
+from flask_hsmx_cluster.files.peer_api import Scope
+from flask_hsmx_cluster.files.state_files import StateFiles
+from flask_hsmx_cluster.files.tracking.tracker import Tracker
+from flask_hsmx_cluster.files.transport.rsync_runner import RsyncRunner
 from tests.support.waiting import wait_until
 
 from .gateway import NAME, RSYNC, Gateway
@@ -110,3 +116,60 @@ def test_no_file_is_removed_through_a_link(tmp_path: Path) -> None:
     (root / "link").symlink_to(tmp_path)
     with pytest.raises(NotADirectoryError):
         moves.displace(str(root), b"link/outside", str(root / "holding"))
+
+
+MOVES = {
+    "link and unlink": "ln one new; rm one",
+    "link and unlink of an empty file": "ln empty new; rm empty",
+    "link into a new folder": "mkdir new; ln one new/one; rm one",
+    "link, then replace": "ln one new; echo later >tmp; mv tmp one",
+    "move into a new folder, then save again": "mkdir new; mv one new; echo later >one",
+    "copy and delete": "cp one new; rm one",
+    "exchange two files": "mv one tmp; mv two one; mv tmp two",
+    "exchange a file and a folder": "mv one tmp; mv folder one; mv tmp folder",
+    "file into a folder of its name": "mv one tmp; mkdir one; mv tmp one/file",
+    "file in place of its folder": "mv folder/deep/file tmp; rm -r folder; mv tmp folder",
+    "folder in place of a moved file": "mv one new; mv folder one",
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", MOVES)
+def test_moved_file_is_there_whenever_the_peer_could_fail(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str
+) -> None:
+    gateway = Gateway(tmp_path)
+    change(gateway, "mkdir -p folder/deep; echo 1 >one; echo 22 >two; echo 333 >folder/deep/file; : >empty")
+    gateway.pull()
+    reports: list[tuple[set[bytes] | None, Scope | None]] = []
+    (tmp_path / "files").mkdir()
+    tracker = Tracker(
+        Tree(NAME, str(gateway.active_root)), StateFiles(str(tmp_path)), lambda _, *report: reports.append(report)
+    )
+    tracker.process_pending_changes(0.0)
+    reports.clear()
+
+    def list_contents() -> set[str]:
+        files = (path for path in gateway.passive_root.rglob("*") if path.is_file())
+        return {path.read_text() for path in files if "/.hsmx-" not in str(path)}
+
+    wanted, seen = list_contents(), []
+    run = RsyncRunner.run
+
+    def watch(runner: RsyncRunner, argv: list[str], *more: Any) -> Iterator[str]:
+        """rsync clears a path at once if its type changes. So each transfer first runs without any content."""
+        seen.append(list_contents())
+        if "--dry-run" not in argv and not any("delete-delay" in word for word in argv):
+            subprocess.run([*argv[:-2], "--max-size=1", *argv[-2:]], input=more[0], capture_output=True)
+            seen.append(list_contents())
+        return run(runner, argv, *more)
+
+    monkeypatch.setattr(RsyncRunner, "run", watch)
+    change(gateway, MOVES[how])
+    tracker.process_pending_changes(0.1)
+    for paths, scope in reports:
+        trees = {NAME: select_changed_paths_for_peer(paths)}
+        gateway.puller.queue_sync_passes([gateway.source], trees, scopes={NAME: scope} if scope else {})
+        wait_until(lambda: not gateway.puller.busy)
+    assert all(wanted <= contents for contents in (*seen, list_contents()))
+    assert read(gateway.passive_root) == read(gateway.active_root)
