@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from ..core.rpc.request import ControlRequest
 from ..core.values import keeps_unknown_keys, max_length
@@ -17,10 +17,11 @@ class FileArchive(TypedDict):
 
     name: str  #: The shared directory's name, a slash, and the archive's own.
     path: str
-    kept_at: str  #: When the archive was begun; empty if that is unknown.
+    kept_at: str  #: When its latest file was archived; empty if that is unknown.
     files: int
     bytes: int
     unfetched: bool  #: It may have the only copy of an upload.
+    examples: NotRequired[list[str]]  #: The paths of its first files.
 
 
 @keeps_unknown_keys

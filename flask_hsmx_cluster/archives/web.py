@@ -88,7 +88,8 @@ def delete_archive() -> PageResponse:
     if not form.validate_on_submit() and form.sure.errors and not form.expired():
         return _render_deletion_form(form, node, name)
     require_valid_form(form)
-    show_message(_("Deleted: %(what)s.", what=text.format_amount(lookup.delete_archive(send, node, name))))
+    deleted = lookup.delete_archive(send, node, name, request.form.get("seen", ""))
+    show_message(_("Deleted: %(what)s.", what=text.format_amount(deleted)))
     return redirect(url_for(".aside", node=node), 303)
 
 
@@ -99,7 +100,14 @@ def _render_deletion_form(form: DeleteArchiveForm, node: str, name: str) -> Page
         raise RequestRefused(_("There is no archived data with that name."), _("Reload the list."))
     gateway = _get_name(status, node)
     return page(
-        "aside_delete", status=status, node=node, name=gateway, kept=archive, form=form, say=text.TEMPLATE_NAMES
+        "aside_delete",
+        status=status,
+        node=node,
+        name=gateway,
+        kept=archive,
+        seen=lookup.summarise(archive),
+        form=form,
+        say=text.TEMPLATE_NAMES,
     )
 
 

@@ -11,7 +11,7 @@ from ..core.i18n.formats import format_size
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import ngettext, number
-from .api import STATUS, CopyProgress, FilesStatus, TreeStatus
+from .api import STATUS, CopyProgress, FilesStatus, TreeStatus, identify_deletions
 
 #: While no link joins the gateways, these states are out of date, and "waiting" is shown instead.
 _NEED_A_LINK = ("synchronised", "copying", "behind", "failed")
@@ -26,11 +26,13 @@ class PendingDeletions:
     :param name: the name of the directory tree.
     :param text: the question that is shown to the operator.
     :param examples: some of the paths that would be deleted.
+    :param seen: identifies these deletions, so that an outdated page approves no others.
     """
 
     name: str
     text: str
     examples: tuple[str, ...]
+    seen: str
 
 
 @dataclass(frozen=True)
@@ -177,7 +179,8 @@ def _list_pending_approvals(trees: list[TreeStatus], peer: str) -> Iterator[Pend
                 all=number(tree["of"]),
                 name=tree["name"],
             )
-            yield PendingDeletions(tree["name"], text, tuple(tree["examples"]))
+            seen = identify_deletions(tree["asks"], tree["examples"])
+            yield PendingDeletions(tree["name"], text, tuple(tree["examples"]), seen)
 
 
 def _describe_progress(progress: CopyProgress) -> str:

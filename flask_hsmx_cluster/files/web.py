@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from flask import Blueprint, redirect, url_for
+from flask import Blueprint, redirect, request, url_for
 
 from ..core.health.status import Status
 from ..core.i18n.sentence import Sentence
@@ -57,6 +57,6 @@ def sync_files() -> PageResponse:
 def allow_deletions(name: str) -> PageResponse:
     """Approve pending deletions."""
     require_valid_form(forms.ActionForm())
-    result = send(AllowDeletions(tree=name))
+    result = send(AllowDeletions(tree=name, seen=request.form.get("seen", "")[:64]))
     show_message(_("Deletions approved: %(n)s.", n=number(result["allowed"])))
     return redirect(url_for(".files"), 303)

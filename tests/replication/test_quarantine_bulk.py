@@ -127,14 +127,16 @@ def test_archive_is_listed_with_its_size_and_deleted_as_a_whole(two: TwoGateways
     own = two.a.connection
     assert quarantine.own.list_archives()["sets"] == []
     with own.transaction():
-        for name in ("voucher", "guest"):
-            archived_copies.archive_tables(own, [("public", name)])
+        archived_copies.archive_tables(own, [("public", "voucher")])
+        own.execute("COMMENT ON SCHEMA hsmx_cluster_aside IS '2001-02-03T04:05:06+00:00'")
+        archived_copies.archive_tables(own, [("public", "guest")])
     two.a.execute("CREATE SCHEMA hsmx_cluster_aside_20300506070809; CREATE SCHEMA hsmx_cluster_aside_of_mine")
     archives = quarantine.own.list_archives()
     first, former = archives["sets"]
     assert archives["database"] == two.a.server.database
     assert (first["name"], first["current"], first["tables"], first["rows"]) == (archived_copies.ASIDE, True, 2, 52)
     assert first["kept_at"].endswith("+00:00")
+    assert first["kept_at"] > "2002", "it bears the date of its latest table"
     assert first["bytes"] >= 16_384
     assert {(table["table"], table["copy"], table["rows"]) for table in first["listed"]} == {
         ("public.voucher", "public.voucher", 50),

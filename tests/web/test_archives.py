@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from html import unescape
 from typing import Any
+from urllib.parse import urlencode
 
 import pytest
 from flask import Flask
@@ -60,6 +62,19 @@ def test_archive_page_shows_date_size_and_commands(client: Any, with_archives: R
     assert """sudo -u postgres psql 'hsmx' -c 'TABLE "hsmx_cluster_aside"."public.voucher"'""" in page
     assert "pg_dump --schema='hsmx_cluster_aside_20290102030405' 'hsmx' > aside.sql" in page
     assert 'href="/network/cluster/aside"' in get_page(client, f"{PREFIX}/quarantine?node={PEER_ID}")
+
+
+@pytest.mark.parametrize("is_outdated", [False, True])
+def test_confirmation_deletes_only_the_archive_that_it_has_shown(
+    client: Any, with_archives: RealAgent, is_outdated: bool
+) -> None:
+    form = {"node": PEER_ID, "name": "hsmx_cluster_aside"}
+    [seen] = re.findall('name="seen" value="(.+?)"', get_page(client, f"{PAGE}/delete?{urlencode(form)}"))
+    if is_outdated:  # the gateway has joined again
+        dictate_archives(with_archives, make_archive(kept_at="2031-01-01T00:00:00+00:00"))
+    answer = client.post(f"{PAGE}/delete", data={**form, "seen": seen, "sure": "y"})
+    assert ("has changed since it was shown" in answer.text) is is_outdated
+    assert with_archives.list_arguments("aside_delete") == ([] if is_outdated else [form])
 
 
 def test_deleting_an_archive_needs_confirmation(client: Any, with_archives: RealAgent) -> None:

@@ -106,7 +106,7 @@ def test_pending_file_deletions_can_be_approved_by_button_and_by_command(
     data = {"csrf_token": token[1]} if token else {}
     done = client.post(PREFIX + "/files/portal/allow", data=data, follow_redirects=True)
     assert done.status_code == 200
-    assert ("files_allow", {"tree": "portal"}) in obliging.calls
+    assert ("files_allow", {"tree": "portal", "seen": ""}) in obliging.calls
     assert client.post(PREFIX + "/files/sync", data=data).status_code == 303
     assert ("files_sync", {}) in obliging.calls
     result = app.test_cli_runner().invoke(args=["cluster", "files", "allow-deletions", "portal"])

@@ -45,7 +45,7 @@ class OnlyArchivedTable(TypedDict):
 class Archive(TypedDict):
     """A set of tables that were archived together in the schema ``name``.
 
-    ``listed`` holds only the largest tables. ``kept_at`` is the time of archiving, or empty if that is unknown.
+    ``listed`` holds only the largest tables. ``kept_at`` is when the latest was archived, or empty if unknown.
     ``current`` is true for the archive of the current or most recent cluster.
     """
 

@@ -32,6 +32,7 @@ MAX_TABLES: Final = 50
 DROP_BATCH_TABLES: Final = 100
 
 _ARCHIVE_NAME: Final = re.compile(rf"{ASIDE}(_[0-9]{{14}}([0-9]{{6}})?)?")
+_NOW: Final = """SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS') || '+00:00'"""
 _ARCHIVES: Final = """
 SELECT n.nspname, coalesce(obj_description(n.oid, 'pg_namespace'), ''), count(c.oid),
        coalesce(sum(greatest(c.reltuples, 0)), 0)::int8, coalesce(sum(pg_total_relation_size(c.oid)), 0)::int8
@@ -62,10 +63,9 @@ def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> tupl
     copy = table(ASIDE, _shorten_name(f"{stamp} {qualified_name}" if stamp else qualified_name))
     if not fetch_first_value(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
         connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(ASIDE)))
-        at = fetch_first_value(
-            connection, "SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS') || '+00:00'"
-        )
-        connection.execute(sql.SQL("COMMENT ON SCHEMA {} IS {}").format(sql.Identifier(ASIDE), sql.Literal(at)))
+    # The archive bears the date of its latest table, so that nobody deletes new data for being old.
+    at = fetch_first_value(connection, _NOW)
+    connection.execute(sql.SQL("COMMENT ON SCHEMA {} IS {}").format(sql.Identifier(ASIDE), sql.Literal(at)))
     # Columns of custom types are copied as text, so that the copy does not stop a migration from dropping a type.
     columns = join_with_commas(
         sql.SQL("{0}" if column.type.portable else "{0}::text AS {0}").format(sql.Identifier(name))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from datetime import datetime
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -35,6 +36,16 @@ def test_list_prefers_only_copies_and_large_archives(world: World, monkeypatch: 
     ]
     assert found["more"] == 1
     assert all(each["kept_at"].endswith("+00:00") for each in found["archives"])
+
+
+def test_archive_names_its_first_files_and_bears_the_date_of_its_latest(world: World) -> None:
+    path = make_archive(world.a, 1)
+    path = path.rename(path.with_name("000001-2001-02-03T04.05.06Z"))
+    for name in "dcba":
+        (path / name).touch()
+    [archive] = world.a.agent.get(ArchivesManager).list_local_archives()["archives"]
+    assert archive["examples"] == ["a", "b", "c"]
+    assert datetime.fromisoformat(archive["kept_at"]).timestamp() == int((path / "a").stat().st_ctime)
 
 
 def test_only_a_whole_archive_can_be_deleted(world: World) -> None:
