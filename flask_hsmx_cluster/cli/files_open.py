@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shlex
-from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -24,6 +23,7 @@ from ..files.config import Files, Tree, read_files_config
 from ..files.disk.entries import follow_links
 from ..files.opening import Opening
 from ..installation import file_access, host_app, machine, unit, web_app
+from ..installation.processes import is_read_only_for
 
 _INSTALL_TIMEOUT_S = 300.0
 
@@ -75,11 +75,8 @@ def _let_agent_write(path: Path, declared: list[str]) -> str:
     systemd opens the directories that the unit names as the agent starts. That misses one that has been replaced since.
     """
     pid = unit.ask(run, "show", "--property=MainPID", "--value", unit.NAME) if unit.SYSTEMD.is_dir() else None
-    if not int(pid or 0):
+    if not int(pid or 0) or not is_read_only_for(int(pid or 0), path):
         return ""
-    with suppress(FileNotFoundError):  # the unit hides it
-        if not os.statvfs(f"/proc/{int(pid or 0)}/root{path}").f_flag & os.ST_RDONLY:
-            return ""
     if not all(unit.quote(name).strip('"') in unit.read_file(unit.INSTALLED) for name in declared):
         run(*machine.find_flask_command(), "cluster", "agent", "install", timeout_s=_INSTALL_TIMEOUT_S)
     run("systemctl", "reload", unit.NAME, timeout_s=machine.START_TIMEOUT_S)

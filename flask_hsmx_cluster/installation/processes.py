@@ -74,6 +74,15 @@ def read_gid(pid: int) -> int | None:
     return int(match[1]) if match else None
 
 
+def is_read_only_for(pid: int, path: Path) -> bool:
+    """Return whether a process sees a real path on a read-only mount."""
+    mounts = {}
+    for line in _read_text(pid, "mountinfo").splitlines():
+        point, options = line.split(" ")[4:6]
+        mounts[Path(re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), point))] = options.split(",")
+    return "ro" in next((mounts[each] for each in (path, *path.parents) if each in mounts), ())
+
+
 def list_app_services() -> dict[str, list[int]]:
     """Return the ids of the processes that use this Python environment, by their services.
 

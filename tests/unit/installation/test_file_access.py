@@ -8,7 +8,7 @@ from subprocess import check_call, check_output
 import pytest
 
 from flask_hsmx_cluster.files.opening import Opening
-from flask_hsmx_cluster.installation import file_access
+from flask_hsmx_cluster.installation import file_access, processes
 
 AGENT, GROUP = "54321", 54322
 
@@ -29,6 +29,18 @@ def test_setups_command_creates_a_missing_directory_for_the_app(tmp_path: Path) 
     assert {f"default:user:{AGENT}:rwx", "other::---", "default:other::---"} <= set(
         read_acl(tmp_path / "site/uploads").split()
     )
+
+
+@pytest.mark.parametrize(("path", "is_read_only"), [("/srv/old portal/theme", False), ("/srv/portal", True)])
+def test_replaced_directory_is_read_only_in_the_agents_unit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, path: str, is_read_only: bool
+) -> None:
+    monkeypatch.setattr(processes, "PROC", tmp_path)
+    (tmp_path / "5").mkdir()
+    (tmp_path / "5/mountinfo").write_text(
+        "1 0 8:1 / / ro,relatime - ext4 /dev/sda1 rw\n2 1 8:1 /x /srv/old\\040portal rw,relatime - ext4 /dev/sda1 rw\n"
+    )
+    assert processes.is_read_only_for(5, Path(path)) is is_read_only
 
 
 def test_excluded_names_are_left_alone(tmp_path: Path) -> None:
