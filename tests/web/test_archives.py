@@ -155,12 +155,13 @@ def test_archives_are_listed_and_deleted_by_command_and_rest(run: Any, client: A
 def test_archived_files_are_listed_and_deleted_by_page_and_command(
     run: Any, client: Any, with_archives: RealAgent, is_database_down: bool
 ) -> None:
-    archive = make_file_archive(unfetched=True)
+    archive = make_file_archive(unfetched=True, examples=["room/<scan>.pdf"])
     with_archives.dictate(file_archives={"archives": [archive], "more": 7}, file_archive_delete=archive)
     if is_database_down:
         with_archives.dictate(aside=ClusterError("The database does not answer."))
     for shown in (get_page(client, PAGE), run("database", "aside").output):
         assert all(part in shown for part in (archive["path"], "3 files, 2.0 kB", "only copy", "6 May 2030"))
+        assert "room/<scan>.pdf" in shown
         assert "There is no archived data" not in shown
     assert "only copy" in get_page(client, f"{PAGE}/delete?name={archive['name']}")
     assert client.post(f"{PAGE}/delete", data={"name": archive["name"], "sure": "y"}).status_code == 303

@@ -215,8 +215,10 @@ def test_new_hard_links_and_symlinks_count_as_complete_without_waiting_for_a_wri
     (tmp_path / "file").write_text("x")
     (tmp_path / "other").hardlink_to(tmp_path / "file")
     (tmp_path / "link").symlink_to("file")
-    (tmp_path / "written").write_text("half of it")
-    assert manifest.select_paths_expecting_no_write({b"other", b"link", b"written", b"gone"}) == {b"other", b"link"}
+    (tmp_path / "moved").write_text("its other name is gone")
+    (tmp_path / "unwritten").touch()
+    complete = {b"other", b"link", b"moved"}
+    assert manifest.select_paths_expecting_no_write({*complete, b"unwritten", b"gone"}) == complete
 
 
 def test_dry_run_summary_distinguishes_files_from_directories() -> None:
