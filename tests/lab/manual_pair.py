@@ -201,14 +201,14 @@ def _give_addresses(pair: Pair, gateway: Gateway) -> None:
     wait_until(lambda: gateway.holds(address(gateway, "backup0")), lambda: gateway.namespace.run("ip", "addr"))
 
 
-def open_firewall(pair: Pair, gateway: Gateway, kind: str = "before 5.2.03") -> None:
+def open_firewall(pair: Pair, gateway: Gateway) -> None:
     """Add the rules for the other gateway with the button of the *Firewall* page, and wait until they are in force."""
     other = pair.lab.other(gateway)
     page = pair.open(gateway, FIREWALL)
     if any(each["id"] == "peer" for each in page.all("input")):  # it does not know them yet
         known = " ".join(address(other, port) for port in ENDS.values())
         page = pair.forming.rules = page.press("Show the rules", peer=known)
-    page = page.press(f"Add the cluster's rules ({kind})")
+    page = page.press("Add the cluster's rules (before 5.2.03)")
     assert "rules are added" in page.text, page.text
     wait_until(lambda: address(other, "backup0") in kernel_rules(gateway), lambda: kernel_rules(gateway))
 

@@ -34,7 +34,6 @@ from .manual_pair import (
     keep,
     kernel_rules,
     on_port,
-    open_firewall,
     rows,
     version,
 )
@@ -187,8 +186,6 @@ def test_port_22_carries_the_files_of_newer_firmware(pair: Pair) -> None:
     Page: **Firewall rules**: files, over SSH
     Command: ``flask cluster firewall rules``
     """
-    for gateway in pair.both():
-        open_firewall(pair, gateway, "since 5.2.03")
     for gateway in reversed(pair.both()):  # the passive one first
         pair.restart(gateway, **version(SINCE))
         pair.both()
