@@ -424,7 +424,11 @@ def test_resync_waits_for_an_exiting_worker_to_release_the_replication_origin(ho
 @pytest.mark.parametrize(
     ("cause", "advice", "remedy"),
     [
-        ("ALTER TABLE t DETACH PARTITION rest", "partition", "ALTER TABLE t ATTACH PARTITION rest DEFAULT"),
+        (  # without the column, the rejoin would attach it again
+            "ALTER TABLE t DETACH PARTITION rest; ALTER TABLE rest ADD more int",
+            "partition",
+            "ALTER TABLE rest DROP more; ALTER TABLE t ATTACH PARTITION rest DEFAULT",
+        ),
         (
             "ALTER TABLE t ADD CONSTRAINT c CHECK (id > 1) NOT VALID",
             "same constraints",
