@@ -36,7 +36,6 @@ from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.prepare import access
-from flask_hsmx_cluster.replication.scope.host_app import host_database
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import archived_copies, publication_checks
 from sample_app.lab.postgres import PostgresServer, binaries
@@ -218,7 +217,7 @@ def make_command(url: str) -> Callable[..., Result]:
 @pytest.fixture
 def agent(monkeypatch: pytest.MonkeyPatch) -> None:
     """Stand in for the agent, which a restore in a pair asks what is shared."""
-    monkeypatch.setattr(cli, "send", lambda _: {"scope": host_database().scope_json(), "is_paired": True})
+    monkeypatch.setattr(cli, "send", lambda _: {"scope": SCOPE.to_json(), "is_paired": True})
 
 
 @pytest.fixture(params=["small tables", "large tables"])
