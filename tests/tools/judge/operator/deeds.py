@@ -337,7 +337,7 @@ class Operator:
 
         def sells() -> bool:
             with contextlib.suppress(ClusterError):
-                gateway.call("take_over")
+                gateway.call("take_over", by="operator")
             return self._guests.await_sale(1.0)
 
         self._tell(f"the restored gateway {'sells' if until(sells, self._patience_s) else 'does not sell'}")
