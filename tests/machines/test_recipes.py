@@ -16,7 +16,6 @@ from tests.support.waiting import within
 
 pytestmark = pytest.mark.thorough
 
-OPERATING = Page(REPOSITORY / "docs/operating.md")
 TIMEOUT_S = 600
 #: Before there is a cluster, gateway A has the addresses that guests know.
 SERVE_ALONE = f"""
@@ -106,7 +105,7 @@ def test_archived_rows_come_back_on_both_gateways(hotel: Pair) -> None:
     hotel.wait_until_whole()
     assert "of-b" not in hotel.active.sold()
     hotel.active.run("flask cluster failover")
-    [block] = OPERATING.blocks("Archived data")
+    [block] = Page(REPOSITORY / "docs/sharing.md").blocks("Archived data")
     hotel.gateways["b"].run(block.text)
     assert not hotel.missing({"of-a", "of-b"})
 
