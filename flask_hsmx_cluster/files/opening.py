@@ -15,7 +15,7 @@ import errno
 import os
 import stat
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -163,20 +163,27 @@ class Opening:
         return defaults
 
     def _list_reading_groups(self, root: Entry) -> Iterator[int | None]:
-        """Yield the group by which the latest file is read, and the directory's group if any file is read by that."""
+        """Yield the directory's group if any file is read by that, and the group by which the latest file is read.
+
+        If that group is not the app's own, most files must have it. An export that only the group
+        ``backup`` reads must not open all uploads to that group.
+        """
         latest: tuple[int, int | None] = (0, None)
+        counts: Counter[int | None] = Counter()
         for _path, listed in walk_shared(root.path, self._exclude):
             with suppress(OSError):  # the app is running
                 status = listed.stat(follow_symlinks=False)
                 if not stat.S_ISREG(status.st_mode) or status.st_mode & acl.READ:
                     continue
                 entries = acl.read(os.fsdecode(listed.path)) or acl.from_mode(status.st_mode)
-                if status.st_gid != self._users.agent_gid and is_read_by_group(entries, status):
-                    if status.st_mtime_ns >= latest[0]:
-                        latest = status.st_mtime_ns, status.st_gid
-                    if status.st_gid == root.status.st_gid:
-                        yield status.st_gid
-        yield latest[1]
+                is_read = status.st_gid != self._users.agent_gid and is_read_by_group(entries, status)
+                counts[status.st_gid if is_read else None] += 1
+                if is_read and status.st_mtime_ns >= latest[0]:
+                    latest = status.st_mtime_ns, status.st_gid
+        if counts[root.status.st_gid]:
+            yield root.status.st_gid
+        if self._users.app_gid in (None, latest[1]) or 2 * counts[latest[1]] > counts.total():
+            yield latest[1]
 
     def _complete_defaults(self, defaults: acl.Acl) -> acl.Acl:
         for uid in (self._uid, *self._users.writers):

@@ -225,3 +225,15 @@ def test_readers_get_back_what_version_0_9_has_cut(portal: Path) -> None:
     assert not may(SERVER, "w", photo.parent)
     assert not may(STRANGER, "r", photo)
     assert read_stamps(key, intact) == before
+
+
+@pytest.mark.parametrize(("uploads", "exports", "is_reader"), [(3, 1, False), (1, 3, True)])
+def test_another_group_reads_new_files_only_if_it_reads_most_files(
+    portal: Path, uploads: int, exports: int, is_reader: bool
+) -> None:
+    for number, group in enumerate([SERVER] * uploads + [STRANGER] * exports):
+        path = make(portal / str(number), 0o640)
+        os.chown(path, -1, group)
+        os.utime(path, (number, number))
+    Opening(Users(AGENT, AGENT, app_gid=SERVER), ()).run(portal)
+    assert may(STRANGER, "r", make(portal / "new", 0o640)) == is_reader
