@@ -422,7 +422,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         (
             "lab/test_files.py::test_the_peers_ssh_key_can_only_pull_files",
             "lab/test_files.py::test_excluded_and_unsafe_files_are_not_synchronised",
-            "lab/test_files.py::test_older_firmware_uses_an_rsync_daemon_restricted_to_the_peer",
+            "lab/test_files.py::test_older_firmware_uses_an_rsync_daemon_only_while_ssh_cannot_connect",
         ),
         not_simulated="the simulator has no files, and none of the processes that fetch them",
         not_judged=_ATTACK,
