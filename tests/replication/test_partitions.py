@@ -20,7 +20,9 @@ from flask_hsmx_cluster.replication.postgres.connections import Connection, conn
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, PUBLICATIONS
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, first_copy
+from flask_hsmx_cluster.replication.resync.keeping import keep_partition
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage.archived_copies import list_archives
 from flask_hsmx_cluster.replication.streams import subscriptions
 from flask_hsmx_cluster.replication.streams.publications import publish
 from tests.support.waiting import wait_until
@@ -40,6 +42,8 @@ CREATE ROLE reader;
 """
 SCOPE = Scope((TableScope("public", "sale", "shared"), TableScope("public", "log", "bulk")))
 SALE_2 = "CREATE TABLE sale_2 PARTITION OF sale FOR VALUES FROM (20) TO (30)"
+DETACH = "ALTER TABLE sale DETACH PARTITION sale_1"
+ATTACH = "ALTER TABLE sale ATTACH PARTITION sale_1 FOR VALUES FROM (10) TO (20)"
 ROWS = "SELECT tableoid::regclass::text, t::text FROM {} AS t ORDER BY 1, 2"
 NAMES = "SELECT relname, relispartition FROM pg_class WHERE relname ~ '^(sale|log|old)_' AND relkind IN ('r', 'p')"
 
@@ -51,7 +55,7 @@ class Partitioned(TwoGateways):
         super().__init__(pair, TABLES, SCOPE)
         self.active, self.passive = self.a, self.b
         self.fork = ForkPoint(1, "0/0", "0/0")
-        self.follower = PartitionFollower(lambda: connect(self.passive.server.dsn), self.open_peer)
+        self.follower = PartitionFollower(lambda: connect(self.passive.server.dsn), self.open_peer, keep_partition)
         for each in (self.a, self.b):
             write_fence.arm(each.connection, self.scope)
             access.grant_peer_privileges(each.connection)
@@ -104,6 +108,10 @@ class Partitioned(TwoGateways):
     def assert_alike(self) -> None:
         for query in (NAMES + " ORDER BY 1", ROWS.format("sale"), ROWS.format("log")):
             assert self.passive.execute(query) == self.active.execute(query)
+
+    def read_archive(self) -> list[tuple[str, int]]:
+        archives = list_archives(self.passive.connection)
+        return [(table["table"], table["rows"]) for archive in archives for table in archive["listed"]]
 
     def has(self, name: str) -> bool:
         return name in dict(self.passive.execute(NAMES))
@@ -204,6 +212,15 @@ def test_detach_waits_for_the_last_row_and_the_later_rename_and_drop_follow(both
             ["CREATE TABLE log_1 PARTITION OF log FOR VALUES IN (1)", "INSERT INTO log VALUES (1)", "DROP TABLE log_1"],
             id="never seen",
         ),
+        pytest.param(
+            [
+                "INSERT INTO sale VALUES (19, 2)",
+                DETACH,
+                "DELETE FROM sale_1 WHERE day = 19; ALTER TABLE sale_1 RENAME TO old_1",
+                "ALTER TABLE sale ATTACH PARTITION old_1 FOR VALUES FROM (0) TO (15)",
+            ],
+            id="other bounds",
+        ),
         pytest.param(["ALTER TABLE sale_1 RENAME TO old_1", SALE_2.replace("sale_2", "sale_1")], id="name used again"),
     ],
 )
@@ -227,6 +244,78 @@ def test_partition_with_partitions_is_detached_whole_and_dropped_without_the_one
     both.follow()
     both.assert_alike()
     assert both.has("sale_21")
+
+
+def test_reattached_partition_is_served_with_its_rows_after_a_failover_before_the_refill(both: Partitioned) -> None:
+    both.write(DETACH, "INSERT INTO sale_1 VALUES (11, 2)", ATTACH)
+    wait_until(both.follow_once)
+    assert both.needs_resync()
+    both.fail_over()
+    assert both.b.execute("SELECT id FROM sale ORDER BY 1") == [(1,), (2,)]
+
+
+@pytest.mark.parametrize("is_detach_followed", [False, True])
+def test_reattached_partition_keeps_its_local_rows(both: Partitioned, is_detach_followed: bool) -> None:
+    sale = TableScope("public", "sale", "shared", rows="id > 0", key=("day", "id"))
+    both.scope = Scope((sale, SCOPE.tables[1]))
+    for each in (both.a, both.b):
+        publish(each.connection, both.scope)
+    both.b.execute(
+        "SET session_replication_role = replica; INSERT INTO sale VALUES (10, -1, 'mine'); "
+        "RESET session_replication_role"
+    )
+    both.write(DETACH)
+    if is_detach_followed:
+        both.follow()
+    both.write(ATTACH)
+    both.follow()
+    assert both.b.execute("SELECT id, note FROM sale ORDER BY 1") == [(-1, "mine"), (1, None)]
+
+
+def test_rows_that_a_refill_has_not_brought_before_a_failover_go_to_quarantine(both: Partitioned) -> None:
+    both.write("DROP TABLE sale_1", SALE_2.replace("(20)", "(10)"), "INSERT INTO sale VALUES (11, 2)")
+    wait_until(both.follow_once)
+    both.fail_over()
+    assert both.b.execute("TABLE sale") == []
+    both.resync()
+    assert [row.table_name for row in both.a.quarantine()] == ["sale"]
+
+
+@pytest.mark.parametrize("removal", ["DROP TABLE sale_1", DETACH])
+def test_partition_that_a_restored_database_removes_is_archived_first(both: Partitioned, removal: str) -> None:
+    data, snapshot = both.a.server.data, both.a.server.directory / "snapshot"
+    with both.stop_active():
+        subprocess.run(["cp", "-a", data, snapshot], check=True)
+    both.write("INSERT INTO sale SELECT 11, generate_series(1, 30)")
+    both.follow()
+    subscriptions.pause(both.b.connection)
+    with both.stop_active():
+        shutil.rmtree(data)
+        snapshot.rename(data)
+    both.write(removal)
+    both.resync()
+    both.assert_alike()
+    assert both.read_archive() == [("public.sale_1", 31)]
+
+
+def test_partitions_below_a_hash_take_rows_from_their_default_and_are_attached_again(both: Partitioned) -> None:
+    both.write("CREATE TABLE shifts_the_oids ()", on=both.b)
+    both.write(
+        SALE_2 + " PARTITION BY HASH (id)",
+        "CREATE TABLE sale_2a PARTITION OF sale_2 FOR VALUES WITH (MODULUS 1, REMAINDER 0) PARTITION BY LIST (day)",
+        "CREATE TABLE sale_2a_rest PARTITION OF sale_2a DEFAULT",
+    )
+    both.follow()
+    both.write("CREATE TABLE sale_2a_21 PARTITION OF sale_2a FOR VALUES IN (21)", "INSERT INTO sale VALUES (21, 1)")
+    both.settle(both.a, both.b)
+    both.follow()
+    both.assert_alike()
+    both.write(
+        "ALTER TABLE sale DETACH PARTITION sale_2", ATTACH.replace("_1", "_2").replace("20", "40").replace("10", "20")
+    )
+    both.follow()
+    both.assert_alike()
+    assert both.read_archive() == []
 
 
 def test_partition_that_was_made_on_both_by_hand_works_and_is_dropped_under_its_own_name(both: Partitioned) -> None:
@@ -278,7 +367,7 @@ def test_rows_of_a_partition_that_a_restored_database_lacks_go_to_quarantine(bot
         shutil.rmtree(data)
         snapshot.rename(data)
     with both.open_peer() as peer:
-        follow_partitions(both.b.connection, peer, lambda _entry: True)
+        follow_partitions(both.b.connection, peer, lambda _entry: True, keep_partition)
     assert both.b.execute("SELECT count(*) FROM sale_2") == [(30,)]
     # The job of the restored database makes a partition of that name, and drops it.
     both.write(SALE_2, "DROP TABLE sale_2")
@@ -293,6 +382,11 @@ def test_rows_of_a_partition_that_a_restored_database_lacks_go_to_quarantine(bot
     [
         "DROP TABLE sale",
         "SET application_name = pg_restore; DROP TABLE sale_1",
+        pytest.param(
+            "SELECT pg_catalog.set_config('search_path', '', false); SET check_function_bodies = false; "
+            "SET client_min_messages = warning; DROP TABLE public.sale_1",
+            id="plain dump",
+        ),
         "SET session_replication_role = replica; DROP TABLE sale_1; RESET session_replication_role",
     ],
 )
@@ -316,7 +410,7 @@ def test_nothing_changes_while_the_migrations_differ_or_the_peer_keeps_no_regist
 
     def follow() -> tuple[bool, bool]:
         with both.open_peer() as peer:
-            follow_partitions(both.b.connection, peer, lambda _entry: True)
+            follow_partitions(both.b.connection, peer, lambda _entry: True, keep_partition)
         return both.has("sale_1"), both.has("sale_2")
 
     assert follow() == (True, False)

@@ -28,6 +28,7 @@ from ..postgres.connections import FAST_KEEPALIVES, Connection, connect, fetch_f
 from ..postgres.failures import translate_errors
 from ..postgres.names import FOLLOWING
 from ..resync.follow import CopyOrRejoinTask, ReplicationSource
+from ..resync.keeping import keep_partition
 from ..reversal import Reversal
 from ..streams import slots, subscriptions
 from ..streams.launcher import ReplicationLauncherWatchdog
@@ -75,7 +76,9 @@ class Follower:
         )
         self._launcher = ReplicationLauncherWatchdog(lambda: databases.open_peer("hsmx_cluster launcher"))
         self.partitions = PartitionFollower(
-            lambda: databases.open(FOLLOWING), lambda: databases.open_peer("hsmx_cluster partitions", **FAST_KEEPALIVES)
+            lambda: databases.open(FOLLOWING),
+            lambda: databases.open_peer("hsmx_cluster partitions", **FAST_KEEPALIVES),
+            keep_partition,
         )
         self.task = CopyOrRejoinTask(
             lambda: databases.open(FOLLOWING),

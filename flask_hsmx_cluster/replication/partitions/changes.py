@@ -7,6 +7,7 @@ text from the peer's catalog, runs as the table's owner.
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
@@ -15,16 +16,21 @@ import psycopg
 from psycopg import sql
 
 from ..postgres import owner_rights
+from ..postgres.catalog import Name
 from ..postgres.connections import Connection, fetch_first_value
 from ..storage import partition_register
 from ..storage.partition_register import Partition
 from .plan import Missing
 
 log = logging.getLogger(__name__)
+#: Archives one of this gateway's partitions.
+Keeper = Callable[[Connection, Name], None]
 _Runner = Callable[[str], object]
 _OWNER: Final = "SELECT relowner FROM pg_class WHERE oid = %s::regclass"
-_PARENT: Final = "SELECT inhparent::regclass::text FROM pg_inherits WHERE inhrelid = %s::regclass"
+_CHILDREN: Final = "SELECT ARRAY(SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = %s::regclass)"
+_LINEAGE: Final = "SELECT ARRAY(SELECT relid::oid FROM pg_partition_ancestors(%s::regclass))"
 _CONDITION: Final = "SELECT coalesce(pg_get_partition_constraintdef(%s::regclass), 'true')"
+_HASHED_OID: Final = re.compile(r"(?<=satisfies_hash_partition\(')[0-9]+")
 _HAS_PAGES: Final = "SELECT sum(pg_relation_size(relid)) > 0 FROM pg_partition_tree(%s::regclass)"
 _TABLESPACE: Final = """SELECT ' TABLESPACE ' || quote_ident(spcname)
 FROM pg_class c JOIN pg_tablespace t ON t.oid = reltablespace WHERE c.oid = %s::regclass"""
@@ -44,19 +50,20 @@ SELECT gen_random_uuid(), nspname, relname FROM pg_class c JOIN pg_namespace n O
 WHERE c.oid = %s::regclass
 """
 _OWNER_NAME: Final = "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s::regclass"
-#: Selects what a partition doesn't inherit from its parent, as the statements that add it and remove it.
+#: Selects what a partition doesn't inherit from its parent, as the statements that add it and remove it, and whether
+#: it has an index.
 _OWN_PARTS: Final = b"""
 SELECT format('ALTER TABLE %%s ADD CONSTRAINT %%I %%s', conrelid::regclass, conname, pg_get_constraintdef(oid)),
-    format('ALTER TABLE %%s DROP CONSTRAINT %%I', conrelid::regclass, conname)
+    format('ALTER TABLE %%s DROP CONSTRAINT %%I', conrelid::regclass, conname), contype IN ('p', 'u', 'x')
 FROM pg_constraint WHERE conrelid = %(name)s::regclass AND contype IN ('c', 'f', 'p', 'u', 'x')
     AND coninhcount = 0 AND conparentid = 0
 UNION ALL
-SELECT replace(pg_get_indexdef(indexrelid), ' ON ONLY ', ' ON '), 'DROP INDEX ' || indexrelid::regclass
+SELECT replace(pg_get_indexdef(indexrelid), ' ON ONLY ', ' ON '), 'DROP INDEX ' || indexrelid::regclass, true
 FROM pg_index JOIN pg_class c ON c.oid = indexrelid WHERE indrelid = %(name)s::regclass AND indisvalid
     AND NOT relispartition AND NOT EXISTS (SELECT FROM pg_constraint WHERE (conrelid, conindid) = (indrelid, c.oid))
 UNION ALL
 SELECT concat('GRANT ', what, ' TO ', whom, CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END),
-    concat('REVOKE ', what, ' FROM ', whom)
+    concat('REVOKE ', what, ' FROM ', whom), false
 FROM pg_class c, LATERAL (
         SELECT coalesce(relacl, acldefault('r', relowner)), ''
         UNION ALL SELECT attacl, format(' (%%I)', attname) FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped
@@ -73,47 +80,70 @@ class PartitionChanges:
     :param refills: whether a table is marked for a resync if it lacks rows that no stream will bring.
     """
 
-    def __init__(self, own: Connection, peer: Connection, refills: bool) -> None:
+    def __init__(self, own: Connection, peer: Connection, keep: Keeper, refills: bool) -> None:
         self._own = own
         self._peer = peer
+        self._keep = keep
         self._refills = refills
+        self._just_detached: set[str] = set()
 
     def create(self, missing: Missing) -> None:
         """Create a partition with its own partitions. Attaching, unlike ``PARTITION OF``, doesn't wait for readers."""
         entry = missing.peer
         tree = list(walk(missing))
-        with self._as_owner_of(missing.parent, [each.peer.name for each in tree]) as run:
-            self._build(run, missing, missing.parent)
-            self._take_rows_from_default(run, missing)
-            run(f"ALTER TABLE {missing.parent} ATTACH PARTITION {entry.name} {entry.bound}")
+        ancestors = fetch_first_value(self._own, _LINEAGE, missing.parent)
+        with owner_rights.transaction(self._own, as_replica=True):
+            with self._as_owner_of(missing.parent, [each.peer.name for each in tree]) as run:
+                self._build(run, missing, missing.parent, ancestors)
+                self._take_rows_from_default(run, missing, ancestors)
+                run(f"ALTER TABLE {missing.parent} ATTACH PARTITION {entry.name} {entry.bound}")
             for each in tree:
                 self._own.execute("SELECT hsmx_cluster.adopt(%s, %s)", (entry.root, each.peer.name))
                 partition_register.store(self._own, each.peer, each.peer.name, "attached")
             is_streamed = all(each.peer.is_streamed and each.former is None for each in tree)
-            if not is_streamed and (missing.former or fetch_first_value(self._peer, _HAS_PAGES, entry.name)):
+            is_returning = missing.former or entry.reattachment
+            if not is_streamed and (is_returning or fetch_first_value(self._peer, _HAS_PAGES, entry.name)):
                 self.refill(entry.root)
             for each in tree:
                 self.complete(each.peer.name)
 
-    def _build(self, run: _Runner, missing: Missing, model: str) -> None:
+    def _build(self, run: _Runner, missing: Missing, model: str, ancestors: list[int]) -> None:
         name = missing.peer.name
-        if missing.former and missing.former.name == name:  # it was detached only here, and may have been written
-            self._own.execute(
-                "INSERT INTO hsmx_cluster.unreplicated VALUES (%s) ON CONFLICT DO NOTHING", (missing.peer.root,)
-            )
+        if missing.former and missing.former.name == name:
+            self._reuse(run, missing.peer, ancestors)
         else:
             key = fetch_first_value(self._peer, "SELECT ' PARTITION BY ' || pg_get_partkeydef(%s::regclass)", name)
             place = fetch_first_value(self._own, _TABLESPACE, model)
             run(f"CREATE TABLE {name} (LIKE {model} {_INHERITED}){key or ''}{place or ''}")
         for child in missing.children:
-            self._build(run, child, model)
-            if fetch_first_value(self._own, _PARENT, child.peer.name) is None:
-                run(f"ALTER TABLE {name} ATTACH PARTITION {child.peer.name} {child.peer.bound}")
+            oid = fetch_first_value(self._own, "SELECT %s::regclass::oid", name)
+            self._build(run, child, model, [oid, *ancestors])
+            run(f"ALTER TABLE {name} ATTACH PARTITION {child.peer.name} {child.peer.bound}")
 
-    def _take_rows_from_default(self, run: _Runner, missing: Missing) -> None:
+    def _reuse(self, run: _Runner, entry: Partition, ancestors: list[int]) -> None:
+        """Prepare a detached table for its return. Its bounds and its own partitions may have changed meanwhile."""
+        if entry.name not in self._just_detached:  # it may have been written here
+            self._own.execute("INSERT INTO hsmx_cluster.unreplicated VALUES (%s) ON CONFLICT DO NOTHING", (entry.root,))
+        self._detach_children(run, entry.name)
+        outside = f"FROM {entry.name} WHERE NOT ({self._read_condition(entry, ancestors)})"
+        if run(f"SELECT {outside} LIMIT 1"):
+            self.keep(entry.name)
+            run(f"DELETE {outside}")
+
+    def _detach_children(self, run: _Runner, name: str) -> None:
+        for child in fetch_first_value(self._own, _CHILDREN, name):
+            run(f"ALTER TABLE {name} DETACH PARTITION {child}")
+
+    def _read_condition(self, entry: Partition, ancestors: list[int]) -> str:
+        """Return what the rows of the peer's partition satisfy. A hash names its table by oid, so put in ours."""
+        oids = dict(zip(fetch_first_value(self._peer, _LINEAGE, entry.parent), ancestors, strict=False))
+        condition = fetch_first_value(self._peer, _CONDITION, entry.name)
+        return _HASHED_OID.sub(lambda oid: str(oids.get(int(oid[0]), oid[0])), condition)
+
+    def _take_rows_from_default(self, run: _Runner, missing: Missing, ancestors: list[int]) -> None:
         """Move the rows that have arrived before their partition."""
         if default := fetch_first_value(self._own, _DEFAULT, missing.parent):
-            condition = fetch_first_value(self._peer, _CONDITION, missing.peer.name)
+            condition = self._read_condition(missing.peer, ancestors)
             columns = fetch_first_value(self._own, _COLUMNS, missing.parent)
             self._own.execute(f"LOCK {default}".encode())
             run(
@@ -132,10 +162,10 @@ class PartitionChanges:
                 with self._attempt(name):
                     self._own.execute(f"ALTER TABLE {name} OWNER TO {sql.Identifier(owner).as_string()}".encode())
             ours, theirs = _read_own_parts(self._own, name), _read_own_parts(self._peer, name)
-            statements = [removal for addition, removal in ours.items() if addition not in theirs]
-            statements += [addition for addition in theirs if addition not in ours]
-            for statement in statements:
-                with self._attempt(name), self._as_owner_of(name, [name]) as run:
+            statements = [(removal, False) for addition, (removal, _) in ours.items() if addition not in theirs]
+            statements += [(addition, is_index) for addition, (_, is_index) in theirs.items() if addition not in ours]
+            for statement, creates_index in statements:
+                with self._attempt(name), self._as_owner_of(name, [name] if creates_index else []) as run:
                     run(statement)
 
     @contextmanager
@@ -161,6 +191,7 @@ class PartitionChanges:
                 if is_shared and self._has_peer_rows(mine.root, condition):
                     self.refill(mine.root)
             partition_register.store(self._own, entry, mine.name, "detached")
+        self._just_detached.add(mine.name)
 
     def _has_peer_rows(self, root: str, condition: str) -> bool:
         """Return whether the peer may have such rows in another partition by now. Here they went to the former one."""
@@ -171,10 +202,8 @@ class PartitionChanges:
 
     def drop(self, mine: Partition, entry: Partition) -> None:
         """Drop a detached partition. Its own partitions stay, as tables, until there is evidence for them too."""
-        children = "SELECT ARRAY(SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = %s::regclass)"
         with self._as_owner_of(mine.name) as run:
-            for child in fetch_first_value(self._own, children, mine.name):
-                run(f"ALTER TABLE {mine.name} DETACH PARTITION {child}")
+            self._detach_children(run, mine.name)
             run(f"DROP TABLE {mine.name}")
             partition_register.store(self._own, entry, "", "dropped")
 
@@ -192,6 +221,12 @@ class PartitionChanges:
         """Have a resync replace the rows of a table."""
         if self._refills:
             self._own.execute(_MARK_FOR_RESYNC, (root,))
+
+    def keep(self, name: str) -> None:
+        """Archive the rows of a partition, unless they are in partitions of its own."""
+        if not fetch_first_value(self._own, _CHILDREN, name):
+            schema, table = self._split(name)
+            self._keep(self._own, (schema, table))
 
     def _split(self, name: str) -> list[str]:
         return list(fetch_first_value(self._own, "SELECT parse_ident(%s)", name))
@@ -217,8 +252,9 @@ class PartitionChanges:
                 self._own.execute(sql.SQL("REVOKE CREATE ON SCHEMA {} FROM {}").format(schema, grantee))
 
 
-def _read_own_parts(connection: Connection, name: str) -> dict[str, str]:
-    return dict(connection.execute(_OWN_PARTS, {"name": name}).fetchall())
+def _read_own_parts(connection: Connection, name: str) -> dict[str, tuple[str, bool]]:
+    parts = connection.execute(_OWN_PARTS, {"name": name})
+    return {addition: (removal, is_index) for addition, removal, is_index in parts}
 
 
 def walk(missing: Missing) -> Iterator[Missing]:

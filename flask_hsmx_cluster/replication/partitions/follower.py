@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import cache
 from typing import Final
 from uuid import UUID
 
@@ -28,7 +29,7 @@ from ..postgres.names import REJOIN_LOCK
 from ..storage import migration_state, partition_register
 from ..storage.partition_register import Partition
 from ..streams import subscriptions
-from .changes import PartitionChanges, walk
+from .changes import Keeper, PartitionChanges, walk
 from .plan import Plan, make_plan
 
 log = logging.getLogger(__name__)
@@ -65,12 +66,18 @@ class Outcome:
 
 
 def follow_partitions(
-    own: Connection, peer: Connection, may_remove: Callable[[Partition], bool], refills: bool = True
+    own: Connection,
+    peer: Connection,
+    may_remove: Callable[[Partition], bool],
+    keep: Keeper,
+    refills: bool = True,
+    archives: bool = False,
 ) -> Outcome:
     """Repeat the peer's changes of partitions. One that fails keeps no other from being made.
 
     :param may_remove: returns whether no row is on its way to a partition that the peer has removed.
     :param refills: whether a table is marked for a resync if it lacks rows that no stream will bring.
+    :param archives: whether a partition is archived before it is removed.
     """
     outcome = Outcome()
     roots = partition_register.read_roots(own)
@@ -85,9 +92,12 @@ def follow_partitions(
         return outcome
     if _do_migrations_differ(own, peer):  # read last, because a migration may have made these changes
         return Outcome(is_settled=False)
-    changes = PartitionChanges(own, peer, refills)
+    changes = PartitionChanges(own, peer, keep, refills)
     due = {entry.id for entry in steps.removals if may_remove(entry)}
     outcome.is_settled = all(entry.id in due for entry in steps.removals)
+    if archives:  # also before a detach, because the later drop is repeated without that
+        for name in sorted({mine.name for mine, entry in (*steps.detach, *steps.drop) if entry.id in due}):
+            changes.keep(name)
     if due:
         _remove(own, changes, steps, due, outcome)
         steps = plan()
@@ -156,19 +166,20 @@ def _attempt(own: Connection, name: str, outcome: Outcome) -> Iterator[None]:
         outcome.findings.append(Finding("schema_partition", text, remedy, blocking=False))
 
 
-def follow_before_copy(own: Connection, peer: Connection) -> None:
+def follow_before_copy(own: Connection, peer: Connection, keep: Keeper) -> None:
     """Take over the peer's partitions, once this gateway's rows are archived."""
-    follow_partitions(own, peer, lambda _entry: True, refills=False)
+    follow_partitions(own, peer, lambda _entry: True, keep, refills=False)
 
 
-def follow_before_resync(own: Connection, peer: Connection, replaces_rows: bool) -> None:
+def follow_before_resync(own: Connection, peer: Connection, keep: Keeper, replaces_rows: bool, archives: bool) -> None:
     """Take over the peer's partitions in a rejoin, once this gateway's own writes are in quarantine.
 
     :param replaces_rows: a snapshot takes the place of the backlog, so no removal needs to wait for that.
+    :param archives: this gateway may have rows that the peer lacks, and that are not in quarantine yet.
     """
-    outcome = follow_partitions(own, peer, lambda _entry: replaces_rows)
+    outcome = follow_partitions(own, peer, lambda _entry: replaces_rows, keep, archives=archives)
     if outcome.findings and not replaces_rows:  # a removed partition may be in the way of a new one
-        outcome = follow_partitions(own, peer, lambda _entry: True)
+        outcome = follow_partitions(own, peer, lambda _entry: True, keep, archives=archives)
     for finding in outcome.findings:
         log.warning("%s", finding.text)
 
@@ -180,9 +191,10 @@ class PartitionFollower:
     :ivar findings: the changes that fail.
     """
 
-    def __init__(self, open_own: Callable[[], Connection], open_peer: Callable[[], Connection]) -> None:
+    def __init__(self, open_own: Callable[[], Connection], open_peer: Callable[[], Connection], keep: Keeper) -> None:
         self._open_own = open_own
         self._open_peer = open_peer
+        self._keep = keep
         self._thread = threading.Thread()
         self.logins = Backoff(1.0)
         self.findings: list[Finding] = []
@@ -244,12 +256,15 @@ class PartitionFollower:
         slots = fetch_first_value(own, _SLOTS, list(subscriptions.PUBLICATIONS_OF))
         removed_at = {}
 
-        def is_delivered(entry: Partition) -> bool:
-            position = self._removed_at.get(entry.id) or fetch_first_value(peer, "SELECT pg_current_wal_insert_lsn()")
-            removed_at[entry.id] = position
-            return bool(fetch_first_value(peer, _IS_DELIVERED, position, slots))
+        # Each is asked once a pass, so that a partition is not due before the parent that it has left with.
+        read_position = cache(lambda: fetch_first_value(peer, "SELECT pg_current_wal_insert_lsn()"))
+        has_reached = cache(lambda position: fetch_first_value(peer, _IS_DELIVERED, position, slots))
 
-        outcome = follow_partitions(own, peer, is_delivered)
+        def is_delivered(entry: Partition) -> bool:
+            removed_at[entry.id] = self._removed_at.get(entry.id) or read_position()
+            return bool(has_reached(removed_at[entry.id]))
+
+        outcome = follow_partitions(own, peer, is_delivered, self._keep)
         self._removed_at = removed_at
         if self._created_at:
             self._complete(own, peer, outcome)
@@ -265,7 +280,7 @@ class PartitionFollower:
         )
         if _do_migrations_differ(own, peer):
             self._created_at = {}  # each gateway's migration makes its own changes
-        changes = PartitionChanges(own, peer, refills=True)
+        changes = PartitionChanges(own, peer, self._keep, refills=True)
         for name in sorted(name for each, name in ours & theirs if each in self._created_at):
             with _attempt(own, name, outcome):
                 changes.complete(name)

@@ -72,18 +72,20 @@ def make_plan(own: Iterable[Partition], peer: Iterable[Partition], roots: Mappin
         elif mine and mine.name and entry.name not in ("", mine.name):
             # A partition that was made by hand keeps its name, unless another one needs it.
             is_due = entry.state == "detached" or (entry.state == "attached" and mine.name in names)
-            if is_due and mine.state == entry.state:
+            is_returning = (mine.state, entry.state) == ("detached", "attached")
+            if is_returning or (is_due and mine.state == entry.state):
                 plan.rename.append((mine, entry))
     _plan_additions(plan, list(ours.values()), theirs, roots)
     return plan
 
 
 def _plan_removals(plan: Plan, own: Iterable[Partition], peer: list[Partition]) -> None:
-    removed = {each.id: each for each in peer if each.state in _REMOVED}
+    by_id = {each.id: each for each in peer}
     for mine in own:
-        if not mine.name or (entry := removed.get(mine.id)) is None:
+        if not mine.name or (entry := by_id.get(mine.id)) is None:
             continue
-        if mine.state == "attached" or (entry.state == "dropped" and mine.parent):
+        has_left = entry.state in _REMOVED or (entry.state == "attached" and entry.reattachment != mine.reattachment)
+        if (has_left and mine.state == "attached") or (entry.state == "dropped" and mine.parent):
             plan.detach.append((mine, entry))
         if entry.state == "dropped":
             plan.drop.append((mine, entry))

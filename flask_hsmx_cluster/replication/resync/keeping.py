@@ -7,6 +7,7 @@ changes to shared data that the peer never got   the quarantine, from which an o
 too many of those, at a repair                   the archive, with a warning
 a table, a column or rows that were local        the archive, with a warning, unless the peer has them too
 any rows of a table that is copied from scratch  the archive
+a partition's rows that no resync will compare   the archive
 an older version of the peer's rows              nowhere
 what a migration has derived from shared rows    nowhere, because the peer has derived the same
 ===============================================  ==========================================================
@@ -71,6 +72,14 @@ def keep_and_clear_table(own: Connection, table: SharedTable, reason: ArchiveRea
         if owner.execute(sql.SQL("{} LIMIT 1").format(rows.select(()))):
             _archive(own, [(table.schema, table.name)], reason)
             owner.execute(sql.SQL("DELETE FROM {} WHERE {}").format(table.only, rows.condition))
+
+
+def keep_partition(own: Connection, name: Name) -> None:
+    """Archive a partition that is about to lose rows, if it has any."""
+    table = describe_tables(own, [TableSpec(*name)])[name]
+    with owner_rights.transaction(own, as_replica=True) as owners:
+        if owners.of(table.oid).execute(sql.SQL("SELECT FROM {} LIMIT 1").format(table.only)):
+            _archive(own, [name], "copied")
 
 
 def keep_and_clear_new_tables(own: Connection, peer: Connection, tables: Sequence[SharedTable]) -> None:

@@ -146,9 +146,10 @@ class _Rejoin:
 
         # 5. Take over the peer's partitions, replace the rows that differ, and start each stream.
         replaces_rows = self._stalled or facts.own_markers or any(plan.compares_all_rows for plan in plans)
-        partitions.follow_before_resync(self._own, self._peer, bool(replaces_rows))
+        archives = bool(facts.unfilled_on_peer) or not all(plan.knows_own_writes for plan in plans)
+        partitions.follow_before_resync(self._own, self._peer, keeping.keep_partition, bool(replaces_rows), archives)
         for plan in plans:
-            self._resync_stream(plan, was_passive, facts.only_migrated)
+            self._resync_stream(plan, was_passive, facts.only_migrated, facts.unfilled_on_peer)
 
         # 6. Record on both gateways that all tables that are still shared are equal now.
         if facts.peer_was_interrupted or facts.own_went_back:
@@ -211,8 +212,13 @@ class _Rejoin:
                 self._own, self._gateways.conninfo, self._scope, self._gateways.own_id, enabled=False
             )
 
-    def _resync_stream(self, plan: StreamPlan, was_passive: bool, only_migrated: bool) -> None:
-        """Resynchronise one stream and enable its subscription."""
+    def _resync_stream(
+        self, plan: StreamPlan, was_passive: bool, only_migrated: bool, unfilled: frozenset[Name]
+    ) -> None:
+        """Resynchronise one stream and enable its subscription.
+
+        :param unfilled: the tables of which the peer may lack rows that the stream had delivered.
+        """
         name = plan.stream.subscription
         tables = read_shared_tables(self._peer, plan.stream.publications, self._scope)
         ours = set(tables) | set(read_shared_tables(self._own, plan.stream.publications))
@@ -221,6 +227,7 @@ class _Rejoin:
             synced_tables.mark_recreated_tables(self._own, tables.values())
         elif not only_migrated:
             never_synced = self._list_never_synced_tables(tables.values())
+        never_synced |= unfilled & set(tables)
         dirty = set(self._own.execute("SELECT DISTINCT schema_name, table_name FROM hsmx_cluster.dirty_key")) & ours
         if lacking := dirty - set(tables):
             raise SchemaMismatch(

@@ -22,6 +22,10 @@ from .rejoin_plan import DivergedStream, RejoinFacts
 _MARKERS: Final = (
     b"SELECT DISTINCT CASE schema_name WHEN 'hsmx_cluster' THEN table_name END FROM hsmx_cluster.dirty_key"
 )
+_UNFILLED: Final = b"""
+SELECT schema_name, table_name FROM hsmx_cluster.dirty_key WHERE key IS NULL AND (schema_name, table_name) IN (
+    SELECT nspname, relname FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'p')
+"""
 
 
 def read_streams(gateways: Gateways, scope: Scope, fork: ForkPoint) -> list[DivergedStream]:
@@ -51,6 +55,7 @@ def read_facts(gateways: Gateways, streams: Sequence[DivergedStream]) -> RejoinF
         streams,
         own_markers={name for (name,) in own.execute(_MARKERS)},
         peer_markers={name for (name,) in peer.execute(_MARKERS)},
+        unfilled_on_peer=frozenset(peer.execute(_UNFILLED)),
         only_migrated=migration_state.differs_only_by_migration(own),
         lost_own_slots=[stream.own_slot for stream in streams if slots.is_slot_lost(own, stream.own_slot)],
         lost_peer_slots=[stream.peer_slot for stream in streams if slots.is_slot_lost(peer, stream.peer_slot)],

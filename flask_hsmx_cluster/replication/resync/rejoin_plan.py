@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ...core.i18n.sentence import Sentence
+from ..postgres.catalog import Name
 from ..storage.migration_config import MIGRATED
 
 #: The table ``dirty_key`` lists the rows that a rejoin must still replace. This marker in place of a table name means
@@ -45,6 +46,8 @@ class RejoinFacts:
     #: Either gateway may have some, because the roles may have changed since.
     own_markers: set[str | None]
     peer_markers: set[str | None]
+    #: The partitioned tables that the peer had only marked for a refill. Some of their rows may be only here.
+    unfilled_on_peer: frozenset[Name]
     #: A migration has already quarantined this gateway's own rows, and no rows were written since.
     only_migrated: bool
     lost_own_slots: Collection[str]

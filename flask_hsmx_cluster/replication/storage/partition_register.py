@@ -17,15 +17,19 @@ TABLE: Final = "hsmx_cluster.partition"
 #: The NOTIFY channel that tells the peer of a change.
 CHANNEL: Final = "hsmx_cluster_partitions"
 _HEAD: Final = "RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp"
-#: pg_restore --clean drops partitions to bring older ones back, and may have dropped the cluster's tables.
-_SKIP_RESTORE: Final = "IF current_setting('application_name') = 'pg_restore' THEN RETURN; END IF"
+#: A dump with --clean drops partitions to bring older ones back, and may have dropped the cluster's tables. In psql, it
+#: is known by the settings of its preamble. Its empty search path is hidden by the function's own.
+_SKIP_RESTORE: Final = """IF current_setting('application_name') = 'pg_restore'
+        OR current_setting('check_function_bodies') = 'off' AND current_setting('client_min_messages') = 'warning'
+    THEN RETURN; END IF"""
 
 # This table is created outside the versioned schema migrations, so that a downgrade stays possible.
 FUNCTIONS: Final = f"""
 -- is_streamed: its table was shared before it had this partition, so the stream has all its rows.
+-- reattachment: a new value each time that it is attached again.
 CREATE TABLE IF NOT EXISTS {TABLE} (
     id uuid PRIMARY KEY DEFAULT gen_random_uuid(), root regclass NOT NULL, relation regclass UNIQUE,
-    state text NOT NULL DEFAULT 'attached', is_streamed boolean NOT NULL DEFAULT false);
+    state text NOT NULL DEFAULT 'attached', is_streamed boolean NOT NULL DEFAULT false, reattachment uuid);
 
 -- Unlike pg_partition_tree(), this takes no locks, and reads the catalog under the same snapshot as the register.
 CREATE OR REPLACE FUNCTION hsmx_cluster.shared_partitions() RETURNS TABLE (root oid, relation oid)
@@ -51,9 +55,12 @@ BEGIN
     WHERE relation IS NOT NULL AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation::oid);
     UPDATE {TABLE} SET state = CASE WHEN is_evidence THEN 'detached' ELSE 'lost' END
     WHERE state = 'attached' AND (root::oid, relation::oid) NOT IN (SELECT * FROM hsmx_cluster.shared_partitions());
-    -- One that is attached again is a new partition, whose rows replace those of the former one.
-    UPDATE {TABLE} SET relation = NULL,
-        state = CASE WHEN is_evidence AND state = 'detached' THEN 'dropped' ELSE 'lost' END
+    -- One that is attached again keeps its id, so that the other gateway keeps its table.
+    UPDATE {TABLE} AS entry
+    SET state = 'attached', root = shared.root, is_streamed = false, reattachment = gen_random_uuid()
+    FROM hsmx_cluster.shared_partitions() AS shared
+    WHERE is_evidence AND state = 'detached' AND entry.relation::oid = shared.relation;
+    UPDATE {TABLE} SET relation = NULL, state = 'lost'
     WHERE state <> 'attached' AND relation::oid IN (SELECT relation FROM hsmx_cluster.shared_partitions());
     INSERT INTO {TABLE} (root, relation, is_streamed)
     SELECT root, relation, is_evidence FROM hsmx_cluster.shared_partitions()
@@ -90,7 +97,7 @@ $$;
 """
 _READ: Final = f"""
 SELECT id, state, is_streamed, root::text, coalesce(c.oid::regclass::text, ''),
-    coalesce(inhparent::regclass::text, ''), coalesce(pg_get_expr(relpartbound, 0), '')
+    coalesce(inhparent::regclass::text, ''), coalesce(pg_get_expr(relpartbound, 0), ''), reattachment
 FROM {TABLE} LEFT JOIN pg_class c ON c.oid = relation::oid
 LEFT JOIN pg_inherits ON inhrelid = c.oid AND relispartition ORDER BY 5
 """.encode()
@@ -99,8 +106,10 @@ SELECT member::regclass::text, member IN (SELECT here FROM hsmx_cluster.followed
 FROM hsmx_cluster.publication_row JOIN pg_partitioned_table ON partrelid = member
 """
 _STORE: Final = f"""
-INSERT INTO {TABLE} (id, root, relation, state) VALUES (%s, %s::regclass, nullif(%s, '')::regclass, %s)
-ON CONFLICT (id) DO UPDATE SET relation = excluded.relation, state = excluded.state
+INSERT INTO {TABLE} (id, root, relation, state, reattachment)
+VALUES (%s, %s::regclass, nullif(%s, '')::regclass, %s, %s)
+ON CONFLICT (id) DO UPDATE
+SET root = excluded.root, relation = excluded.relation, state = excluded.state, reattachment = excluded.reattachment
 """.encode()
 _FORGET: Final = f"DELETE FROM {TABLE} WHERE relation = nullif(%s, '')::regclass AND id <> %s".encode()
 
@@ -114,6 +123,7 @@ class Partition:
     :param root: the shared table.
     :param name: empty if the partition is gone.
     :param parent: empty unless it is a partition now, like ``bound``.
+    :param reattachment: changes whenever it is attached again, perhaps with other rows or bounds.
     """
 
     id: UUID
@@ -123,6 +133,7 @@ class Partition:
     name: str
     parent: str
     bound: str
+    reattachment: UUID | None
 
 
 def note_partitions(connection: Connection) -> None:
@@ -147,4 +158,4 @@ def read_roots(connection: Connection) -> dict[str, bool]:
 def store(connection: Connection, entry: Partition, name: str, state: State) -> None:
     """Record which of this gateway's tables stands for the peer's entry, if any."""
     connection.execute(_FORGET, (name, entry.id))
-    connection.execute(_STORE, (entry.id, entry.root, name, state))
+    connection.execute(_STORE, (entry.id, entry.root, name, state, entry.reattachment))
