@@ -6,14 +6,10 @@ view is known to be a login. So an endpoint whose forms keep meeting refused wri
 
 from __future__ import annotations
 
-import logging
 from collections import defaultdict, deque
-from collections.abc import Callable
-from functools import wraps
-from typing import Any, NoReturn
+from typing import NoReturn
 
-from flask import Flask, abort, current_app, has_request_context, request, request_started
-from werkzeug import Response
+from flask import Flask, Response, abort, after_this_request, current_app, has_request_context, request, request_started
 
 from ..core.health.status import Status
 from ..core.linux.clock import boot_time_s
@@ -30,42 +26,30 @@ WINDOW_S = 15 * 60.0
 _REFUSED_AT = "hsmx_cluster.refused_at"
 #: The key in the WSGI environment that is true once the request has been counted.
 _COUNTED = "hsmx_cluster.refusal_counted"
-#: The key that is true if the limit has refused the request.
-_REFUSED = "hsmx_cluster.form_refused"
-
-log = logging.getLogger(__name__)
 
 
 def register(app: Flask) -> None:
     app.extensions[_REFUSED_AT] = defaultdict(lambda: deque(maxlen=MAX_REFUSALS))
     refusal_met.connect(_count, app)
     request_started.connect(_refuse_if_used_up, app)  # before the host's hooks, which may check a password too
-    for name in ("process_response", "do_teardown_request"):
-        setattr(app, name, _keep_refusal(getattr(app, name)))
-
-
-def _keep_refusal(run_hooks: Callable[..., Any]) -> Callable[..., Any]:
-    """Let no later hook of the host turn a refusal into an error: it may miss what a skipped ``before_request`` sets.
-
-    These hooks still run, because they add headers and release resources.
-    """
-
-    @wraps(run_hooks)
-    def run(*arguments: Any, **keywords: Any) -> Any:
-        try:
-            return run_hooks(*arguments, **keywords)
-        except Exception:
-            if not has_request_context() or not request.environ.get(_REFUSED):
-                raise
-            log.debug("A hook has failed after a refused form", exc_info=True)
-            return next((each for each in arguments if isinstance(each, Response)), None)
-
-    return run
 
 
 def _refuse(status: Status | None) -> NoReturn:
-    request.environ[_REFUSED] = True
-    abort(build_answer(status))
+    """Refuse the form, even if an ``after_request`` hook of the host misses what its skipped ``before_request`` sets.
+
+    Flask then makes an error page, and sends that as it is if the hook fails again. So that page becomes the refusal.
+    """
+    answer = current_app.make_response(build_answer(status))
+    code, headers, body = answer.status_code, list(answer.headers), answer.get_data()
+
+    @after_this_request
+    def restore_refusal(response: Response) -> Response:
+        response.status_code = code
+        response.headers.update(headers)
+        response.set_data(body)
+        return response
+
+    abort(answer)
 
 
 def _is_form_of_host() -> bool:

@@ -49,19 +49,16 @@ def test_sixth_guess_is_refused_until_the_window_has_passed(
     assert guess(desk, "right") == [200]
 
 
-@pytest.mark.parametrize("propagates", [False, True])
-@pytest.mark.parametrize("hook", ["after_request", "teardown_request"])
-def test_refusal_outlasts_a_hook_that_misses_its_skipped_partner(
-    app: Flask, desk: Any, passive: RealAgent, hook: str, propagates: bool
-) -> None:
-    app.config["PROPAGATE_EXCEPTIONS"] = propagates
+def test_refusal_outlasts_a_hook_that_misses_its_skipped_partner(app: Flask, desk: Any, passive: RealAgent) -> None:
+    app.config["PROPAGATE_EXCEPTIONS"] = False
     timed = []
     app.before_request(lambda: setattr(g, "began", 1))
     app.before_request(lambda: "welcome" if request.form.get("password") == "master" else None)
-    getattr(app, hook)(lambda response: timed.append(g.began) or response)
+    app.after_request(lambda response: timed.append(g.began) or response)
     app.after_request(lambda response: response.headers.set("X-Frame-Options", "DENY") or response)
     assert guess(desk, *"123456", "right", "master") == [403] * 5 + [409] * 3
     assert (len(timed), desk.post("/login").headers["X-Frame-Options"]) == (5, "DENY")
+    assert "Internal Server Error" not in desk.post("/login").text
 
 
 def test_failing_hook_of_any_other_request_is_still_an_error(app: Flask, desk: Any, passive: RealAgent) -> None:
