@@ -48,6 +48,8 @@ _SAMPLES: dict[str, Any] = {
     "gateway": "B",
     "names": ["public.plate"],
     "answer": "shared",
+    "is_asked": False,
+    "digest": "",
     "scope": '{"tables": [{"schema": "public", "table": "plate", "kind": "shared"}]}',
     "files": '{"trees": [{"name": "photos", "path": "/srv/missing/photos"}]}',
     "restarts_agent": True,
