@@ -46,10 +46,10 @@ def build_access_remedy(root: str, path: str = ".") -> str:
 
 
 def describe_closed_copies(root: str, group: str) -> tuple[str, str]:
-    """Return the text and the remedy for a group that reads the app's files, but cannot read their copies."""
+    """Return the text and the remedy for a group that reads the app's files, but is no usual reader."""
     text = Sentence(
-        "The group %(group)s reads files in %(path)s, but cannot read their copies. "
-        "After a failover, a web server may refuse them.",
+        "The group %(group)s reads files in %(path)s, but may be unable to read older copies. "
+        "A web server would refuse those.",
         group=group,
         path=root,
     )

@@ -25,13 +25,12 @@ from ..errors import cause_of_errno
 from .config import MAX_FILE_MB, is_restricted, list_parents
 from .disk import acl
 from .disk.entries import Entry, open_directory, open_entry
-from .disk.readers import get_reading_right, identify, is_read_by_group, list_groups
+from .disk.readers import READING, get_reading_right, identify, is_read_by_group, list_groups, read_recorded, record
 from .disk.walk import walk_shared
 
 #: A file's ``ctime`` comes from a coarse clock, which lags by less than this.
 _CTIME_LAG_NS = 100_000_000
 _HARD_LINK = "it has a hard link that is excluded, or outside this directory. Replace it with a copy, or exclude it"
-_READING = acl.READ | acl.EXECUTE
 
 
 @dataclass(frozen=True)
@@ -55,7 +54,7 @@ class Opening:
     """One run over a shared directory.
 
     :param exclude: the directory's own excluded names.
-    :param restores_readers: also let the users and groups of the default ACLs read what is closed to them.
+    :param restores_readers: also let the directory's usual readers read what is closed to them.
     """
 
     def __init__(
@@ -70,12 +69,16 @@ class Opening:
         self._began_ns = time.time_ns()
         # The names that were found of each file with hard links, by the file's device, inode and ctime.
         self._names: dict[tuple[int, int, int], dict[tuple[int, bytes], Path]] = defaultdict(dict)
-        # The readers that the directory's default ACL has, and those that it is to get.
-        self._former_readers: list[tuple[int, int]] = []
+        # The groups that the directory's record has, and those that it is to get.
+        self._recorded: list[tuple[int, int]] = []
         self._new_readers: list[tuple[int, int]] = []
+        # Only for 0.12: the readers to whom that version has opened every copy, if it has kept the new ones out.
+        self._former_readers: list[tuple[int, int]] = []
         #: The paths that were opened, and why others stay closed.
         self.opened: list[Path] = []
         self.left: dict[Path, str] = {}
+        #: The number of copies that a new reader still cannot read.
+        self.closed_copies = 0
 
     def run(self, directory: Path) -> None:
         """Open the directory, what it holds, and the way to it. What is missing of that way is created for the app.
@@ -131,6 +134,10 @@ class Opening:
                 if entry.is_directory and (after := self._complete_defaults(before or defaults)) != before:
                     acl.write(entry.path, after, acl.DEFAULT)
                     self.opened.append(path)
+        if self._new_readers:
+            with self._record_failure(directory), _if_supported():
+                record(root.path, self._recorded + self._new_readers)
+                self.opened.append(directory)
         self.opened = list(dict.fromkeys(self.opened))
 
     def _list_entries(self, root: Entry) -> Iterator[list[bytes]]:
@@ -145,7 +152,7 @@ class Opening:
             yield from (each.split(b"/") for each in (*folders, relative))
 
     def _plan_defaults(self, root: Entry) -> acl.Acl:
-        """Return the directory's default ACL, and note the readers that it must gain.
+        """Return the directory's default ACL, and note the readers that its record must gain.
 
         A default ACL takes the umask's place. So a new one must deny what that did, and allow what that did.
         """
@@ -154,13 +161,23 @@ class Opening:
         groups = set(self._list_reading_groups(root))
         if defaults[acl.OWNING_GROUP] & acl.READ:
             groups.add(get_group_of_new_files(root.status, self._users.app_gid))
-        self._former_readers = [
-            who for who, rights in former.items() if who[0] in (acl.USER, acl.GROUP) and not rights & acl.WRITE
-        ]
-        self._new_readers = [
-            (acl.GROUP, gid) for gid in groups - {0, self._users.agent_gid} if gid and (acl.GROUP, gid) not in former
-        ]
+        self._recorded = read_recorded(root.path)
+        named = [who for who in former if who[0] in (acl.USER, acl.GROUP)]
+        readers = {(acl.GROUP, gid) for gid in groups if gid and gid != self._users.agent_gid}
+        self._new_readers = list(readers.difference(named, self._recorded))
+        # If others read the usual file, the app has closed on purpose what they cannot read.
+        if self._new_readers and not (self._recorded or defaults[acl.OTHERS] & acl.READ or self._has_added_copy(root)):
+            self._former_readers = [who for who in named if not former[who] & acl.WRITE]
         return defaults
+
+    def _has_added_copy(self, root: Entry) -> bool:
+        """Only for 0.12: return whether a copy names a new reader. The agent has then followed the originals."""
+        for _path, listed in walk_shared(root.path, self._exclude):
+            with suppress(OSError):  # the app is running
+                is_copy = listed.stat(follow_symlinks=False).st_uid == self._uid
+                if is_copy and not acl.read(os.fsdecode(listed.path)).keys().isdisjoint(self._new_readers):
+                    return True
+        return False
 
     def _list_reading_groups(self, root: Entry) -> Iterator[int | None]:
         """Yield the directory's group if any file is read by that, and the group by which the latest file is read.
@@ -189,7 +206,7 @@ class Opening:
         for uid in (self._uid, *self._users.writers):
             if defaults.get((acl.USER, uid)) != acl.ALL:
                 defaults = acl.extend(defaults, (acl.USER, uid), acl.ALL)
-        return dict.fromkeys(self._new_readers, _READING) | defaults
+        return defaults
 
     def _open(self, path: Path, entry: Entry, root: Entry, is_plain: bool) -> None:
         status = entry.status
@@ -201,6 +218,9 @@ class Opening:
         for who, rights in self._list_grants(entry, root, before, is_plain):
             if not acl.allows(after, status, *identify(who), rights):
                 after = acl.grant(after, status, who, rights)
+        if status.st_uid == self._uid and entry is not root:
+            right = get_reading_right(status)
+            self.closed_copies += not all(acl.allows(after, status, *identify(who), right) for who in self._new_readers)
         if after != before and (entry.is_directory or self._has_only_shared_names(path, entry)):
             if entry is not root and status.st_uid == self._users.app_uid != 0:
                 entry.leave_group(self._users.agent_gid)
@@ -223,14 +243,16 @@ class Opening:
             yield from (((acl.USER, uid), usable) for uid in (self._uid, *self._users.writers))
         if entry is root:  # it has no copy
             return
-        if status.st_uid == self._uid:
-            right = get_reading_right(status)
-            is_read = (acl.allows(entries, status, *identify(who), right) for who in self._former_readers)
-            if not self._former_readers or any(is_read):  # or it is the copy of a private file
-                yield from ((who, usable & _READING) for who in self._new_readers)
+        # A copy that nobody reads may be that of a private file. Only its original tells, on the other gateway.
+        is_read = (
+            acl.allows(entries, status, *identify(who), get_reading_right(status)) for who in self._former_readers
+        )
+        if status.st_uid == self._uid and any(is_read):
+            yield from ((who, usable & READING) for who in self._new_readers)
         if self._restores_readers:
-            readers = acl.read_defaults(folder.path, root.status.st_gid)
-            yield from ((who, rights & entry.needed_rights & _READING) for who, rights in readers.items())
+            readers = dict.fromkeys(self._recorded + self._new_readers, READING)
+            readers |= acl.read_defaults(folder.path, root.status.st_gid)
+            yield from ((who, rights & entry.needed_rights & READING) for who, rights in readers.items())
 
     def _has_only_shared_names(self, path: Path, entry: Entry) -> bool:
         """Record one name of a file, and return whether all its names have been found.

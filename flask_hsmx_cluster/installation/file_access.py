@@ -20,7 +20,7 @@ from ..errors import Finding
 from ..files.access import describe_closed_copies
 from ..files.config import UPLOADS_ONLY, Files, compile_exclusions
 from ..files.disk import acl
-from ..files.disk.readers import get_group_name, has_other_members
+from ..files.disk.readers import get_group_name, has_other_members, read_recorded
 from ..files.disk.walk import walk_shared
 from ..files.opening import Opening, Users, get_group_of_new_files
 from .processes import find_entry
@@ -73,7 +73,7 @@ def check_readers(files: Files, web_uid: int, web_gid: int | None) -> Iterator[F
             status, defaults = os.stat(tree.path), acl.read(tree.path, acl.DEFAULT)
             gid = get_group_of_new_files(status, web_gid)
             is_read_by_group = defaults and defaults[acl.OWNING_GROUP] & ~defaults[acl.OTHERS] & acl.READ
-            is_inherited = status.st_mode & stat.S_ISGID or (acl.GROUP, gid) in defaults
+            is_inherited = status.st_mode & stat.S_ISGID or (acl.GROUP, gid) in (*defaults, *read_recorded(tree.path))
             if gid and is_read_by_group and not is_inherited and has_other_members(gid, web_uid):
                 yield Finding("files_readers", *describe_closed_copies(tree.path, get_group_name(gid)), blocking=False)
 

@@ -14,7 +14,8 @@ from contextlib import suppress
 
 from ..config import FETCHED, Tree
 from ..disk.modes import open_subdirectory, pin
-from ..disk.walk import walk_shared
+from ..disk.renames import try_exchange
+from ..disk.walk import walk, walk_shared
 from ..tracking.manifest import hash_file
 
 
@@ -77,10 +78,30 @@ def is_other_type(root: str, path: bytes, is_directory: bool) -> bool:
     return False
 
 
-def install(root: str, path: bytes) -> None:
-    """Move a file or folder from the inbox to its path. Empty folders there give way. No link is followed."""
-    with pin(root, path) as place, pin(root, os.path.join(FETCHED.encode(), path)) as fetched:
-        if not os.path.islink(place):
-            for folder, _folders, _files in os.walk(place, topdown=False):
-                os.rmdir(folder)
-        os.rename(fetched, place)
+def holds_only(root: str, path: bytes, allowed: Container[bytes]) -> bool:
+    """Return whether all that is inside a path is among the allowed paths."""
+    return all(os.path.join(path, inner) in allowed for inner, _entry in walk(os.path.join(root, os.fsdecode(path))))
+
+
+def swap(root: str, path: bytes, other: bytes) -> bool:
+    """Let two paths trade places in one step. Return False if that has failed. No link is followed."""
+    with suppress(OSError), pin(root, path) as first, pin(root, other) as second:
+        return try_exchange(first, second)
+    return False
+
+
+def install(root: str, path: bytes, held: bytes) -> None:
+    """Move a file or folder from the inbox to its path, in one step if the file system can. No link is followed.
+
+    :param held: the path that the entry which is there gets.
+    """
+    with (
+        pin(root, path) as place,
+        pin(root, os.path.join(FETCHED.encode(), path)) as fetched,
+        pin(root, held, create=True) as target,
+    ):
+        os.rename(fetched, target)  # first, so that the former entry is never in the inbox, which is not archived
+        if not try_exchange(target, place):
+            os.rename(target, fetched)
+            os.rename(place, target)
+            os.rename(fetched, place)

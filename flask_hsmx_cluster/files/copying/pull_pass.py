@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -32,21 +32,30 @@ class PullPass(SyncPass):
 
     _undeleted = frozenset[bytes]()
 
-    def pull_paths(self, paths: set[str]) -> None:
-        """Copy only these files. Without any, the pass tests the connection and the free disk space."""
-        # The comparison that follows deals with a file that takes a folder's place, or the reverse.
-        names = sorted(path for path in map(os.fsencode, paths) if self._admit(path) and not self._is_blocked(path))
+    def pull_paths(self, paths: set[str]) -> set[str]:
+        """Copy only these files. Without any, the pass tests the connection and the free disk space.
+
+        Return those that are left to a comparison: a file that takes a folder's place, or the reverse, and then all
+        that would replace a file, because that may be the one that has moved there.
+        """
+        names = sorted(filter(self._admit, map(os.fsencode, paths)))
+        if left := set(filter(self._is_blocked, names)):
+            left.update(moves.read_sizes(self._tree.path, names))
+            names = sorted(set(names) - left)
         if not names:
             require_free_disk_space(self._tree, 0)
         self._read_withheld_list()
-        self._closing.prepare(self._tree.path, names)
         self._state.record_new_files(self._tree, names)
         self._state.archive.forget_locally_changed_copies(self._tree.path, names)
-        with self._archive_replaced_and_deleted_files() as (holding, received):
+        with (
+            self._archive_replaced_and_deleted_files() as (holding, received),
+            self._closing.receive(self._tree.path, names),
+        ):
             argv = pull(
                 self._rsync.program, self._source, self._tree, *self._get_rule_files(), paths=True, backup_dir=holding
             )
             self._transfer_files(argv, self._tree, received, _join_paths(names))
+        return set(map(os.fsdecode, left))
 
     def _is_blocked(self, path: bytes) -> bool:
         return any(moves.is_other_type(self._tree.path, each, each != path) for each in (path, *list_parents(path)))
@@ -107,8 +116,13 @@ class PullPass(SyncPass):
             files = (item for item in changes if not item.is_directory)
             self._state.archive.set_unfetched(bool(self._list_undelivered(files, common_ns)))
         blocked = self._list_blocked(changes)
+        waiting = self._download_blocked(changes, blocked) if blocked else {}
         may_have_moves = blocked or plan.deleted_files or (self._scope and plan.deletions)
         moved = self._pull_moves(changes, repair, blocked) if may_have_moves else {}
+        gone = {item.path for item in changes if item.is_deleted}.difference(blocked, moved)
+        leaving = moves.read_sizes(self._tree.path, gone) if waiting else {}
+        moving = moves.find_moves(self._tree.path, leaving, waiting, str(self._inbox))
+        moved |= moving
         # A moved file is not new, so deleting it later must still count towards a mass deletion.
         for old in moved.keys() - routine:
             self._state.new.pop(moved[old], None)
@@ -129,7 +143,12 @@ class PullPass(SyncPass):
             self._result.asks = plan.deleted_files
             self._result.of = local_files
             self._result.examples = plan.examples
-        received = self._pull_changes(changes, 0 if asks else plan.deletions, repair)
+        elif blocked:
+            self._install(blocked, waiting, gone, moving)
+        kept = moves.read_sizes(self._tree.path, blocked if asks else ())  # their new paths may await the approval
+        received = self._pull_changes(changes, 0 if asks else plan.deletions, repair, kept)
+        if blocked:
+            shutil.rmtree(self._inbox, ignore_errors=True)
         # Set the permissions again, because a default ACL may have restricted those of the new entries.
         mode_problem = (
             self._apply_file_permissions(self._tree, changes) if mode_problem or received or plan.files else ""
@@ -161,83 +180,95 @@ class PullPass(SyncPass):
         is_missing = item.is_deleted and not item.is_directory
         return is_missing and not self._undeleted.isdisjoint((item.path, *list_parents(item.path)))
 
-    def _list_blocked(self, changes: list[dry_run.RsyncItem]) -> dict[bytes, bool]:
-        """Return the paths at which a file and a folder trade places, and whether each is to get the folder."""
-        coming = (item for item in changes if item.update in ">c" and not is_restricted(item.path))
+    def _list_blocked(self, changes: list[dry_run.RsyncItem]) -> set[bytes]:
+        """Return the paths at which a file and a folder trade places, and the files that may move along with them."""
         root = self._tree.path
-        return {
-            item.path: item.is_directory for item in coming if moves.is_other_type(root, item.path, item.is_directory)
-        }
+        coming = [item for item in changes if item.update in ">c" and not is_restricted(item.path)]
+        if blocked := {item.path for item in coming if moves.is_other_type(root, item.path, item.is_directory)}:
+            sizes = {item.size for item in coming if item.is_received}
+            replaced = moves.read_sizes(root, (item.path for item in coming))
+            blocked.update(path for path, size in replaced.items() if size in sizes)
+        return blocked
 
     def _pull_moves(
-        self, changes: list[dry_run.RsyncItem], repair: bool, blocked: dict[bytes, bool]
+        self, changes: list[dry_run.RsyncItem], repair: bool, blocked: Collection[bytes]
     ) -> dict[bytes, bytes]:
-        """Remove the files whose content arrives under another name, and return the new path of each.
-
-        rsync would clear a blocked path before anything has arrived. So what belongs there comes through an inbox.
-        """
+        """Remove the files whose content arrives under another name, and return the new path of each."""
         root = self._tree.path
         gone = (item.path for item in changes if item.is_deleted and item.path not in blocked)
         leaving = moves.read_sizes(root, gone)
-        inbox = Path(root, FETCHED)
-        waiting = self._download_blocked(inbox, changes, blocked) if blocked else {}
         if blocked or {item.size for item in changes if item.is_received}.intersection(leaving.values()):
             partly = self._result.partly
             self._pull_changes(changes, 0, repair, blocked)
             # Ignore the errors of that transfer: a file that is yet to be removed may have blocked a new path. The next
             # transfer reports any error that remains.
             self._result.partly = partly
-        if folders := [
-            path for path, is_folder in blocked.items() if is_folder and (inbox / os.fsdecode(path)).is_dir()
-        ]:
-            self._install(folders, waiting, displaces=True)
         with self._state.lock:
             self._state.arrived.difference_update(leaving)
             arrived = list(self._state.arrived)
-        found = moves.find_moves(root, leaving, moves.read_sizes(root, arrived))
-        files = {path: waiting[path] for path in blocked if path in waiting}
-        for path, size in files.items():  # a folder may give way to its own last file
-            last = {old: leaving[old] for old in leaving.keys() - found.keys() if path in list_parents(old)}
-            found |= moves.find_moves(root, last, {path: size}, str(inbox)) if len(last) == 1 else {}
+        return self._remove_moved(moves.find_moves(root, leaving, moves.read_sizes(root, arrived)))
+
+    def _remove_moved(self, found: dict[bytes, bytes]) -> dict[bytes, bytes]:
+        """Remove the old names of these moves, and return those for which that has worked."""
         moved = {}
         self._prepare_archive(list(found))
         with self._archive_replaced_and_deleted_files() as (holding, _):
             for old, new in found.items():
                 self._rsync.abort_if_stopped()
                 with contextlib.suppress(OSError):  # rsync then deletes the file, or says why it cannot
-                    moves.displace(root, old, holding)
+                    moves.displace(self._tree.path, old, holding)
                     self._state.arrived.discard(new)
                     moved[old] = new
-        if blocked:
-            self._install(list(files), files, displaces=False)
-            shutil.rmtree(inbox, ignore_errors=True)
         return moved
 
-    def _download_blocked(
-        self, inbox: Path, changes: list[dry_run.RsyncItem], blocked: dict[bytes, bool]
-    ) -> dict[bytes, int]:
-        shutil.rmtree(inbox, ignore_errors=True)  # an earlier pass may have left other files
-        coming = [
-            item
-            for item in changes
-            if item.is_received and not blocked.keys().isdisjoint((item.path, *list_parents(item.path)))
-        ]
-        return self._download(replace(self._tree, path=str(create_private_directory(inbox))), coming)
+    @property
+    def _inbox(self) -> Path:
+        return Path(self._tree.path, FETCHED)
 
-    def _install(self, paths: list[bytes], files: Iterable[bytes], displaces: bool) -> None:
-        """Move entries from the inbox to their paths.
+    def _download_blocked(self, changes: list[dry_run.RsyncItem], blocked: Collection[bytes]) -> dict[bytes, int]:
+        """rsync would clear a blocked path before anything has arrived. So its entry comes through an inbox."""
+        shutil.rmtree(self._inbox, ignore_errors=True)  # an earlier pass may have left other files
+        coming = [item for item in changes if item.is_received and _is_within(item.path, blocked)]
+        return self._download(replace(self._tree, path=str(create_private_directory(self._inbox))), coming)
 
-        :param files: the files in the inbox.
-        :param displaces: a file is at each path, and makes way.
+    def _install(
+        self, blocked: Collection[bytes], waiting: dict[bytes, int], gone: set[bytes], moving: dict[bytes, bytes]
+    ) -> None:
+        """Give the blocked paths their entries from the inbox. Nothing that takes time happens between two of them.
+
+        :param waiting: the size of each file in the inbox.
+        :param gone: the paths that the peer lacks. A folder that holds anything else is left to rsync.
+        :param moving: the new path of each of those whose content is in the inbox.
         """
-        self._prepare_archive(paths if displaces else [])
+        root, inbox = self._tree.path, str(self._inbox)
+        arrived = (path for path in blocked if os.path.lexists(os.path.join(inbox, os.fsdecode(path))))
+        folders_first = sorted(arrived, key=waiting.__contains__)
+        # Each path, with the old name of the entry that is there.
+        ready = {path: path for path in folders_first if moves.holds_only(root, path, gone)}
+        sizes = {path: waiting[path] for path in ready if path in waiting}
+        exchanged = moves.find_moves(root, moves.read_sizes(root, ready), sizes, inbox)
+        deleted = list(moves.read_sizes(root, (path for path in gone if _is_within(path, ready))))
+        self._prepare_archive([*moves.read_sizes(root, ready), *deleted])
+        installed = set()
+        self._rsync.abort_if_stopped()  # this gateway may have become active during the hashing
         with self._archive_replaced_and_deleted_files() as (holding, received):
-            for path in paths:
+            held = os.fsencode(os.path.relpath(holding, root))
+            places = dict(ready)
+            for old, new in exchanged.items():  # or that file would be missing between two installations
+                if moves.swap(root, place := places[old], new):
+                    ready[place], ready[new] = ready[new], old
+                    places[ready[place]] = place
+            for path, old in ready.items():
                 with contextlib.suppress(OSError):  # rsync then makes way, or says why it cannot
-                    if displaces:
-                        moves.displace(self._tree.path, path, holding)
-                    moves.install(self._tree.path, path)
-                    received += [file for file in files if path in (file, *list_parents(file))]
+                    moves.install(root, path, os.path.join(held, old))
+                    installed.add(path)
+            received += (path for path in waiting if _is_within(path, installed))
+        self._result.deleted += sum(path not in moving and _is_within(path, installed) for path in deleted)
+        self._remove_moved(
+            {old: new for old, new in moving.items() if _is_within(new, installed) and not _is_within(old, blocked)}
+        )
+        with self._state.lock:
+            self._state.arrived.difference_update(moving.values())
 
     def _pull_changes(
         self, changes: list[dry_run.RsyncItem], deletions: int, repair: bool, skipped: Iterable[bytes] = ()
@@ -245,8 +276,11 @@ class PullPass(SyncPass):
         """Make the changes of a dry run, with at most so many deletions. Return the received files."""
         displaced = [item.path for item in changes if item.update != "." and (deletions or not item.is_deleted)]
         self._prepare_archive(displaced)
-        self._closing.prepare(self._tree.path, (item.path for item in changes if not item.is_deleted))
-        with self._archive_replaced_and_deleted_files() as (holding, received):
+        coming = (item.path for item in changes if not item.is_deleted)
+        with (
+            self._archive_replaced_and_deleted_files() as (holding, received),
+            self._closing.receive(self._tree.path, coming),
+        ):
             for scope, max_deletions in self._plan_transfers(changes, deletions):
                 rules, protected = self._get_rule_files()
                 argv = pull(
@@ -294,6 +328,10 @@ class PullPass(SyncPass):
         """Return the paths that the peer lacks, and that are newer than the gateways' last common state."""
         lacking = (item.path for item in changes if item.is_deleted)
         return {path for path in lacking if moves.read_ctime_ns(self._tree.path, path) > common_ns}
+
+
+def _is_within(path: bytes, tops: Collection[bytes]) -> bool:
+    return any(each in tops for each in (path, *list_parents(path)))
 
 
 def _join_paths(paths: Iterable[bytes]) -> bytes:

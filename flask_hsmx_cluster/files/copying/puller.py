@@ -283,8 +283,12 @@ class Puller:
     def _begin(self, kind: type[_Pass], tree: Tree, source: Source, result: PullResult) -> _Pass:
         return kind(self._rsync, self._files, tree, self._states[tree.name], source, self._running[tree.name], result)
 
-    def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
-        self._begin(PullPass, tree, source, result).pull_paths(paths)
+    def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> set[str]:
+        """Copy reported files, and return those that need no comparison."""
+        if left := self._begin(PullPass, tree, source, result).pull_paths(paths):
+            scope = Scope(deleted=[], changed=sorted(left))
+            self.queue_sync_passes(self._sources, {tree.name: None}, scopes={tree.name: scope})
+        return paths - left
 
     def _pull_tree(self, tree: Tree, source: Source, queued: QueuedPass, result: PullResult) -> None:
         pull = self._begin(PullPass, tree, source, result)
@@ -324,11 +328,10 @@ class Puller:
                 if paths:
                     began = boot_time_s()
                     try:
-                        self._begin(PullPass, tree, source, result).pull_paths(paths)
+                        named.update(map(os.fsencode, self._pull_paths(tree, source, paths, result)))
                     except SourceUnreachable:  # retry over the next link
                         self.queue_sync_passes(self._sources, {tree.name: sorted(paths)})
                         raise
-                    named.update(map(os.fsencode, paths))
                     self._states[tree.name].pulled_at = began
                     self._on_done(tree.name)
         changes = dry_run.items(lines.result())

@@ -40,7 +40,7 @@ def exchange(private: bytes, public: bytes, parked: bytes, is_in_use: Callable[[
         may be unable to return.
     :raises FileExistsError: the public file is in use, or the app has created it anew in between. No file is erased.
     """
-    if _try_rename(private, public, _EXCHANGE):
+    if try_exchange(private, public):
         return
     rename_without_replacing(private, parked)  # If this file cannot be linked, that shows before the path is emptied.
     try:
@@ -51,6 +51,11 @@ def exchange(private: bytes, public: bytes, parked: bytes, is_in_use: Callable[[
         os.rename(parked, private)
         raise
     rename_without_replacing(parked, public)
+
+
+def try_exchange(first: bytes, second: bytes) -> bool:
+    """Swap two files or folders in one step. Return False if the file system cannot do that."""
+    return _try_rename(first, second, _EXCHANGE)
 
 
 def can_rename_without_replacing(directory: bytes) -> bool:

@@ -1,4 +1,7 @@
-"""Lists the entries of a tree from which :mod:`.readers` are withheld. The peer closes its copies by that list."""
+"""Lists the entries of a tree from which :mod:`.readers` are withheld, or to which some are added.
+
+The peer closes and opens its copies by that list.
+"""
 
 from __future__ import annotations
 
@@ -9,10 +12,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from ..disk import acl
-from ..disk.readers import Readers, get_group_name, get_reading_right, has_other_members
+from ..disk.readers import ADDED, Readers, get_group_name, get_reading_right
 
-#: The names of the withheld readers, by path.
+#: The names of the withheld and the added readers, by path.
 Withheld = Mapping[bytes, tuple[str, ...]]
+#: In place of a path, this stands for the usual groups of the whole tree.
+RECORD = b"/"
 
 
 class WithheldList:
@@ -23,14 +28,15 @@ class WithheldList:
         self._readers = Readers(root)
         self._paths: dict[bytes, tuple[str, ...]] = {}
         self._rendered: bytes | None = None
+        self._put(RECORD, self._readers.name_usual_groups())
         #: What the app has opened to everybody, but is still closed to its own group. The web app is to mend that.
         self.closed_to_group: set[bytes] = set()
-        # The mtime and path of the latest file that is read by its group, and that group if copies lack it.
+        # The mtime and path of the latest file that all usual readers read, and its group if that is added.
         self._latest: tuple[int, bytes, str] = (0, b"", "")
 
     @property
     def unnamed_group(self) -> str:
-        """The group by which new files are read, if it cannot read their copies."""
+        """The group by which new files are read, if it is no usual reader. Copies that 0.12 has made lack it."""
         return self._latest[2]
 
     def read_readers(self) -> bool:
@@ -38,6 +44,7 @@ class WithheldList:
         former, self._readers = self._readers, Readers(self._root)
         has_changed = vars(former) != vars(self._readers)
         if has_changed:
+            self._put(RECORD, self._readers.name_usual_groups())
             self._latest = (0, b"", "")
         return has_changed
 
@@ -50,8 +57,8 @@ class WithheldList:
         with suppress(OSError):  # it is gone
             if not status.st_mode & get_reading_right(status):
                 entries = self._read_acl(path, status)
-                names = self._readers.list_withheld(entries, status)
-                self._note_group(path, entries, status, bool(names))
+                names = self._readers.list_differences(entries, status)
+                self._note_group(path, status, names)
             elif self._readers.excludes_group and status.st_uid not in (0, os.geteuid()):
                 entries = self._read_acl(path, status)
                 if acl.lift_group(entries) != entries:
@@ -61,12 +68,12 @@ class WithheldList:
     def _read_acl(self, path: bytes, status: os.stat_result) -> acl.Acl:
         return acl.read(os.path.join(self._root, os.fsdecode(path))) or acl.from_mode(status.st_mode)
 
-    def _note_group(self, path: bytes, entries: acl.Acl, status: os.stat_result, is_withheld: bool) -> None:
+    def _note_group(self, path: bytes, status: os.stat_result, names: tuple[str, ...]) -> None:
         is_original = stat.S_ISREG(status.st_mode) and status.st_uid != os.geteuid()
+        is_withheld = not all(name.startswith(ADDED) for name in names)
         if is_original and not is_withheld and (status.st_mtime_ns >= self._latest[0] or path == self._latest[1]):
-            is_unnamed = self._readers.is_read_by_unnamed_group(entries, status)
-            is_missed = is_unnamed and has_other_members(status.st_gid, status.st_uid)
-            self._latest = status.st_mtime_ns, path, get_group_name(status.st_gid) if is_missed else ""
+            group = get_group_name(status.st_gid)
+            self._latest = status.st_mtime_ns, path, group if ADDED + group in names else ""
 
     def forget(self, path: bytes) -> None:
         self._put(path, ())
@@ -95,7 +102,7 @@ def parse_list(text: bytes) -> Withheld:
     return {
         path: tuple(os.fsdecode(names).split(","))
         for path, names in zip(words[::2], words[1::2], strict=False)
-        if {b"", b".", b".."}.isdisjoint(path.split(b"/"))
+        if path == RECORD or {b"", b".", b".."}.isdisjoint(path.split(b"/"))
     }
 
 

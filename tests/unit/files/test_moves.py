@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -127,6 +128,8 @@ MOVES = {
     "copy and delete": "cp one new; rm one",
     "exchange two files": "mv one tmp; mv two one; mv tmp two",
     "exchange a file and a folder": "mv one tmp; mv folder one; mv tmp folder",
+    "exchange a file and a changed folder": "mv one tmp; mv folder one; mv tmp folder; mv one/deep/file one/renamed",
+    "rotate two files and a folder": "mv one tmp; mv folder one; mv two folder; mv tmp two",
     "file into a folder of its name": "mv one tmp; mkdir one; mv tmp one/file",
     "file in place of its folder": "mv folder/deep/file tmp; rm -r folder; mv tmp folder",
     "folder in place of a moved file": "mv one new; mv folder one",
@@ -164,7 +167,12 @@ def test_moved_file_is_there_whenever_the_peer_could_fail(
             seen.append(list_contents())
         return run(runner, argv, *more)
 
+    def look_after(step: Callable[..., Any]) -> Callable[..., Any]:
+        return lambda *args, **more: (step(*args, **more), seen.append(list_contents()))[0]
+
     monkeypatch.setattr(RsyncRunner, "run", watch)
+    monkeypatch.setattr(os, "rename", look_after(os.rename))
+    monkeypatch.setattr(moves, "try_exchange", look_after(moves.try_exchange))
     change(gateway, MOVES[how])
     tracker.process_pending_changes(0.1)
     for paths, scope in reports:
@@ -172,4 +180,27 @@ def test_moved_file_is_there_whenever_the_peer_could_fail(
         gateway.puller.queue_sync_passes([gateway.source], trees, scopes={NAME: scope} if scope else {})
         wait_until(lambda: not gateway.puller.busy)
     assert all(wanted <= contents for contents in (*seen, list_contents()))
+    assert read(gateway.passive_root) == read(gateway.active_root)
+    result = gateway.puller.results[NAME]
+    assert (result.error, result.partly) == ("", "")
+    assert not any(file.read_text() for file in gateway.state.glob("files/aside/**/*") if file.is_file())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("can_exchange", [True, False])
+def test_file_waits_for_the_approval_of_deleting_the_folder_whose_place_it_takes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, can_exchange: bool
+) -> None:
+    if not can_exchange:
+        monkeypatch.setattr(moves, "try_exchange", lambda *_: False)
+    gateway = Gateway(tmp_path)
+    change(gateway, "mkdir folder; echo contract >one; for n in $(seq 12); do echo $n >folder/$n; done")
+    gateway.pull()
+    before = read(gateway.passive_root)
+    change(gateway, "rm -r folder; mv one folder; mkdir one; echo later >one/file")
+    assert gateway.pull().asks == 12
+    assert read(gateway.passive_root) == before
+    gateway.puller.allow(NAME, 12)
+    result = gateway.pull()
+    assert (result.error, result.partly, result.asks, result.deleted, result.aside) == ("", "", 0, 12, "")
     assert read(gateway.passive_root) == read(gateway.active_root)

@@ -18,6 +18,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.files import opening
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.disk import acl
+from flask_hsmx_cluster.files.disk.readers import read_recorded
 from flask_hsmx_cluster.files.opening import Opening, Users
 
 AGENT, SERVER, STRANGER = 60001, 60002, 60003
@@ -228,7 +229,7 @@ def test_readers_get_back_what_version_0_9_has_cut(portal: Path) -> None:
 
 
 @pytest.mark.parametrize(("uploads", "exports", "is_reader"), [(3, 1, False), (1, 3, True)])
-def test_another_group_reads_new_files_only_if_it_reads_most_files(
+def test_another_group_is_a_usual_reader_only_if_it_reads_most_files(
     portal: Path, uploads: int, exports: int, is_reader: bool
 ) -> None:
     for number, group in enumerate([SERVER] * uploads + [STRANGER] * exports):
@@ -236,4 +237,5 @@ def test_another_group_reads_new_files_only_if_it_reads_most_files(
         os.chown(path, -1, group)
         os.utime(path, (number, number))
     Opening(Users(AGENT, AGENT, app_gid=SERVER), ()).run(portal)
-    assert may(STRANGER, "r", make(portal / "new", 0o640)) == is_reader
+    assert read_recorded(str(portal)) == [(acl.GROUP, STRANGER)] * is_reader
+    assert not may(STRANGER, "r", make(portal / "new", 0o640))

@@ -9,7 +9,9 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import re
 import shutil
+import stat
 import subprocess
 import tempfile
 import traceback
@@ -20,9 +22,10 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.files.config import Files, Tree
+from flask_hsmx_cluster.files.config import TEMPORARY, Files, Tree
 from flask_hsmx_cluster.files.copying.closing import Closing
 from flask_hsmx_cluster.files.copying.fetcher import Fetcher
+from flask_hsmx_cluster.files.disk import acl
 from flask_hsmx_cluster.files.opening import Opening
 from flask_hsmx_cluster.files.private_files import share_private_files
 from flask_hsmx_cluster.files.state_files import StateFiles
@@ -34,10 +37,16 @@ from flask_hsmx_cluster.installation import file_access
 from tests.unit.files.gateway import NAME, RSYNC, Gateway
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not RSYNC, reason="needs root and rsync")
+
+
+class Group(int):
+    """A group's id, as opposed to a mode."""
+
+
 #: Each of these users has a group of the same number.
-AGENT, APP, SERVER, MEMBER, STRANGER = range(60001, 60006)
+AGENT, APP, SERVER, MEMBER, STRANGER, AUDITOR = range(60001, 60007)
 #: The web server has its own group, or is a member of the app's.
-READERS = {"server": (SERVER, []), "member": (MEMBER, [APP]), "stranger": (STRANGER, [])}
+READERS = {"server": (SERVER, []), "member": (MEMBER, [APP]), "stranger": (STRANGER, []), "auditor": (AUDITOR, [])}
 #: The directory's mode and group.
 DIRECTORIES = {
     "0755 app": (0o755, APP),
@@ -59,7 +68,7 @@ TYPICAL = [
     ("077", "0755 app", "app"),
     ("077", "2775 server", "server"),
 ]
-#: The modes that the app gives a file or its folder as it saves it, and after the agent has opened it.
+#: The modes or groups that the app gives a file or its folder as it saves it, and after the agent has opened it.
 HABITS = {
     "plain": (None, None),
     "600": (0o600, None),
@@ -73,7 +82,21 @@ HABITS = {
     "755/file": (0o755, None),
     "700-then-755/file": (0o700, 0o755),
     "plain-then-700/file": (None, 0o700),
+    "auditor": (Group(AUDITOR), None),
+    "plain-then-auditor": (None, Group(AUDITOR)),
+    "auditor-then-app": (Group(AUDITOR), Group(APP)),
+    "auditors/file": (Group(AUDITOR), None),
 }
+#: The habits that open a file to its group.
+BY_GROUP = re.compile(r": (640$|.*auditor)")
+
+
+def change(path: Path, how: int) -> None:
+    """Give an entry a mode. Or give it a group, and close it to others."""
+    if isinstance(how, Group):
+        os.chown(path, -1, how)
+        how = 0o750 if path.is_dir() else 0o640
+    path.chmod(how)
 
 
 def run_as(uid: int, gid: int, groups: list[int], work: Callable[[], Any]) -> Any:
@@ -114,14 +137,19 @@ class Site:
         (state := self.base / "state").mkdir()
         os.chown(state, AGENT, AGENT)
 
-    def give_rights(self) -> None:
-        for root in (self.active, self.spare):
+    def give_rights(self, *roots: Path) -> Opening:
+        for root in roots or (self.active, self.spare):
             opening = Opening(file_access.find_users(root, (), (AGENT, AGENT), APP, self.umask, self.gid), ())
             opening.run(root)
             assert not opening.left
+        return opening
+
+    def give_rights_of_last_release(self, defaults: str) -> None:
+        entries = f"u:{AGENT}:rwx,u:{APP}:rwx,d:u:{AGENT}:rwx,d:u:{APP}:rwx,{defaults}"
+        subprocess.run(["setfacl", "-m", entries, self.active, self.spare], check=True)
 
     def as_app(self, work: Callable[[], Any]) -> Any:
-        return run_as(APP, self.gid, [AGENT], lambda: [os.umask(self.umask), work()][1])
+        return run_as(APP, self.gid, [AGENT, APP, AUDITOR], lambda: [os.umask(self.umask), work()][1])
 
     def save(self, prefix: str = "") -> None:
         def work() -> None:
@@ -129,7 +157,7 @@ class Site:
                 (path := root / (prefix + name)).parent.mkdir(exist_ok=True)
                 path.write_text(name)
                 if mode:
-                    (root / (prefix + name.partition("/")[0])).chmod(mode)
+                    change(root / (prefix + name.partition("/")[0]), mode)
 
         self.as_app(work)
 
@@ -137,7 +165,7 @@ class Site:
         def work() -> None:
             for root, (name, (_mode, later)) in itertools.product((self.alone, self.active), HABITS.items()):
                 if later:
-                    (root / name.partition("/")[0]).chmod(later)
+                    change(root / name.partition("/")[0], later)
 
         self.as_app(work)
 
@@ -153,7 +181,9 @@ class Site:
     def find_unnamed_group(self) -> str:
         return run_as(AGENT, AGENT, [], lambda: self.scan(self.active).unnamed_group)
 
-    def copy(self, *paths: str, fetches: bool = False, watch: Callable[[], None] | None = None) -> None:
+    def copy(
+        self, *paths: str, fetches: bool = False, has_list: bool = True, watch: Callable[[], None] | None = None
+    ) -> None:
         """Have the app open what the agent asks for. Then copy these paths, or all."""
         files = Files((Tree(NAME, str(self.active)),))
         for _depth in range(2):
@@ -171,7 +201,7 @@ class Site:
             )
             shutil.copytree(self.base / "state/spare/files/withheld", gateway.state / "files/withheld")
             gateway.puller.configure([Tree(NAME, str(self.spare))], passive=not fetches)
-            gateway.puller.note_withheld_lists({NAME: digest})
+            gateway.puller.note_withheld_lists({NAME: digest if has_list else ""})
             if paths:  # the first pass of a role compares everything
                 gateway.puller._states[NAME].needs_first_pass = False
             if watch:
@@ -196,6 +226,11 @@ class Site:
             faults[f"closed on the {root.name}"] = sorted(wanted - readable)
             faults[f"opened on the {root.name}"] = sorted(readable - wanted)
         return {what: cells for what, cells in faults.items() if cells}
+
+    def list_faults_of_server(self, prefix: str = "") -> list[str]:
+        return [
+            f"{what}: {cell}" for what, cells in self.list_faults(prefix).items() for cell in cells if "server" in cell
+        ]
 
 
 @pytest.fixture
@@ -228,7 +263,7 @@ def test_original_and_copy_have_the_readers_of_a_single_gateway(
         faults = {
             what: left
             for what, cells in faults.items()
-            if (left := [cell for cell in cells if "opened" in what or not cell.endswith(": 640")])
+            if (left := [cell for cell in cells if "opened" in what or not BY_GROUP.search(cell)])
         }
     assert faults == {}
     assert not site.find_unnamed_group()
@@ -254,7 +289,7 @@ def test_every_way_of_copying_keeps_the_readers(site: Site, how: str) -> None:
 
 def test_copy_of_a_private_file_is_closed_as_it_arrives(site: Site) -> None:
     def stop_after_transfer() -> None:
-        Closing.apply = lambda *_: None  # in the agent's process only
+        Closing._give_readers = lambda *_: None  # in the agent's process only
 
     site.give_rights()
     site.save()
@@ -265,14 +300,10 @@ def test_copy_of_a_private_file_is_closed_as_it_arrives(site: Site) -> None:
 @pytest.mark.slow
 def test_one_command_mends_a_directory_whose_default_acl_lacks_the_apps_group(site: Site) -> None:
     """That is how the ``setup`` of 0.12.0 has left it."""
-    entries = f"u:{AGENT}:rwx,u:{APP}:rwx"
-    for root in (site.active, site.spare):
-        subprocess.run(
-            ["setfacl", "-m", entries, "-m", f"d:u:{AGENT}:rwx,d:u:{APP}:rwx,d:g:{APP}:rx,d:o::-", root], check=True
-        )
+    site.give_rights_of_last_release(f"d:g:{APP}:rx,d:o::-")
     files = Files((Tree(NAME, str(site.spare)),))
     site.save()
-    site.copy()
+    site.copy(has_list=False)
     assert "server: plain" in site.list_faults()["closed on the spare"]
     assert site.find_unnamed_group() == str(SERVER)
     [finding] = file_access.check_readers(files, APP, SERVER)
@@ -280,11 +311,77 @@ def test_one_command_mends_a_directory_whose_default_acl_lacks_the_apps_group(si
     site.give_rights()
     assert not site.find_unnamed_group()
     assert not list(file_access.check_readers(files, APP, SERVER))
-    assert "closed on the spare" not in site.list_faults()
+    assert not any(cell.startswith("server") for cell in site.list_faults()["closed on the spare"])
     site.save("new-")
     site.copy()
     faults = (cell for prefix in ("", "new-") for cells in site.list_faults(prefix).values() for cell in cells)
     assert all(cell.startswith("member") for cell in faults)  # who had a right keeps it
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("umask", "defaults"), [(0o027, "d:o::-"), (0o022, f"d:g:{APP}:rx")])
+def test_first_reader_of_a_directory_gets_no_copy_of_a_private_file(base: Path, umask: int, defaults: str) -> None:
+    """The spare may be the active gateway by now, where nothing would close such a copy again."""
+    site = Site(base, umask)
+    site.give_rights_of_last_release(defaults)
+    site.save()
+    site.copy(has_list=False)
+    before = site.list_readable(site.spare)
+    assert site.give_rights().closed_copies
+    assert site.list_readable(site.spare) == before
+    site.copy()
+    assert not site.list_faults_of_server()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("opened", ["active", "spare"])
+def test_copies_of_the_last_release_follow_their_originals_wherever_the_command_has_run(
+    site: Site, opened: str
+) -> None:
+    site.give_rights_of_last_release(f"d:g:{APP}:rx,d:o::-")
+    site.save()
+    site.copy(has_list=False)
+    site.copy()
+    assert not site.list_faults_of_server()
+    site.give_rights(getattr(site, opened))
+    assert not site.list_faults_of_server()
+    site.save("new-")
+    site.copy()
+    assert not site.list_faults_of_server() + site.list_faults_of_server("new-")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_list", [True, False])
+def test_web_server_reads_the_copies_on_a_new_gateway_beside_one_that_the_last_release_has_set_up(
+    site: Site, has_list: bool
+) -> None:
+    """Without a list, that one still runs the last release."""
+    site.give_rights_of_last_release(f"d:g:{SERVER}:rx,d:o::-")
+    subprocess.run(["setfacl", "-bk", site.spare], check=True)
+    site.give_rights(site.spare)
+    site.save()
+    site.copy(has_list=has_list)
+    assert {"server: plain", "server: folder/file"} <= site.list_readable(site.spare)
+    assert not has_list or "server: 600" not in site.list_readable(site.spare)
+
+
+@pytest.mark.slow
+def test_copies_follow_the_peers_readers_where_they_cannot_be_recorded(site: Site) -> None:
+    site.give_rights()
+    os.removexattr(site.spare, "user.hsmx.readers")
+    site.spare.chmod(site.spare.stat().st_mode | stat.S_ISVTX)  # only its owner may now set an attribute
+    site.save()
+    site.copy()
+    assert not site.list_faults_of_server()
+
+
+def test_transfer_leaves_no_readers_behind_for_the_last_release(site: Site) -> None:
+    """That receives files in the same directory, and knows nothing of private ones."""
+    site.give_rights()
+    site.save()
+    for path in ("600", "plain"):
+        site.copy(path)
+        assert acl.read(str(site.spare / TEMPORARY), acl.DEFAULT) == acl.read(str(site.spare), acl.DEFAULT)
 
 
 @pytest.mark.slow
@@ -297,7 +394,7 @@ def test_one_command_cures_a_directory_that_tar_has_restored(site: Site) -> None
         subprocess.run(["sh", "-ec", script, root.name], cwd=site.base, check=True)
     assert site.list_faults()
     site.give_rights()
-    assert "closed on the spare" not in site.list_faults()
+    assert not any("opened" in what for what in site.list_faults())
     site.save("new-")
     site.copy()
     assert site.list_faults() == site.list_faults("new-") == {}

@@ -7,6 +7,8 @@ from subprocess import check_call, check_output
 
 import pytest
 
+from flask_hsmx_cluster.files.disk import acl
+from flask_hsmx_cluster.files.disk.readers import read_recorded
 from flask_hsmx_cluster.files.opening import Opening
 from flask_hsmx_cluster.installation import file_access, processes
 
@@ -59,7 +61,8 @@ def test_the_apps_group_can_read_new_files_and_gains_nothing_by_a_second_setup(t
     grant(tmp_path)
     grant(tmp_path)
     (tmp_path / "new").touch()
-    assert {f"group:{GROUP}:r-x", "mask::rw-"} <= set(read_acl(tmp_path / "new").split())
+    assert {"group::r-x", "mask::rw-"} <= set(read_acl(tmp_path / "new").split())
+    assert read_recorded(str(tmp_path)) == [(acl.GROUP, GROUP)]
 
 
 @pytest.mark.parametrize("mode", [0o711, 0o755, 0o777])
