@@ -576,10 +576,13 @@ def test_table_that_was_shared_after_a_backup_is_left_as_it_is(gateways: TwoGate
     ]
 
 
+@pytest.mark.parametrize("is_empty", [False, True])
 def test_restore_needs_each_table_that_was_shared_even_if_nothing_declares_it(
-    gateways: TwoGateways, file: Path
+    gateways: TwoGateways, file: Path, is_empty: bool
 ) -> None:
     a = gateways.a
+    if is_empty:
+        a.execute(f"DELETE FROM {ODD}")
     back_up(a, file)
     a.execute(f"CREATE DATABASE fresh OWNER {OWNER}")
     with a.server.connect(user=OWNER, dbname="fresh") as fresh:

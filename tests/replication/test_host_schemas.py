@@ -20,9 +20,13 @@ from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import commit_mode, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.apply_errors import find_apply_remedy
-from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.postgres.names import PUBLICATION, SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import table_checks
-from flask_hsmx_cluster.replication.prepare.table_checks import check_for_undeclared_data, check_tables
+from flask_hsmx_cluster.replication.prepare.table_checks import (
+    check_for_undeclared_data,
+    check_tables,
+    list_other_tables,
+)
 from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -624,6 +628,17 @@ def test_undeclared_tables_are_reported(pair: Pair) -> None:
     assert "replicated: public.radacct." in some.text
     assert not some.blocking
     assert none.blocking
+
+
+def test_a_replicated_table_without_a_model_is_not_reported_and_the_others_can_be_found(pair: Pair) -> None:
+    with pair.a.connect() as connection:
+        connection.execute(T + "".join(f"CREATE TABLE own{number} ();" for number in range(7)))
+        connection.execute(f"CREATE PUBLICATION {PUBLICATION} FOR TABLE own0")
+        (finding,) = check_for_undeclared_data(connection, shared("t"))
+        others = list_other_tables(connection, shared("t"))
+    assert "own0" not in finding.text
+    assert "and 1 more, which “What is shared” lists" in finding.text
+    assert {("public", f"own{number}") for number in range(1, 7)} <= set(others)
 
 
 def test_constraint_compares_equal_after_dump_and_restore(host: Host) -> None:

@@ -42,6 +42,10 @@ CREATE ROLE reader;
 """
 SCOPE = Scope((TableScope("public", "sale", "shared"), TableScope("public", "log", "bulk")))
 SALE_2 = "CREATE TABLE sale_2 PARTITION OF sale FOR VALUES FROM (20) TO (30)"
+LIST_BELOW_HASH = (
+    SALE_2 + " PARTITION BY HASH (id)",
+    "CREATE TABLE sale_2a PARTITION OF sale_2 FOR VALUES WITH (MODULUS 1, REMAINDER 0) PARTITION BY LIST (day)",
+)
 DETACH = "ALTER TABLE sale DETACH PARTITION sale_1"
 ATTACH = "ALTER TABLE sale ATTACH PARTITION sale_1 FOR VALUES FROM (10) TO (20)"
 ROWS = "SELECT tableoid::regclass::text, t::text FROM {} AS t ORDER BY 1, 2"
@@ -301,8 +305,7 @@ def test_partition_that_a_restored_database_removes_is_archived_first(both: Part
 def test_partitions_below_a_hash_take_rows_from_their_default_and_are_attached_again(both: Partitioned) -> None:
     both.write("CREATE TABLE shifts_the_oids ()", on=both.b)
     both.write(
-        SALE_2 + " PARTITION BY HASH (id)",
-        "CREATE TABLE sale_2a PARTITION OF sale_2 FOR VALUES WITH (MODULUS 1, REMAINDER 0) PARTITION BY LIST (day)",
+        *LIST_BELOW_HASH,
         "CREATE TABLE sale_2a_rest PARTITION OF sale_2a DEFAULT",
     )
     both.follow()
@@ -316,6 +319,44 @@ def test_partitions_below_a_hash_take_rows_from_their_default_and_are_attached_a
     both.follow()
     both.assert_alike()
     assert both.read_archive() == []
+
+
+def test_drop_below_a_hash_needs_no_resync(both: Partitioned) -> None:
+    both.write("CREATE TABLE shifts_the_oids ()", on=both.b)
+    both.write(
+        *LIST_BELOW_HASH,
+        *(f"CREATE TABLE sale_2a_{day} PARTITION OF sale_2a FOR VALUES IN ({day})" for day in (21, 22)),
+        "INSERT INTO sale VALUES (21, 1), (22, 1)",
+    )
+    both.follow()
+    both.write("DROP TABLE sale_2a_21")
+    wait_until(both.follow_once)
+    assert not both.needs_resync()
+    both.assert_alike()
+
+
+def test_partition_returns_beside_a_default_one_although_an_administrator_owns_both(both: Partitioned) -> None:
+    owners = (
+        "SELECT relname, relowner::regrole::text FROM pg_class WHERE relname ~ '^sale_' AND relkind = 'r' ORDER BY 1"
+    )
+    both.a.execute("CREATE TABLE sale_rest PARTITION OF sale DEFAULT; ALTER TABLE sale_1 OWNER TO postgres")
+    both.b.execute("ALTER TABLE sale_1 OWNER TO postgres")
+    both.follow()
+    both.write(SALE_2, "INSERT INTO sale VALUES (20, 1)")
+    both.a.execute(DETACH)
+    both.follow()
+    both.a.execute(f"{ATTACH}; INSERT INTO sale VALUES (10, 2)")
+    both.settle(both.a, both.b)  # the default partition takes its rows meanwhile
+    both.follow()
+    both.assert_alike()
+    assert both.b.execute(owners) == both.a.execute(owners)
+    assert both.b.execute(f"SELECT has_table_privilege('{OWNER}', 'sale_rest', 'DELETE')") == [(False,)]
+
+
+def test_partition_that_comes_from_a_dump_follows(both: Partitioned) -> None:
+    both.write("SET application_name = pg_restore", SALE_2, "INSERT INTO sale_2 VALUES (20, 1)")
+    both.follow()
+    both.assert_alike()
 
 
 def test_partition_that_was_made_on_both_by_hand_works_and_is_dropped_under_its_own_name(both: Partitioned) -> None:

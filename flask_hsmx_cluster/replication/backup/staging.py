@@ -72,7 +72,7 @@ class Staging:
     def load(self) -> None:
         """Load the rows that are needed.
 
-        :raises RequestRefused: the database has no place for some of them.
+        :raises RequestRefused: the database has no place for some of them, or lacks a table that was shared.
         """
         unknown: dict[Name, TableData] = {}
         for data in self.script.read_tables():
@@ -85,14 +85,19 @@ class Staging:
             elif self._is_wanted(table) or _is_version_table(table):
                 self._load_table(table, data)
         # Only now, because a dump's publications come after its rows.
-        missing = [".".join(name) for name, data in unknown.items() if self._would_be_wanted(data)]
+        partitions = {name for names in self.script.partitions.values() for name in names}
+        lacking = {name for name in self.script.shared or () if name[0] != SCHEMA}.difference(self._roots, partitions)
+        filled = {name for name, data in unknown.items() if self._would_be_wanted(data)}
+        missing = [".".join(name) for name in sorted(lacking | filled)]
         if missing and not self._skip_missing:
             raise RequestRefused(
                 f"The backup has the table{'s' * (len(missing) > 1)} {', '.join(missing)}, which this database lacks.",
                 "Nothing was changed. Create each such table or partition on both gateways, and restore again. "
                 "Or add --skip-missing to restore without those rows.",
             )
-        self.notes += [f"{'.'.join(name)}: not restored, because this database lacks it" for name in unknown]
+        self.notes += [
+            f"{'.'.join(name)}: not restored, because this database lacks it" for name in sorted({*unknown, *lacking})
+        ]
 
     def list_restorable_tables(
         self, is_whole: bool, is_from_peer: bool, has_model: Callable[[str], bool]

@@ -39,6 +39,7 @@ WHERE partrelid = %s::regclass AND partdefid <> 0"""
 _COLUMNS: Final = """SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute
 WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''"""
 _MAY_CREATE: Final = "SELECT has_schema_privilege(%s::oid, %s, 'CREATE')"
+_MAY: Final = "SELECT has_table_privilege(%s::oid, %s::regclass, %s)"
 _INHERITED: Final = "INCLUDING ALL EXCLUDING INDEXES EXCLUDING IDENTITY EXCLUDING STATISTICS EXCLUDING COMMENTS"
 _GUARDS: Final = b"""
 SELECT format('DROP TRIGGER %%I ON %%s', tgname, tgrelid::regclass) FROM pg_trigger
@@ -93,6 +94,8 @@ class PartitionChanges:
         tree = list(walk(missing))
         ancestors = fetch_first_value(self._own, _LINEAGE, missing.parent)
         with owner_rights.transaction(self._own, as_replica=True):
+            for each in filter(_is_reused, tree):  # attaching needs one owner; `complete` gives it back
+                self._set_owner(each.peer.name, fetch_first_value(self._own, _OWNER_NAME, missing.parent))
             with self._as_owner_of(missing.parent, [each.peer.name for each in tree]) as run:
                 self._build(run, missing, missing.parent, ancestors)
                 self._take_rows_from_default(run, missing, ancestors)
@@ -109,7 +112,7 @@ class PartitionChanges:
 
     def _build(self, run: _Runner, missing: Missing, model: str, ancestors: list[int]) -> None:
         name = missing.peer.name
-        if missing.former and missing.former.name == name:
+        if _is_reused(missing):
             self._reuse(run, missing.peer, ancestors)
         else:
             key = fetch_first_value(self._peer, "SELECT ' PARTITION BY ' || pg_get_partkeydef(%s::regclass)", name)
@@ -135,21 +138,25 @@ class PartitionChanges:
             run(f"ALTER TABLE {name} DETACH PARTITION {child}")
 
     def _read_condition(self, entry: Partition, ancestors: list[int]) -> str:
-        """Return what the rows of the peer's partition satisfy. A hash names its table by oid, so put in ours."""
-        oids = dict(zip(fetch_first_value(self._peer, _LINEAGE, entry.parent), ancestors, strict=False))
+        """Return what the rows of the peer's partition satisfy, in this gateway's terms."""
         condition = fetch_first_value(self._peer, _CONDITION, entry.name)
-        return _HASHED_OID.sub(lambda oid: str(oids.get(int(oid[0]), oid[0])), condition)
+        return _translate_oids(condition, fetch_first_value(self._peer, _LINEAGE, entry.parent), ancestors)
 
     def _take_rows_from_default(self, run: _Runner, missing: Missing, ancestors: list[int]) -> None:
-        """Move the rows that have arrived before their partition."""
+        """Move the rows that have arrived before their partition. One that returns may have them already."""
         if default := fetch_first_value(self._own, _DEFAULT, missing.parent):
             condition = self._read_condition(missing.peer, ancestors)
             columns = fetch_first_value(self._own, _COLUMNS, missing.parent)
             self._own.execute(f"LOCK {default}".encode())
-            run(
-                f"WITH moved AS (DELETE FROM {default} WHERE {condition} RETURNING *) "
-                f"INSERT INTO {missing.peer.name} ({columns}) SELECT {columns} FROM moved",
-            )
+            role = fetch_first_value(self._own, _OWNER, missing.parent)
+            lacking = [
+                each for each in ("SELECT", "DELETE") if not fetch_first_value(self._own, _MAY, role, default, each)
+            ]
+            with self._lend(role, [f"{right} ON {default}" for right in lacking]):
+                run(
+                    f"WITH moved AS (DELETE FROM {default} WHERE {condition} RETURNING *) "
+                    f"INSERT INTO {missing.peer.name} ({columns}) SELECT {columns} FROM moved ON CONFLICT DO NOTHING",
+                )
 
     def complete(self, name: str) -> None:
         """Give a partition that was created here the owner, rights, indexes and constraints of the peer's.
@@ -157,16 +164,18 @@ class PartitionChanges:
         What fails is left out, because the rows matter more. The comparison of definitions then names it.
         """
         with owner_rights.transaction(self._own, as_replica=True):
-            owner = fetch_first_value(self._peer, _OWNER_NAME, name)
-            if owner != fetch_first_value(self._own, _OWNER_NAME, name):
-                with self._attempt(name):
-                    self._own.execute(f"ALTER TABLE {name} OWNER TO {sql.Identifier(owner).as_string()}".encode())
+            with self._attempt(name):
+                self._set_owner(name, fetch_first_value(self._peer, _OWNER_NAME, name))
             ours, theirs = _read_own_parts(self._own, name), _read_own_parts(self._peer, name)
             statements = [(removal, False) for addition, (removal, _) in ours.items() if addition not in theirs]
             statements += [(addition, is_index) for addition, (_, is_index) in theirs.items() if addition not in ours]
             for statement, creates_index in statements:
                 with self._attempt(name), self._as_owner_of(name, [name] if creates_index else []) as run:
                     run(statement)
+
+    def _set_owner(self, name: str, owner: str) -> None:
+        if owner != fetch_first_value(self._own, _OWNER_NAME, name):
+            self._own.execute(f"ALTER TABLE {name} OWNER TO {sql.Identifier(owner).as_string()}".encode())
 
     @contextmanager
     def _attempt(self, name: str) -> Iterator[None]:
@@ -188,16 +197,18 @@ class PartitionChanges:
                     run(f"ALTER TABLE {mine.parent} DETACH PARTITION {mine.name}")
                     for (statement,) in self._own.execute(_GUARDS, (mine.name,)).fetchall():
                         self._own.execute(statement)
-                if is_shared and self._has_peer_rows(mine.root, condition):
+                if is_shared and self._has_peer_rows(mine, condition):
                     self.refill(mine.root)
             partition_register.store(self._own, entry, mine.name, "detached")
         self._just_detached.add(mine.name)
 
-    def _has_peer_rows(self, root: str, condition: str) -> bool:
+    def _has_peer_rows(self, mine: Partition, condition: str) -> bool:
         """Return whether the peer may have such rows in another partition by now. Here they went to the former one."""
-        if "satisfies_hash_partition" not in condition:  # which names this gateway's oid
-            with suppress(psycopg.ProgrammingError):
-                return bool(fetch_first_value(self._peer, f"SELECT EXISTS (SELECT FROM {root} WHERE {condition})"))
+        with suppress(psycopg.ProgrammingError):
+            if _HASHED_OID.search(condition):
+                ours, theirs = (fetch_first_value(each, _LINEAGE, mine.parent) for each in (self._own, self._peer))
+                condition = _translate_oids(condition, ours, theirs)
+            return bool(fetch_first_value(self._peer, f"SELECT EXISTS (SELECT FROM {mine.root} WHERE {condition})"))
         return True
 
     def drop(self, mine: Partition, entry: Partition) -> None:
@@ -240,16 +251,30 @@ class PartitionChanges:
         """
         with owner_rights.transaction(self._own, as_replica=True) as owners:
             role = fetch_first_value(self._own, _OWNER, table)
-            grantee = sql.SQL(fetch_first_value(self._own, "SELECT %s::oid::regrole::text", role))
             schemas = {self._split(name)[0] for name in creating}
-            closed = [
-                sql.Identifier(each) for each in schemas if not fetch_first_value(self._own, _MAY_CREATE, role, each)
-            ]
-            for schema in closed:
-                self._own.execute(sql.SQL("GRANT CREATE ON SCHEMA {} TO {}").format(schema, grantee))
-            yield lambda statement: owners.as_role(role).execute(sql.SQL(statement))
-            for schema in closed:
-                self._own.execute(sql.SQL("REVOKE CREATE ON SCHEMA {} FROM {}").format(schema, grantee))
+            closed = (each for each in schemas if not fetch_first_value(self._own, _MAY_CREATE, role, each))
+            with self._lend(role, [f"CREATE ON SCHEMA {sql.Identifier(each).as_string()}" for each in closed]):
+                yield lambda statement: owners.as_role(role).execute(sql.SQL(statement))
+
+    @contextmanager
+    def _lend(self, role: int, rights: Sequence[str]) -> Iterator[None]:
+        """Grant rights for a part of the transaction. After an error, its rollback takes them back."""
+        grantee = fetch_first_value(self._own, "SELECT %s::oid::regrole::text", role)
+        for right in rights:
+            self._own.execute(f"GRANT {right} TO {grantee}".encode())
+        yield
+        for right in rights:
+            self._own.execute(f"REVOKE {right} FROM {grantee}".encode())
+
+
+def _is_reused(missing: Missing) -> bool:
+    return missing.former is not None and missing.former.name == missing.peer.name
+
+
+def _translate_oids(condition: str, lineage: Sequence[int], other_lineage: Sequence[int]) -> str:
+    """Return a partition's condition for the other gateway. A hash names its table by oid."""
+    oids = dict(zip(reversed(lineage), reversed(other_lineage), strict=False))
+    return _HASHED_OID.sub(lambda oid: str(oids.get(int(oid[0]), oid[0])), condition)
 
 
 def _read_own_parts(connection: Connection, name: str) -> dict[str, tuple[str, bool]]:

@@ -45,6 +45,8 @@ COMPLETION_S: Final = 300.0
 #: The apply worker queues behind a change that waits for its lock, and the peer's commits with it. On the peer, a
 #: longer wait could end the app's own change as a deadlock.
 _SHORT_WAITS: Final = b"SET lock_timeout = '100ms'"
+#: PostgreSQL cancels an autovacuum that is in the way only when it checks for a deadlock.
+_CANCEL_AUTOVACUUM: Final = b"SET deadlock_timeout = '20ms'"
 _OWN_SOURCES: Final = (partition_register.TABLE, "hsmx_cluster.publication_row", "hsmx_cluster.followed")
 _COMPLETING: Final = ("pg_class", "pg_index", "pg_constraint", "pg_attribute")
 _SLOTS: Final = """SELECT array_agg(subslotname::text) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
@@ -253,6 +255,7 @@ class PartitionFollower:
             return False
         for server in (own, peer):
             server.execute(_SHORT_WAITS)
+        own.execute(_CANCEL_AUTOVACUUM)
         slots = fetch_first_value(own, _SLOTS, list(subscriptions.PUBLICATIONS_OF))
         removed_at = {}
 

@@ -19,9 +19,8 @@ CHANNEL: Final = "hsmx_cluster_partitions"
 _HEAD: Final = "RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp"
 #: A dump with --clean drops partitions to bring older ones back, and may have dropped the cluster's tables. In psql, it
 #: is known by the settings of its preamble. Its empty search path is hidden by the function's own.
-_SKIP_RESTORE: Final = """IF current_setting('application_name') = 'pg_restore'
-        OR current_setting('check_function_bodies') = 'off' AND current_setting('client_min_messages') = 'warning'
-    THEN RETURN; END IF"""
+_IS_RESTORE: Final = """(current_setting('application_name') = 'pg_restore'
+        OR current_setting('check_function_bodies') = 'off' AND current_setting('client_min_messages') = 'warning')"""
 
 # This table is created outside the versioned schema migrations, so that a downgrade stays possible.
 FUNCTIONS: Final = f"""
@@ -73,13 +72,14 @@ CREATE OR REPLACE FUNCTION hsmx_cluster.on_partitioning() {_HEAD} AS $$
 DECLARE
     changed oid[] := ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass);
 BEGIN
-    {_SKIP_RESTORE};
     IF EXISTS (SELECT FROM pg_class WHERE oid = ANY (changed) AND (relkind = 'p' OR relispartition)) THEN
-        PERFORM hsmx_cluster.note_partitions(true);
+        PERFORM hsmx_cluster.note_partitions(NOT {_IS_RESTORE});
         PERFORM pg_notify('{CHANNEL}', '') FROM {TABLE} WHERE ARRAY[root::oid, relation::oid] && changed;
     END IF;
     -- The other gateway looks again when a row has changed, and so finds a new name.
     UPDATE {TABLE} SET state = state WHERE relation = ANY (changed::regclass[]);
+EXCEPTION WHEN undefined_table OR undefined_function THEN
+    IF NOT {_IS_RESTORE} THEN RAISE; END IF;
 END
 $$;
 
@@ -87,7 +87,7 @@ CREATE OR REPLACE FUNCTION hsmx_cluster.on_partition_drop() {_HEAD} AS $$
 DECLARE
     gone regclass[] := ARRAY(SELECT objid FROM pg_event_trigger_dropped_objects() WHERE object_type = 'table');
 BEGIN
-    {_SKIP_RESTORE};
+    IF {_IS_RESTORE} THEN RETURN; END IF;
     DELETE FROM {TABLE} WHERE root = ANY (gone);  -- the drop of a whole table is not repeated
     UPDATE {TABLE} SET relation = NULL,
         state = CASE WHEN state <> 'lost' AND hsmx_cluster.leased() THEN 'dropped' ELSE 'lost' END
