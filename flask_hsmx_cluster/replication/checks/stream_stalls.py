@@ -85,6 +85,8 @@ class ApplyStallDetector:
             self._errors_until = until + 2 * self.retries.delay_s
             if stream.apply_errors == before.apply_errors:  # a table's copy fails, which shows only at each retry
                 until = self._errors_until
+            elif stream.origin_lsn != before.origin_lsn and not self.stall:  # it has got over its former errors
+                self._failing_since = now
         elif stream.worker_pid is not None:
             return
         self._failing_until = max(self._failing_until, until)

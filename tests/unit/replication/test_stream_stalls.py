@@ -25,6 +25,17 @@ def test_single_errors_are_no_stall() -> None:
     assert stalls.retries.delay_s == 0
 
 
+def test_errors_that_the_stream_gets_over_are_no_stall_however_often_they_come() -> None:
+    """The first row of each new partition may arrive just before it."""
+    stalls = ApplyStallDetector()
+    for second in range(30):
+        stalls.observe([SubscriptionState("main", True, 7, f"0/{second}", "0/0", second // 2, second // 2)], second)
+        assert not stalls.stall
+    for second in range(30, 35):
+        stalls.observe(stream(30, second), second)
+    assert stalls.stall == "failing"
+
+
 def test_disabled_subscription_is_no_stall() -> None:
     stalls = ApplyStallDetector()
     for second in range(10):
