@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from html import unescape
 from pathlib import Path
 from typing import Any
@@ -113,6 +114,27 @@ def test_discarded_changes_are_deleted_after_confirmation(client: Any, run: Any,
     assert "Delete 1 change permanently?" in run("database", "delete", "2", "--on", "gateway-b", code=1).stderr
     assert "1 change was deleted." in run("database", "delete", "--all", "--yes", "--on", "gateway-b").output
     assert with_quarantine.list_states(PEER_ID) == ["kept"]
+
+
+def test_confirmation_deletes_no_change_that_was_discarded_after_it_was_shown(
+    client: Any, run: Any, with_quarantine: RealAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def read_form() -> dict[str, str]:
+        page = get_page(client, f"{MANY}?action=delete&node={PEER_ID}&state=discarded&all=1")
+        return dict(re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">', page))
+
+    def discard(number: int) -> None:
+        with_quarantine.call("discard", ids=[number], node=PEER_ID)
+
+    discard(3)
+    form = read_form()
+    discard(2)
+    assert "The quarantine has changed meanwhile." in client.post(MANY, data=form, follow_redirects=True).text
+    monkeypatch.setattr("click.confirm", lambda *_, **__: discard(1))
+    assert "has changed meanwhile" in run("database", "delete", "--all", "--on", "gateway-b", code=1).stderr
+    assert with_quarantine.list_states(PEER_ID) == ["discarded"] * 3
+    client.post(MANY, data=read_form())
+    assert with_quarantine.list_states(PEER_ID) == []
 
 
 def test_bulk_confirmation_counts_unselected_changes_in_the_same_transactions(
