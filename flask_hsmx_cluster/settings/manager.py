@@ -28,7 +28,9 @@ from .sync import SettingsSync, fill_in_ids_and_passwords
 from .trial import SettingsTrialManager
 
 DELIVER_INTERVAL_S = 5.0
-NAMES_INTERVAL_S = 60.0
+NAME_INTERVAL_S = 60.0
+#: This many events are searched for the gateway's former name.
+_RECENT_EVENTS = 100
 
 
 class SettingsManager(AgentPart, Manager):
@@ -44,25 +46,24 @@ class SettingsManager(AgentPart, Manager):
     def periodic_jobs(self) -> Periodic:
         return {
             "deliver settings": (DELIVER_INTERVAL_S, self._sync.deliver),
-            "names": (NAMES_INTERVAL_S, self._follow_names),
+            "name": (NAME_INTERVAL_S, self._follow_own_name),
         }
 
-    def _follow_names(self) -> str:
-        """Save the name that each gateway has given itself. Only the active one does, so that no conflict arises."""
+    def _follow_own_name(self) -> str:
+        """Replace a name that this gateway has borne before. Any other one was chosen in the settings, and stays."""
         state = self._cluster.revision_state()
-        peer = self._rpc.peer_info
-        if state is None or peer is None or self._heartbeat.role != "active":
-            return "the active gateway of a pair keeps them"
-        names = {self._cluster.node_id: self._config.node_name, peer.node_id: peer.name}
-        settings = state.applied.settings
-        nodes = tuple(replace(node, name=names.get(node.node_id) or node.name) for node in settings.nodes)
-        if nodes == settings.nodes:
+        name, own_id = self._config.node_name, self._cluster.node_id
+        if state is None or (saved := state.applied.settings.node_names[own_id]) == name:
             return "unchanged"
-        heard = self._heartbeat.snapshot()["peer"]
-        is_busy = state.conflict or self._sync.pending(state) or self._trials.get_trial()["unconfirmed"]
-        if is_busy or heard is None or heard["role"] != "passive":
-            return "waiting for the other gateway"
+        if all(event["node"] != saved for event in self._store.events(_RECENT_EVENTS)):
+            return "chosen in the settings"
+        if state.conflict or self._sync.pending(state) or self._trials.get_trial()["unconfirmed"]:
+            return "waiting for another change"
+        settings = state.applied.settings
+        nodes = tuple(replace(node, name=name) if node.node_id == own_id else node for node in settings.nodes)
         try:
+            if self._cluster.has_peer(state):
+                self._rpc.send(api.ReportPorts())  # a revision that it doesn't get at once could cause a conflict
             self._sync.propose(replace(settings, nodes=nodes), state.applied.number)
         except ClusterError as error:
             return error.message

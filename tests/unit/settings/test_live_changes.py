@@ -158,20 +158,37 @@ def test_a_virtual_ip_does_not_move_to_a_port_without_a_carrier(world: World) ->
     assert world.a.service.propose(settings["settings"], settings["revision"])["delivered"]
 
 
-@pytest.mark.parametrize("renamed", "AB")
-def test_both_gateways_learn_a_new_host_name(world: World, renamed: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    def follow_names() -> str:
-        world.a.service.peer_ports()  # each message carries its sender's name
-        return world.a.jobs()["names"][1]()
+def rename(world: World, gateway: str) -> Callable[[], object]:
+    """Give a gateway another host name, and return the job that follows it."""
+    agent = world.gateways[gateway].agent
+    object.__setattr__(agent.config, "node_name", "lobby")
+    agent.store.node_name = "lobby"
+    return world.gateways[gateway].jobs()["name"][1]
 
-    assert follow_names() == "unchanged"
-    object.__setattr__(world.gateways[renamed].agent.config, "node_name", "lobby")
-    assert follow_names() == "waiting for the other gateway"
-    snapshot = world.a.heartbeat.snapshot
-    monkeypatch.setattr(
-        world.a.heartbeat, "snapshot", lambda: snapshot() | {"peer": snapshot()["peer"] | {"role": "passive"}}
-    )
-    assert follow_names() == "saved"
-    for gateway in (world.a, world.b):
-        names = {node["name"] for node in gateway.service.settings()["settings"]["nodes"]}
-        assert names == {"A", "B", "lobby"} - {renamed}
+
+def list_names(world: World) -> list[set[str]]:
+    return [{node["name"] for node in each.service.settings()["settings"]["nodes"]} for each in (world.a, world.b)]
+
+
+@pytest.mark.parametrize("renamed", "AB")
+def test_both_gateways_learn_a_new_host_name(world: World, renamed: str) -> None:
+    follow_name = rename(world, renamed)
+    assert [follow_name(), follow_name()] == ["saved", "unchanged"]
+    assert list_names(world) == 2 * [{"A", "B", "lobby"} - {renamed}]
+
+
+def test_a_name_that_was_chosen_in_the_settings_stays(world: World) -> None:
+    current = world.a.service.settings()
+    for node in current["settings"]["nodes"]:
+        node["name"] = f"rack {node['name']}"
+    world.a.service.propose(current["settings"], current["revision"])
+    world.a.jobs()["name"][1]()
+    rename(world, "B")()
+    assert list_names(world) == 2 * [{"rack A", "rack B"}]
+
+
+def test_a_new_host_name_waits_until_the_other_gateway_answers(world: World) -> None:
+    follow_name = rename(world, "A")
+    world.cut = True
+    follow_name()
+    assert list_names(world) == 2 * [{"A", "B"}]
