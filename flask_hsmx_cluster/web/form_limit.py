@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from typing import NoReturn
 
-from flask import Flask, Response, abort, after_this_request, current_app, has_request_context, request, request_started
+from flask import Flask, abort, current_app, has_request_context, request, request_started
 
 from ..core.health.status import Status
 from ..core.linux.clock import boot_time_s
@@ -17,7 +17,7 @@ from ..core.node.api import GetStatus
 from ..core.web.state import state
 from ..errors import ClusterError, RequestRefused
 from .dropped_writes import is_database_writable
-from .read_only import build_answer, is_cluster_view, refusal_met
+from .read_only import build_answer, is_cluster_view, keep_answer, refusal_met
 
 #: A worker lets this many forms of one endpoint meet a refused write within the window.
 MAX_REFUSALS = 5
@@ -35,21 +35,8 @@ def register(app: Flask) -> None:
 
 
 def _refuse(status: Status | None) -> NoReturn:
-    """Refuse the form, even if an ``after_request`` hook of the host misses what its skipped ``before_request`` sets.
-
-    Flask then makes an error page, and sends that as it is if the hook fails again. So that page becomes the refusal.
-    """
-    answer = current_app.make_response(build_answer(status))
-    code, headers, body = answer.status_code, list(answer.headers), answer.get_data()
-
-    @after_this_request
-    def restore_refusal(response: Response) -> Response:
-        response.status_code = code
-        response.headers.update(headers)
-        response.set_data(body)
-        return response
-
-    abort(answer)
+    """Refuse the form, even if a host's ``after_request`` hook misses what its skipped ``before_request`` sets."""
+    abort(keep_answer(current_app.make_response(build_answer(status))))
 
 
 def _is_form_of_host() -> bool:

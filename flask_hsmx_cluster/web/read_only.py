@@ -49,8 +49,10 @@ MESSAGE_PREFIX = "This gateway is not the active one"
 _REFUSAL = "hsmx_cluster.refusal"
 #: The key that is true once SQLAlchemy has raised a refusal in this request. The error would keep its frames alive.
 _MET_REFUSAL = "hsmx_cluster.met_refusal"
-#: The key for the response of one of the cluster's views. It stands, whatever the host's database does afterwards.
+#: The key for a response that the cluster has made. It stands, whatever the host's database does afterwards.
 _ANSWER = "hsmx_cluster.answer"
+#: The key that is true if that response takes the place of a host's view. It then stands after any error.
+_REPLACES_VIEW = "hsmx_cluster.replaces_view"
 #: The key that is true if a view of the host goes on running while its response is sent.
 HOST_STREAM = "hsmx_cluster.host_stream"
 _OWN_LAYOUT = "hsmx_cluster/base.html"
@@ -163,8 +165,16 @@ def _record_unhandled_write_refusal(_app: Flask, exception: BaseException, **_ex
     """Record the refused write that caused an unhandled error, even if the host wrapped it in another error."""
     causes = (exception, exception.__cause__)
     request.environ[_REFUSAL] = next((cause for cause in causes if cause and is_refused_write(cause)), None)
-    if _ANSWER in request.environ and any(isinstance(cause, DBAPIError) for cause in causes):
-        request.environ[_REFUSAL] = exception  # a failover can also close the connection
+    is_of_database = any(isinstance(cause, DBAPIError) for cause in causes)  # a failover can also close the connection
+    if _ANSWER in request.environ and (is_of_database or _REPLACES_VIEW in request.environ):
+        request.environ[_REFUSAL] = exception
+
+
+def keep_answer(answer: Response) -> Response:
+    """Let an answer in place of a host's view stand, even if the host's ``after_request`` functions then fail."""
+    request.environ.update({_ANSWER: answer, _REPLACES_VIEW: True})
+    after_this_request(_replace_server_error)
+    return answer
 
 
 def _record_caught_write_refusal(context: ExceptionContext) -> None:
@@ -187,7 +197,8 @@ def _blueprint_has_catch_all_handler(error: Exception) -> bool:
 def _replace_server_error(response: Any) -> Any:
     """Change a 500 response in place: Flask drops a new one if a later ``after_request`` function fails."""
     if response.status_code != 500:
-        if is_own_view() and not response.is_streamed:  # a stream holds the request, which would never end
+        # A stream holds the request, which would never end.
+        if _REPLACES_VIEW in request.environ or (is_own_view() and not response.is_streamed):
             request.environ[_ANSWER] = response
     elif (refusal := request.environ.get(_REFUSAL)) is not None:
         roll_back()

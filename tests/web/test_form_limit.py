@@ -49,8 +49,11 @@ def test_sixth_guess_is_refused_until_the_window_has_passed(
     assert guess(desk, "right") == [200]
 
 
-def test_refusal_outlasts_a_hook_that_misses_its_skipped_partner(app: Flask, desk: Any, passive: RealAgent) -> None:
-    app.config["PROPAGATE_EXCEPTIONS"] = False
+@pytest.mark.parametrize("propagates", [False, True])
+def test_refusal_outlasts_a_hook_that_misses_its_skipped_partner(
+    app: Flask, desk: Any, passive: RealAgent, propagates: bool
+) -> None:
+    app.config["PROPAGATE_EXCEPTIONS"] = propagates
     timed = []
     app.before_request(lambda: setattr(g, "began", 1))
     app.before_request(lambda: "welcome" if request.form.get("password") == "master" else None)
