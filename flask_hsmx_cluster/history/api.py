@@ -128,8 +128,10 @@ class IncidentDetails(IncidentSummary):
     """An incident with its events.
 
     ``clock`` names the gateway whose clock all times refer to. ``previous`` and ``next`` are incident ids.
+    ``nearby`` has the other incidents that began within two minutes of this one.
     """
 
+    nearby: NotRequired[list[IncidentSummary]]
     events: list[IncidentEvent]
     omitted: int
     gateways: list[str]

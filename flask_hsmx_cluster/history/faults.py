@@ -34,7 +34,7 @@ class Report:
     """One gateway's report of a fault.
 
     :param key: the key of the fault's alarm.
-    :param end: the event that the alarm is over.
+    :param end: the event that the fault is over.
     """
 
     start: EventHeader
@@ -51,7 +51,7 @@ class Report:
 
     @property
     def until(self) -> float:
-        """An event that is no alarm has no end. It stands for the moments until its alarm is raised."""
+        """An event that is no alarm stands only for the moments until its alarm is raised."""
         if not self.is_alarm:
             return self.at + MAX_LOSS_DELAY_S
         return self.end.at if self.end else math.inf
@@ -68,8 +68,8 @@ def list_reports(events: Sequence[EventHeader]) -> list[Report]:
     raised = defaultdict[tuple[str, str], list[Report]](list)
     for event in events:
         if event.severity == "info":
-            for report in raised.pop((event.node, event.kind), ()):
-                report.end = event
+            for report in raised.pop((event.node, "degraded" if event.kind == "synchronous" else event.kind), ()):
+                report.end = event if event.at <= report.until else None
         elif is_report(event) and event not in expected:
             reports.append(Report(event, _ALARM_KEYS.get(event.kind) or event.kind.removeprefix(EVENT_PREFIX)))
             raised[event.node, event.kind].append(reports[-1])
@@ -88,7 +88,8 @@ def group_reports(reports: Sequence[Report]) -> list[list[Report]]:
         chain = [report]
         while (parent := parents[chain[-1]]) and parent not in chain:
             chain.append(parent)
-        groups[min(chain[chain.index(parent) :], key=_AT) if parent else chain[-1]].append(report)
+        cycle = chain[chain.index(parent) :] if parent else chain[-1:]
+        groups[min(cycle, key=attrgetter("start"))].append(report)
     return [sorted(group, key=lambda report: _rank(report, root)) for root, group in groups.items()]
 
 

@@ -38,6 +38,8 @@ IDLE_INTERVAL_S = 5.0
 OUTAGE_INTERVAL_S = 1.0
 #: The same while the other gateway is silent. Nobody else could tell then when this one died.
 ALONE_INTERVAL_S = 2.0
+#: That ends after this many seconds, because each look then writes to the disk, and a spare can be away for weeks.
+MAX_ALONE_S = 3600.0
 #: An outage goes on across a restart of the agent if the record has no longer gap than this, in seconds.
 MAX_PAUSE_S = 300.0
 #: A new agent searches this many events for an outage that has not ended.
@@ -154,7 +156,7 @@ class OutageRecorder(Manager):
 
     def _watch_own_reach(self, status: Status) -> None:
         peer = status["peer"]
-        self._is_alone = peer is not None and peer["role"] == "unknown"
+        self._is_alone = peer is not None and peer["role"] == "unknown" and _measure_alone_s(status) < MAX_ALONE_S
         if self._is_alone:
             self._note_alive()
         if not is_cut_off(status):
@@ -167,13 +169,10 @@ class OutageRecorder(Manager):
     def _record_cut_off(self, status: Status) -> None:
         alarms = list_alarms_of(status, own=True)
         unplugged_s = min(alarms[f"carrier_{port}"]["since_s"] for port in get_guest_path(status)["ports"])
-        active_s = status["node"]["since_s"]
-        heard_ms = status["peer"]["heard_ms"] if status["peer"] else None
         # The other gateway is likely to be dead only if it fell silent while the guests' cable was still there.
-        silent_s = min(active_s, math.inf if heard_ms is None else heard_ms / 1000)
-        now = boot_time_s()
-        began_at = max(now - min(unplugged_s, active_s), self._earliest_start)
-        facts = EventFacts(began_at=_to_wall_time(began_at), suspected=silent_s < unplugged_s + OBSERVATION_LAG_S)
+        is_suspicion = _measure_alone_s(status) < unplugged_s + OBSERVATION_LAG_S
+        began_at = max(boot_time_s() - min(unplugged_s, status["node"]["since_s"]), self._earliest_start)
+        facts = EventFacts(began_at=_to_wall_time(began_at), suspected=is_suspicion)
         text = Sentence(
             "%(name)s has no carrier towards the guests, and does not hear the other gateway.",
             name=status["node"]["name"],
@@ -234,6 +233,12 @@ class OutageRecorder(Manager):
         facts = EventFacts(began_at=_to_wall_time(outage.began_at), ended_at=_to_wall_time(ended_at))
         self._store.record("guests_served" if is_served else "guests_unknown", "info", text, facts=facts)
         self._outage = None
+
+
+def _measure_alone_s(status: Status) -> float:
+    """Return for how long an active gateway has held its role without hearing the other one."""
+    heard_ms = status["peer"]["heard_ms"] if status["peer"] else None
+    return min(status["node"]["since_s"], math.inf if heard_ms is None else heard_ms / 1000)
 
 
 def _to_wall_time(at: float) -> float:

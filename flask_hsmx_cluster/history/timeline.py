@@ -23,9 +23,12 @@ MAX_LOSS_DELAY_S = 10.0
 JOIN_MARGIN_S = 5.0
 #: Above this number of periods, a gateway's timeline row omits those too short to be visible.
 MAX_PERIODS = 500
+#: A passive gateway records these when the other one falls silent, but nothing when it is heard again.
+_SILENCES = ("wait", "hold")
 #: These map an event's kind to the role that it implies for the recording gateway, and for that gateway's peer.
 _OWN_ROLE = {"active": "active", "passive": "passive"}
 _PEER_ROLE = {
+    **dict.fromkeys(_SILENCES, "off"),
     "active": "passive",
     "passive": "active",
     "peer_lost": "off",
@@ -54,6 +57,8 @@ class Record(NamedTuple):
 
 def build_gateway_state_changes(own: Record, other: Record, until: float) -> list[Point]:
     """Return a gateway's state changes. Fill gaps in its own record with what the peer observed."""
+    # Only the gateway's own record tells a moment's silence from its death.
+    other = other._replace(events=[each for each in other.events if each.kind not in _SILENCES or each.at < own.until])
     sources = _list_recorded_changes(own, "role", _OWN_ROLE), _list_recorded_changes(other, "peer_role", _PEER_ROLE)
     changes = sorted(
         ((at, source, state) for source, points in enumerate(sources) for at, state in points), key=itemgetter(0)

@@ -100,7 +100,8 @@ def test_coverage_report_includes_the_tables_that_the_running_agent_replicates(
     standalone.dictate(scope=RequestRefused("This gateway's database has not been prepared."))
     assert {("kea.*", "shared"), ("public.licenses", "local")} <= kinds().items()
     running = Scope((TableScope("kea", "lease4", "shared"), TableScope("public", "licenses", "shared", why=INHERITED)))
-    standalone.dictate(scope={"scope": running.to_json()})
+    standalone.dictate(scope={"scope": running.to_json(), "others": [["public", "made_by_hand"], ["kea", "lease4"]]})
+    assert kinds()["public.made_by_hand"] == "local"
     assert {("kea.lease4", "shared"), ("public.licenses", "shared"), ("public.licence", "local")} <= kinds().items()
     assert "this pair has shared it so far" in app.test_client().get(PREFIX + "/coverage").text
 

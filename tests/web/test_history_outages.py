@@ -12,13 +12,20 @@ from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.history import text
 from flask_hsmx_cluster.testing import Gateway, SimulatedPair
 
+from .conftest import PREFIX
+
 
 @pytest.fixture
-def pair() -> Iterator[SimulatedPair]:
+def firmware() -> Flask:
     app = Flask("firmware")
     app.config.update(SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="6.0")
     HSMXCluster(app, permission=lambda action: True)
-    with SimulatedPair(app) as pair:
+    return app
+
+
+@pytest.fixture
+def pair(firmware: Flask) -> Iterator[SimulatedPair]:
+    with SimulatedPair(firmware) as pair:
         yield pair
 
 
@@ -37,7 +44,7 @@ def about_30_s() -> list[Any]:
 
 
 @pytest.mark.slow
-def test_a_lone_gateway_without_its_guest_cable_has_an_outage(pair: SimulatedPair) -> None:
+def test_a_lone_gateway_without_its_guest_cable_has_an_outage(firmware: Flask, pair: SimulatedPair) -> None:
     pair.a.power_off()
     pair.wait(20)
     [failover] = list_incidents(pair.b)
@@ -50,6 +57,8 @@ def test_a_lone_gateway_without_its_guest_cable_has_an_outage(pair: SimulatedPai
     assert list_outages_s(pair.b) == about_30_s()
     pair.a.power_on()
     assert list_incidents(pair.a) == list_incidents(pair.b) == [failover, outage]
+    page = firmware.test_client().get(f"{PREFIX}/history/incidents/{failover['id']}").text
+    assert f'{outage["id"]}">Guests were offline</a>' in page
 
 
 @pytest.mark.slow
@@ -97,3 +106,16 @@ def test_the_list_has_the_other_gateways_half_of_a_failover_at_once(pair: Simula
     former = pair.active
     former.call("failover")
     assert former.call("history")["incidents"][0]["outage"]["node"] == pair.active.name
+
+
+@pytest.mark.slow
+def test_a_reboot_beside_a_spare_without_cables_has_its_whole_length(pair: SimulatedPair) -> None:
+    """All this happens before the first regular sample after the join."""
+    pair.b.cut()
+    pair.a.power_off()
+    pair.wait(25)
+    pair.a.power_on()
+    pair.b.restore()
+    pair.a.call("incident")
+    [gap] = pair.a.call("history")["gaps"]
+    assert [text.seconds_between(gap["since"], gap["until"])] == about_30_s()

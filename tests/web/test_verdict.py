@@ -495,14 +495,16 @@ def test_a_forced_failover_is_offered_and_advised_only_if_it_works(
         pair.a.call("failover", force=True)
 
 
-@pytest.mark.parametrize("key", ["undecided_tables", "kept_local", "data_unshared", "peer_web_app"])
+@pytest.mark.parametrize(
+    "key", ["undecided_tables", "kept_local", "data_unshared", "peer_web_app", "definitions_differ"]
+)
 def test_a_pair_without_a_spare_never_answers_that_a_failover_would_work(formed_pair: SimulatedPair, key: str) -> None:
     status = build_status(formed_pair, (key, "warning"), served_s={})
     assert status["readiness"]["ready"]
     assert judge(status)["state"] == "unprotected"
     kind, answer = describe_readiness(status)
     assert kind == "warn"
-    assert ("stay behind" in answer) == (key != "peer_web_app")
+    assert ("stay behind" in answer) == (key not in ("peer_web_app", "definitions_differ"))
     assert ("forced" in answer) == (key == "undecided_tables")
 
 

@@ -417,6 +417,12 @@ def test_a_wait_for_data_hides_no_pulled_cable() -> None:
     assert [entry["kind"] for entry in incidents] == ["alarm_carrier_wan0", "guests_offline"]
 
 
+@pytest.mark.parametrize(("end_at", "lasted_s"), [(5, 5), (86400, None)], ids=["a moment", "its agent died"])
+def test_writes_that_were_unconfirmed_too_briefly_for_an_alarm_have_a_figure(end_at: int, lasted_s: int | None) -> None:
+    [incident] = summarize_incidents((0, "B", "degraded", "critical", ""), (end_at, "B", "synchronous", "info", ""))
+    assert incident["lasted_s"] == lasted_s
+
+
 def test_faults_at_the_same_time_have_a_line_each() -> None:
     events = [event for key in ("carrier_lan1", "path_sync", "disk") for event in make_alarm_events("B", key, 2, 30)]
     kinds = [entry["kind"] for entry in summarize_incidents(*make_handover_events(0, "A", "B"), *events)]

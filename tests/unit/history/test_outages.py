@@ -1,6 +1,7 @@
 """An outage counts from the fault until guests are served again, and ends only as far as that was seen."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -22,6 +23,7 @@ class Gateway:
         self.app_outage_s = 0
         self.events = []
         self.stored = []
+        self.touch = Mock()
         self.restart()
 
     def restart(self, after_s=0):
@@ -29,7 +31,7 @@ class Gateway:
         self.now += after_s
         store = SimpleNamespace(record=self.record, events=lambda _limit: self.stored[::-1])
         self.recorder = outages.OutageRecorder(
-            store, self, self.get_status, print, lambda: sampled_at, lambda: self.app_outage_s, list
+            store, self, self.get_status, print, lambda: sampled_at, lambda: self.app_outage_s, self.touch
         )
         self.recorder.start()
 
@@ -159,3 +161,16 @@ def test_a_silent_app_counts_from_its_last_answer(gateway, active_s, role, state
     gateway.verdict["state"] = "protected"
     gateway.wait(3)
     assert gateway.events == [("guests_offline", None), ("guests_served", seconds)]
+
+
+@pytest.mark.parametrize(("alone_s", "writes"), [(60, 10), (86400, 0)])
+def test_a_gateway_that_stays_alone_spares_its_disk(gateway, monkeypatch, alone_s, writes):
+    status = gateway.get_status(False) | {
+        "node": {"role": "active", "since_s": 10 * alone_s},
+        "peer": {"role": "unknown", "heard_ms": 1000 * alone_s},
+    }
+    monkeypatch.setattr(outages, "is_cut_off", lambda _status: False)
+    gateway.get_status = lambda _asks_peer: status
+    gateway.restart()
+    gateway.wait(10)
+    assert gateway.touch.call_count == writes

@@ -1,0 +1,71 @@
+"""Each incident that a release has listed is still listed, and its link leads to it.
+
+A simulated pair of that release wrote ``incidents.sql``, and listed ``incidents.jsonl``. It had these, minutes apart:
+a power cut and an outage; a pulled sync cable and a requested failover; a pulled guest cable and a power cut; a
+split-brain; a pulled sync cable.
+"""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.history import api, manager
+from flask_hsmx_cluster.history.archive import Archive
+from flask_hsmx_cluster.history.manager import HistoryManager
+from tests.compatibility.releases import get_version, list_files
+from tests.unit.gateways import World, make_memory_directory
+
+
+@pytest.fixture(params=list_files("incidents.sql"), ids=get_version)
+def release(request: pytest.FixtureRequest) -> Path:
+    return request.param.parent
+
+
+@pytest.fixture
+def history(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[HistoryManager]:
+    """An agent's history, which only reads the release's file."""
+    with closing(sqlite3.connect(tmp_path / "history.sqlite")) as connection:
+        connection.executescript((release / "incidents.sql").read_text())
+        gateways = connection.execute("SELECT node, node FROM gateway").fetchall()
+        [[now]] = connection.execute("SELECT max(at) FROM sample")
+    monkeypatch.setattr(manager, "time", SimpleNamespace(time=lambda: now))
+    with make_memory_directory() as root, closing(World(root)) as world:
+        history = world.a.agent.get(HistoryManager)
+        history.archive = Archive(tmp_path / "history.sqlite")
+        monkeypatch.setattr(history, "gateways", lambda: gateways)
+        monkeypatch.setattr(history, "refresh", lambda wait: "")
+        yield history
+
+
+def read_incidents(release: Path) -> list[dict[str, Any]]:
+    return [json.loads(line) for line in (release / "incidents.jsonl").read_text().splitlines()]
+
+
+def describe(incident: Mapping[str, Any]) -> list[object]:
+    return [incident[key] for key in ("at", "kind", "node", "text")]
+
+
+def test_each_incident_is_listed_once_with_its_fields_and_its_figure(release: Path, history: HistoryManager) -> None:
+    listed = history.get_history(api.GetHistory(limit=100))["incidents"]
+    assert len({(each["at"], each["kind"]) for each in listed}) == len(listed)
+    for former in read_incidents(release):
+        [same] = (each for each in listed if describe(each) == describe(former))
+        assert former.keys() <= same.keys()
+        assert former["outage"] in (None, same["outage"])
+
+
+def test_each_link_leads_to_its_incident(release: Path, history: HistoryManager) -> None:
+    for former in read_incidents(release):
+        opened = history.get_incident(api.GetIncident(id=former["id"]))
+        if opened["id"] == former["id"] and opened["kind"].startswith("alarm_") and former["failover"]:
+            assert describe(former) in map(describe, opened["nearby"]), "its first alarm has a line of its own now"
+        else:
+            assert describe(opened) == describe(former)
