@@ -106,6 +106,8 @@ def test_no_voucher_sale_is_lost_while_postgresql_is_upgraded_one_gateway_at_a_t
     active = wait_for_ready_pair(lab)
     assert set(writers.acknowledged) <= vouchers(active)
     same(active, lab.other(active))
+    for gateway in lab.gateways:
+        assert "went back in time" not in str(gateway.call("events", limit=200)["events"])
 
 
 @pytest.mark.thorough

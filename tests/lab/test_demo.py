@@ -61,6 +61,8 @@ def test_a_cluster_that_is_formed_by_hand_serves_guests_with_its_own_settings() 
             join(lab, lab.b, code)
             wait(bench, lambda state: bool(state["guest"] and state["guest"]["pages"]))
             assert lab.a.call("settings")["revision"] == 2, "a revision of the demo's would outdate an open form"
+            wait_until(lambda: not lab.a.call("definitions")["obstacle"])
+            assert lab.a.call("definitions")["differences"] == []
 
 
 @pytest.fixture(scope="module")

@@ -81,6 +81,11 @@ def advises(gateway: Gateway, key: str, remedy: str) -> bool:
     return key in (raised := alarms(gateway)) and remedy in raised[key]["remedy"]
 
 
+def has_equal_definitions(gateway: Gateway) -> bool:
+    found = gateway.call("definitions")
+    return not found["obstacle"] and not found["differences"]
+
+
 def described(lab: Lab) -> Callable[[], str]:
     return lambda: f"{[(gateway.call('status')['data'], alarms(gateway)) for gateway in lab.gateways]}"
 
@@ -137,6 +142,7 @@ def test_migrating_the_passive_gateway_first_keeps_commits_synchronous(
     kinds = {event["kind"] for event in active.call("events", limit=50)["events"] if event["id"] > newest}
     assert "degraded" not in kinds
     assert synchronous(active)
+    wait_until(lambda: has_equal_definitions(active), lambda: str(active.call("definitions")))
 
 
 def test_migrating_the_active_gateway_first_raises_an_alarm_and_loses_nothing(
@@ -252,6 +258,7 @@ def test_migrate_command_applies_a_release_under_write_load_and_outlasts_a_slow_
     assert rows(active)[0][1] == "7 cm"
     assert [gateway.call("quarantine")["rows"] for gateway in lab.gateways] == [[], []]
     wait_until(lambda: not alarms(active) and not alarms(passive), described(lab))
+    wait_until(lambda: has_equal_definitions(active), lambda: str(active.call("definitions")))
 
 
 @pytest.mark.thorough

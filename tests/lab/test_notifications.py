@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import email
 import email.policy
 import socket
 import socketserver
+import ssl
 from collections import Counter
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
+from cryptography import x509
 
 from flask_hsmx_cluster.core.settings.notify import Target
+from sample_app import https
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from tests.support.waiting import wait_until
-from tests.unit.notify.servers import FakeMailServer, run_server
+from tests.unit.notify.servers import MAIL, FakeMailServer, run_server
 
 from .pages import Visitor
 from .stand_ins import KEY, Monitor
+from .wire import fingerprint
 
 
 def told_by(gateway: Gateway) -> str:
@@ -50,6 +57,25 @@ def test_failover_sends_exactly_one_notification_to_the_monitoring_server() -> N
     )
     assert happened["event", "active", survivor.node_name] == 1 == happened["raised", "peer", survivor.node_name]
     assert set(happened.values()) == {1} and all(monitor.signed), happened
+
+
+def test_a_mail_is_sent_with_tls_and_a_login(lab: Lab, tmp_path: Path) -> None:
+    pem = https.make(["mail.example.com"], 1)
+    (tmp_path / "server.pem").write_bytes(pem)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "server.pem")
+    box = FakeMailServer(context)
+    with lab.client.entered():
+        server = socketserver.TCPServer(("10.0.0.50", 587), box.handler())
+    trust = fingerprint(x509.load_pem_x509_certificate(pem))
+    target = replace(MAIL, address="10.0.0.50", security="starttls", user="hotel", password="geheim", fingerprint=trust)
+    with run_server(server):
+        active = wait_for_roles(lab)
+        set_target(lab.other(active), target)  # the password has to reach the active gateway
+        assert "accepted the e-mail" in active.cli("notify", "test", target.name)["answer"]
+    login = "AUTH PLAIN " + base64.b64encode(b"\0hotel\0geheim").decode()
+    assert box.words.index("STARTTLS") < box.words.index(login)
+    assert box.mails
 
 
 def set_target(gateway: Gateway, target: Target) -> None:

@@ -24,7 +24,7 @@ from tests.machines.page import Block, Page, with_values
 from tests.machines.site import REPOSITORY, VIRTUAL_IP, Site
 from tests.support.waiting import within
 
-__all__ = ["SYNC", "VIRTUAL_IP", "Gateway", "Pair", "build_wheel", "installed_pair"]
+__all__ = ["SYNC", "VALUES", "VIRTUAL_IP", "Gateway", "Pair", "build_wheel", "installed_pair"]
 
 SYNC = {"a": "192.168.254.1", "b": "192.168.254.2"}
 WAN = {"a": "203.0.113.2/29", "b": "203.0.113.3/29"}
@@ -142,6 +142,10 @@ class Pair:
         with tempfile.TemporaryDirectory() as directory:
             return self.copy_to_gateways(build_wheel(Path(directory), version, source))
 
+    def put_newer_wheel(self) -> str:
+        """The same with a later version, because pip takes the same one for installed."""
+        return self.put_wheel(f"{__version__}.post{time.time():.0f}")
+
     def copy_to_gateways(self, wheel: Path) -> str:
         for gateway in self.gateways.values():
             gateway.put(wheel, f"/root/{wheel.name}")
@@ -187,8 +191,7 @@ class Pair:
 
     def upgrade(self) -> None:
         """Replace the extension by this checkout's."""
-        version = f"{__version__}.post{time.time():.0f}"  # pip takes the same version for installed
-        self.run_in_turn(self.build_upgrade_command(self.put_wheel(version)))
+        self.run_in_turn(self.build_upgrade_command(self.put_newer_wheel()))
 
     def build_upgrade_command(self, package: str) -> str:
         """Return the manual's command, for another package."""

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility.installation import extract_last_release
+from tests.machines.guides import upgrade_extension
 from tests.machines.observation import no_sale_lost
 from tests.machines.pair import Gateway, Pair
 from tests.support.waiting import within
@@ -114,7 +115,7 @@ FAULTS: dict[str, Fault] = {
     "active gateway rebooted": lambda pair: reboot(pair.active),
     "passive gateway rebooted": lambda pair: reboot(pair.passive),
     "both off, one on": both_off_and_one_on,
-    "extension upgraded": during(Pair.upgrade),
+    "extension upgraded by the guide": during(upgrade_extension),
     "back to the former version": during(back_a_version),
     "upgraded from the former version": during(
         lambda pair: pair.run_in_turn(pair.build_single_steps(pair.put_wheel()))

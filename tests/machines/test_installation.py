@@ -1,13 +1,15 @@
 """The page "Getting started", followed word for word on two bare systems."""
 
+import json
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.machines.guests import Guests
-from tests.machines.pair import VIRTUAL_IP, Pair
+from tests.machines.pair import VALUES, VIRTUAL_IP, Pair
 from tests.machines.site import PROVIDER
 from tests.support.waiting import within
 
@@ -50,6 +52,29 @@ def test_guests_keep_their_login_and_the_internet_in_the_pages_failover(pair: Pa
         guests.wait_until_served()
     assert pair.active is not former
     assert within(5, lambda: reaches_the_provider(pair))
+
+
+def test_the_support_file_has_both_logs_and_without_the_agent_its_journal(pair: Pair) -> None:
+    def collect() -> dict[str, Any]:
+        printed = passive.run("flask cluster support --json").stdout
+        assert VALUES["SECRET_KEY"] not in printed
+        return json.loads(printed)
+
+    pair.wait_until_whole()
+    passive = pair.passive
+    support = collect()
+    assert [" is up" in "".join(gateway["journal"]["agent"]) for gateway in support["gateways"]] == [True, True]
+    assert {entry["part"] for entry in support["missing"]} == {"systemd journal"}, "the agent's user may not read it"
+    try:
+        passive.run(f"systemctl stop {AGENT}")
+        support = collect()
+    finally:
+        passive.run(f"systemctl start {AGENT}")
+        pair.wait_until_whole()
+    journal = "\n".join(support["gateways"][0]["journal"]["systemd"])
+    assert support["agent_error"]
+    assert f"Agent of gateway-{passive.name} is up" in journal
+    assert f"Stopped {AGENT}.service" in journal
 
 
 @pytest.mark.skipif(not Path("/proc/self/autogroup").exists(), reason="this kernel has no autogroups")

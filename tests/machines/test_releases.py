@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tests.machines.firmware import USE_WHEEL, build_firmware
+from tests.machines.guides import guided
 from tests.machines.observation import no_sale_lost
 from tests.machines.page import with_values
 from tests.machines.pair import Gateway, Pair
@@ -52,15 +53,16 @@ def test_one_command_installs_a_migration_and_then_a_release_that_shares_more(
         for version, kind in ((2, "local"), (3, "shared"))
     )
     sharing = pair.build_upgrade_command(wheel)
-    for gateway in pair.gateways.values():
-        gateway.run(USE_WHEEL)
 
-    first, second = pair.passive, pair.active
-    for title, pauses in (("upgrade with a migration", 1), ("the same upgrade again", 0)):
-        with no_sale_lost(pair, title, report):
-            assert run_loop(pair, migrating).count("pauses its writes") == pauses
-        revisions = {query(gateway, "TABLE alembic_version") for gateway in (first, second)}
-        assert (pair.active, revisions) == (first, {"one"})
+    with guided(pair, "firmware"):
+        for gateway in pair.gateways.values():
+            gateway.run(USE_WHEEL)
+        first, second = pair.passive, pair.active
+        for title, pauses in (("upgrade with a migration", 1), ("the same upgrade again", 0)):
+            with no_sale_lost(pair, title, report):
+                assert run_loop(pair, migrating).count("pauses its writes") == pauses
+            revisions = {query(gateway, "TABLE alembic_version") for gateway in (first, second)}
+            assert (pair.active, revisions) == (first, {"one"})
 
     first, second = second, first
     query(first, "INSERT INTO locker VALUES (1), (2); UPDATE voucher SET colour = 'blue'")

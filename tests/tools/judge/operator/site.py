@@ -270,8 +270,18 @@ class Site:
         self.lab.faults.power_on(gateway, start=False)
         gateway.install_postgres()
         self.create_tables(gateway)
+        self._name_sequences_like(gateway, self.lab.other(gateway))
         gateway.start()
         gateway.wait_until_ready(TIMEOUT_S)
+
+    def _name_sequences_like(self, gateway: Gateway, model: Gateway) -> None:
+        """A renamed table keeps its sequence's name, also where a new machine runs the same migrations."""
+        query = "SELECT (parse_ident(pg_get_serial_sequence(%s, 'id')))[2]"
+        with self.connect(model) as connection:
+            names = {table: connection.execute(query, (table,)).fetchall()[0][0] for table in self._hotel.tables}
+        aside = (f"ALTER SEQUENCE {table}_id_seq RENAME TO of_{table};" for table in names)
+        back = (f"ALTER SEQUENCE of_{table} RENAME TO {name};" for table, name in names.items())
+        self.execute(gateway, "".join((*aside, *back)))
 
     def take_snapshot(self, gateway: Gateway) -> None:
         """Copy a gateway's database and state while its processes stand still."""
