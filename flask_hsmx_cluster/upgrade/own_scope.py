@@ -63,23 +63,48 @@ def _list_service_options(caller: str, has_private_tmp: bool) -> list[str]:
     return ["--pipe", "--same-dir", *(f"--property={each}" for each in properties)]
 
 
+def _is_in_foreground() -> bool:
+    """Return whether this process has a terminal to itself. The reader of a pipe, such as a pager, may need it too."""
+    with suppress(OSError):
+        return stdout.get_stream().isatty() and os.tcgetpgrp(0) == os.getpgrp()
+    return False
+
+
+def _give_terminal_to(group: int) -> None:
+    signal.signal(signal.SIGTTOU, signal.SIG_IGN)  # a process in the background would be stopped
+    with suppress(OSError):  # the terminal is closed
+        os.tcsetpgrp(0, group)
+
+
 def _run_in_unit(service_options: list[str]) -> int:
     """Run the command in a service with these options, or else in a scope, and return its exit status."""
     name = f"hsmx-cluster-upgrade-{os.getpid()}.{'service' if service_options else 'scope'}"
     program = [sys.executable, "-IS", "-c", _START, str(os.getpid()), name]
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    # At a logout, sudo kills its whole process group. An installer may still need the terminal for a prompt.
+    leaves_group = bool(service_options) or "SUDO_COMMAND" in os.environ
+    gets_terminal = leaves_group and not service_options and _is_in_foreground()
+    if gets_terminal:
+        signal.signal(signal.SIGTSTP, signal.SIG_IGN)  # no shell would notice Ctrl-Z there
     child = subprocess.Popen(
         [*_RUN, f"--unit={name}", *(service_options or ["--scope"]), "--", *program],
         stdout=stdout.get_stream(),
-        # At a logout, sudo kills its whole process group. Without it, an installer keeps the terminal for its prompts.
-        start_new_session=bool(service_options) or "SUDO_COMMAND" in os.environ,
+        start_new_session=leaves_group and not gets_terminal,
+        process_group=0 if gets_terminal else None,
     )
+    if gets_terminal:
+        _give_terminal_to(child.pid)
 
     def interrupt(_number: int, _frame: object) -> None:
         if unit.ask(run, "kill", "--", name) is None:  # it has not begun
             child.terminate()
 
+    def take_terminal_back() -> None:
+        if gets_terminal:
+            _give_terminal_to(os.getpgrp())
+
     def leave(number: int, _frame: object) -> None:
+        take_terminal_back()
         with suppress(OSError):
             os.write(2, f"The upgrade goes on. {describe_stopping(name)}\n".encode())
         os._exit(128 + number)
@@ -88,4 +113,5 @@ def _run_in_unit(service_options: list[str]) -> int:
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, handler)
     status = child.wait()
+    take_terminal_back()
     return status if status >= 0 else 128 - status

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -25,6 +26,19 @@ print(*sys.argv[1:], os.environ["SUDO_COMMAND"], flush=True)
 sys.stdin.read()
 print("finished")
 """
+#: The work asks at the terminal, as ``git pull`` does for a password.
+PROMPTING = COMMAND.replace("sys.stdin.read()", 'print(open("/dev/tty").readline().upper())')
+
+
+@pytest.fixture
+def environment(tmp_path: Path) -> dict[str, str]:
+    for name, line in {
+        "systemd-run": 'while [ "$1" != -- ]; do shift; done; shift; exec env -i "$@"',
+        "systemctl": 'kill "$(cat "$3")"',
+    }.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{line}\n")
+        (tmp_path / name).chmod(0o755)
+    return {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}", "SUDO_COMMAND": "a=b"}
 
 
 @pytest.mark.parametrize(
@@ -35,14 +49,9 @@ print("finished")
         pytest.param(signal.SIGKILL, "finished", -signal.SIGKILL, id="sudo loses patience", marks=pytest.mark.slow),
     ],
 )
-def test_only_ctrl_c_stops_the_command(tmp_path: Path, number: int, ending: str, status: int) -> None:
-    for name, line in {
-        "systemd-run": 'while [ "$1" != -- ]; do shift; done; shift; exec env -i "$@"',
-        "systemctl": 'kill "$(cat "$3")"',
-    }.items():
-        (tmp_path / name).write_text(f"#!/bin/sh\n{line}\n")
-        (tmp_path / name).chmod(0o755)
-    environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}", "SUDO_COMMAND": "a=b"}
+def test_only_ctrl_c_stops_the_command(
+    tmp_path: Path, environment: dict[str, str], number: int, ending: str, status: int
+) -> None:
     program, pipe = [sys.executable, "-c", COMMAND, "$HOME", ""], subprocess.PIPE
     with subprocess.Popen(
         program, env=environment, cwd=tmp_path, stdin=pipe, stdout=pipe, stderr=pipe, text=True, process_group=0
@@ -54,6 +63,42 @@ def test_only_ctrl_c_stops_the_command(tmp_path: Path, number: int, ending: str,
         output, errors = command.communicate(timeout=120)
     assert output == f"{ending}\n"
     assert (f"systemctl kill hsmx-cluster-upgrade-{command.pid}.scope" in errors) == (number == signal.SIGTERM)
+
+
+def read_until(terminal: int, text: str) -> str:
+    seen = ""
+    while text not in seen:
+        assert select.select([terminal], [], [], 120)[0], seen
+        seen += os.read(terminal, 4096).decode()
+    return seen
+
+
+@pytest.mark.parametrize(
+    ("typed", "ending"),
+    [
+        pytest.param("secret\n", "SECRET", id="answer"),
+        pytest.param("\x03", "KeyboardInterrupt", id="Ctrl-C", marks=pytest.mark.slow),
+        pytest.param("\x1asecret\n", "SECRET", id="Ctrl-Z", marks=pytest.mark.slow),
+    ],
+)
+def test_an_installer_can_prompt_outside_the_process_group_of_sudo(
+    tmp_path: Path, environment: dict[str, str], typed: str, ending: str
+) -> None:
+    terminal, device = os.openpty()
+    script = 'trap : INT; "$@"; echo ended; read -r line; echo "the script has read $line"'
+    program = ["setsid", "--ctty", "sh", "-c", script, "sh", sys.executable, "-c", PROMPTING]
+    with subprocess.Popen(program, env=environment, cwd=tmp_path, stdin=device, stdout=device, stderr=device) as shell:
+        try:
+            read_until(terminal, "a=b")
+            [unit] = tmp_path.glob("*.scope")
+            assert os.getpgid(int(unit.read_text())) != shell.pid
+            os.write(terminal, typed.encode())
+            assert ending in read_until(terminal, "ended")
+            os.write(terminal, b"again\n")
+            read_until(terminal, "the script has read again")
+        finally:
+            os.close(terminal)
+            os.close(device)
 
 
 @pytest.mark.parametrize("has_private_tmp", [False, True])
