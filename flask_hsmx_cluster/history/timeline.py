@@ -68,6 +68,8 @@ def build_gateway_state_changes(own: Record, other: Record, until: float) -> lis
     for at, source, state in changes:
         if at >= until:
             break
+        if (source, at, states[1]) == (0, own.until, "off"):
+            states[1] = states[0]  # its record has arrived since, so that silence is over
         states[source] = state
         known = next((state for state in states if state not in ("unknown", "gap")), "")
         _append_state_change(points, at, known or ("off" if states[0] == "gap" else "unknown"))

@@ -62,6 +62,20 @@ def test_no_downtime_is_listed_for_a_period_in_which_the_virtual_ip_answered(pai
     assert list_gaps(pair, "B") == []
 
 
+def test_a_spare_that_was_cut_off_lists_no_downtime_once_it_has_the_active_gateways_record(pair: Pair) -> None:
+    pair.dead.add("A")  # as B sees it
+    pair.job("B", "sample")
+    pair.now += 5
+    pair.dead.clear()
+    pair.record("A", "peer_back", "info", "B is heard again on sync")
+    pair.now += 15
+    pair.job("B", "copy history")
+    assert list_gaps(pair, "B") == []
+    pair.dead.add("A")
+    pair.run(1)
+    assert list_gaps(pair, "B") == [(None, False, False)]
+
+
 @pytest.mark.parametrize("has_record", [True, False])
 def test_no_downtime_is_listed_for_a_period_in_which_a_former_member_was_active(
     world: Any, monkeypatch: pytest.MonkeyPatch, has_record: bool
