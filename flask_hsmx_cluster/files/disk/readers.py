@@ -111,6 +111,18 @@ class Readers:
                 after[who] = rights
         if after != before:
             acl.write(path, after)
+        if stat.S_ISDIR(status.st_mode):
+            self._stand_in_for_setgid(path)
+
+    def _stand_in_for_setgid(self, folder: str) -> None:
+        """Name the directory's group for the files that the app will save in a copied folder.
+
+        The kernel takes a folder's setgid bit when the agent changes its rights, because it is not in that group.
+        """
+        if self._inherited_gid is not None and not os.stat(folder).st_mode & stat.S_ISGID:
+            group, defaults = (acl.GROUP, self._inherited_gid), acl.read(folder, acl.DEFAULT)
+            if acl.MASK in defaults and group not in defaults:
+                acl.write(folder, defaults | {group: self.rights[group]}, acl.DEFAULT)
 
 
 def read_recorded(root: str) -> list[tuple[int, int]]:

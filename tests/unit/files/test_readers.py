@@ -195,11 +195,11 @@ class Site:
             digest = self.scan(self.active).withheld
             self.scan(self.spare)
             gateway = Gateway(Path(tempfile.mkdtemp(dir=self.base / "state")), *([Fetcher] if fetches else []))
-            command = build_ssh_forced_command(RSYNC, str(self.base / "state/active/files/ssh.conf"))
+            command = build_ssh_forced_command(RSYNC, str(self.base / f"state/{self.active.name}/files/ssh.conf"))
             Path(gateway.source.shell).write_text(
                 f"#!/bin/sh\nSSH_CONNECTION='192.0.2.1 1 192.0.2.2 22' exec {command}"
             )
-            shutil.copytree(self.base / "state/spare/files/withheld", gateway.state / "files/withheld")
+            shutil.copytree(self.base / f"state/{self.spare.name}/files/withheld", gateway.state / "files/withheld")
             gateway.puller.configure([Tree(NAME, str(self.spare))], passive=not fetches)
             gateway.puller.note_withheld_lists({NAME: digest if has_list else ""})
             if paths:  # the first pass of a role compares everything
@@ -285,6 +285,32 @@ def test_every_way_of_copying_keeps_the_readers(site: Site, how: str) -> None:
     if how != "fetched":
         site.copy()
         assert site.list_faults() == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("umask", "directory"), [(0o027, "2775 server"), (0o007, "2750 server")])
+def test_web_server_reads_what_the_app_saves_in_a_copied_folder_after_a_failover(
+    base: Path, umask: int, directory: str
+) -> None:
+    site = Site(base, umask, directory, APP)
+    site.give_rights()
+    folders = {f"{mode:o}/": mode for mode in (0o2775, 0o2755, 0o2750, 0o2700)}
+
+    def make_folders() -> None:
+        for root, (name, mode) in itertools.product((site.alone, site.active), folders.items()):
+            (root / name).mkdir()
+            os.chown(root / name, APP, SERVER)
+            (root / name).chmod(mode)
+
+    make_folders()  # as root, whose `chmod` keeps the setgid bit
+    site.copy()
+    site.copy()  # a right of all others comes with the comparison that follows
+    site.active, site.spare = site.spare, site.active
+    for name in folders:
+        site.save(name)
+    site.copy()
+    for name in folders:
+        assert [cell for cell in site.list_faults_of_server(name) if "auditor" not in cell] == []
 
 
 def test_copy_of_a_private_file_is_closed_as_it_arrives(site: Site) -> None:
