@@ -353,6 +353,19 @@ def test_partition_returns_beside_a_default_one_although_an_administrator_owns_b
     assert both.b.execute(f"SELECT has_table_privilege('{OWNER}', 'sale_rest', 'DELETE')") == [(False,)]
 
 
+def test_partition_with_a_deferrable_constraint_returns_beside_a_default_one(both: Partitioned) -> None:
+    both.write("CREATE TABLE sale_rest PARTITION OF sale DEFAULT")
+    for database in (both.a, both.b):
+        database.execute("ALTER TABLE sale_1 ADD UNIQUE (day, id) DEFERRABLE")
+    both.follow()
+    both.write(DETACH)
+    both.follow()
+    both.write(ATTACH, "INSERT INTO sale VALUES (10, 2)")
+    both.settle(both.a, both.b)  # the default partition takes its rows meanwhile
+    both.follow()
+    both.assert_alike()
+
+
 def test_partition_that_comes_from_a_dump_follows(both: Partitioned) -> None:
     both.write("SET application_name = pg_restore", SALE_2, "INSERT INTO sale_2 VALUES (20, 1)")
     both.follow()

@@ -38,6 +38,13 @@ _DEFAULT: Final = """SELECT partdefid::regclass::text FROM pg_partitioned_table
 WHERE partrelid = %s::regclass AND partdefid <> 0"""
 _COLUMNS: Final = """SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute
 WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''"""
+#: Skips the rows that a table has already. Beside a deferrable constraint, that clause must name another one.
+_ON_CONFLICT: Final = """SELECT CASE
+    WHEN NOT EXISTS (SELECT FROM pg_index WHERE indrelid IN (SELECT hsmx_cluster.tree(target)) AND NOT indimmediate)
+    THEN ' ON CONFLICT DO NOTHING'
+    ELSE (SELECT ' ON CONFLICT ON CONSTRAINT ' || quote_ident(conname) || ' DO NOTHING' FROM pg_constraint
+        WHERE conrelid = target AND contype IN ('p', 'u') AND NOT condeferrable ORDER BY contype LIMIT 1)
+END FROM CAST(%s AS regclass) AS target"""
 _MAY_CREATE: Final = "SELECT has_schema_privilege(%s::oid, %s, 'CREATE')"
 _MAY: Final = "SELECT has_table_privilege(%s::oid, %s::regclass, %s)"
 _INHERITED: Final = "INCLUDING ALL EXCLUDING INDEXES EXCLUDING IDENTITY EXCLUDING STATISTICS EXCLUDING COMMENTS"
@@ -147,6 +154,7 @@ class PartitionChanges:
         if default := fetch_first_value(self._own, _DEFAULT, missing.parent):
             condition = self._read_condition(missing.peer, ancestors)
             columns = fetch_first_value(self._own, _COLUMNS, missing.parent)
+            on_conflict = fetch_first_value(self._own, _ON_CONFLICT, missing.peer.name) or ""
             self._own.execute(f"LOCK {default}".encode())
             role = fetch_first_value(self._own, _OWNER, missing.parent)
             lacking = [
@@ -155,7 +163,7 @@ class PartitionChanges:
             with self._lend(role, [f"{right} ON {default}" for right in lacking]):
                 run(
                     f"WITH moved AS (DELETE FROM {default} WHERE {condition} RETURNING *) "
-                    f"INSERT INTO {missing.peer.name} ({columns}) SELECT {columns} FROM moved ON CONFLICT DO NOTHING",
+                    f"INSERT INTO {missing.peer.name} ({columns}) SELECT {columns} FROM moved{on_conflict}",
                 )
 
     def complete(self, name: str) -> None:
