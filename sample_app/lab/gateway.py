@@ -31,6 +31,7 @@ from .privileges import (
     REPOSITORY,
     WEB_UID,
     command,
+    make_ppp_peers,
     make_tun,
     raise_priority,
 )
@@ -216,6 +217,7 @@ class Gateway:
         (self.directory / "boot-id").write_text(f"{uuid.uuid4()}\n")
         lose_memory(self.state)
         make_tun(self.directory)
+        make_ppp_peers(self.directory)
         lines = ["link set lo up"]
         for port, addresses in self.addresses.items():
             lines.append(f"link set {port} up")

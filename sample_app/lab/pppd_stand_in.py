@@ -140,9 +140,9 @@ def options(arguments: list[str]) -> dict[str, str]:
     left = iter(arguments)
     for word in left:
         values = [next(left, "") for _ in range(_EXTRA.get(word, 0))]
-        if word == "file":
+        if word in ("file", "call"):
             try:
-                with open(values[0]) as file:
+                with open(values[0] if word == "file" else f"/etc/ppp/peers/{values[0]}") as file:
                     parsed |= options(list(words(file.read())))
             except OSError as error:
                 say(f"Can't open options file {values[0]}: {error.strerror}")
@@ -396,7 +396,7 @@ class Link:
             local, remote = (socket.inet_ntoa(address) for address in (self.address, self.far))
             _ip(f"addr add {local} peer {remote} dev {self.name}")
             _ip(f"link set {self.name} up mtu {self.chosen.get('mtu', 1492)}")
-            if "defaultroute" in self.chosen:
+            if "defaultroute" in self.chosen and "nodefaultroute" not in self.chosen:
                 _ip(f"route add default dev {self.name} metric {self.chosen.get('defaultroute-metric', '0')}")
             say(f"local  IP address {local}")
             say(f"remote IP address {remote}")

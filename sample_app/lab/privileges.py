@@ -14,6 +14,8 @@ import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from flask_hsmx_cluster.pppoe import pppd
+
 REPOSITORY = Path(__file__).resolve().parents[2]
 
 #: Users that no Debian machine has. All are in one group, so that the web app may use the agent's control socket.
@@ -34,7 +36,8 @@ def command(uid: int, capabilities: str, machine: Path, argv: Sequence[str]) -> 
     Each wrapper execs the next, so the final process is ``argv`` itself.
 
     :param machine: directory of the gateway; its file ``boot-id`` is what the kernel seems to say, and its file
-        ``passwd``, if there is one, which users there seem to be, and ``tun``, likewise, its /dev/net/tun.
+        ``passwd``, if there is one, which users there seem to be. Likewise, ``tun`` is its /dev/net/tun, and ``peers``
+        its /etc/ppp/peers.
     """
     drop = ["setpriv", f"--reuid={uid}", f"--regid={GROUP}", "--clear-groups", "--no-new-privs"]
     drop += [f"--{kind}={capabilities}" for kind in ("inh-caps", "ambient-caps", "bounding-set")]
@@ -58,6 +61,15 @@ def make_tun(machine: Path) -> None:
         tun.chmod(0o666)
 
 
+def make_ppp_peers(machine: Path) -> None:
+    """Give a gateway the options for pppd that ``agent install`` writes on a real one."""
+    if pppd.PEER_PATH.parent.is_dir() and not (peers := machine / "peers").exists():
+        peers.mkdir()
+        peers.chmod(0o755)
+        (peers / pppd.PEER_FILE).write_text("\n".join(pppd.PRIVILEGED))
+        (peers / pppd.PEER_FILE).chmod(0o644)
+
+
 def _mounts(machine: Path) -> Iterator[str]:
     yield "umask 022"
     yield _bind(machine / "boot-id", Path("/proc/sys/kernel/random/boot_id"))
@@ -65,6 +77,8 @@ def _mounts(machine: Path) -> Iterator[str]:
         yield _bind(users, Path("/etc/passwd"))
     if (tun := machine / "tun").exists():
         yield _bind(tun, _TUN)
+    if (peers := machine / "peers").exists():
+        yield _bind(peers, pppd.PEER_PATH.parent)
     needed = {
         path: closed
         for path in (REPOSITORY, Path(sys.prefix), Path(sys.base_prefix))

@@ -66,6 +66,7 @@ def has_session(gateway: Gateway) -> bool:
 def wait_for_session(lab: Lab, gateway: Gateway) -> None:
     wait_until(lambda: has_session(gateway), lambda: f"{gateway} has no session: {shown(gateway)}")
     gateway.namespace.run("ping", "-c", "1", "-i", "0.2", "-w", "10", "10.60.0.1")  # until one is answered
+    wait_until(lambda: "default dev ppp0" in gateway.namespace.run("ip", "route"), lambda: "no default route")
     assert not has_session(lab.other(gateway))
 
 
