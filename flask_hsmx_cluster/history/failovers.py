@@ -19,11 +19,14 @@ def list_failovers(events: Sequence[EventHeader], split_brains: Collection[Event
     """Return the events of each failover in sorted events. The step-down that ends a split-brain is none of them."""
     moves = _find_failover_events(events)
     failovers: list[list[EventHeader]] = []
-    for event in (event for event in events if event in moves and event not in split_brains):
-        if failovers and all(_is_same_failover(move, event) for move in failovers[-1]):
-            failovers[-1].append(event)
+    current: list[EventHeader] = []
+    for event in filter(moves.__contains__, events):
+        if event in split_brains:
+            current = []
+        elif current and all(_is_same_failover(move, event) for move in current):
+            current.append(event)
         else:
-            failovers.append([event])
+            failovers.append(current := [event])
     return failovers
 
 

@@ -18,7 +18,7 @@ from .api import IncidentSummary, OutageJson
 from .archive import ArchivedEvent, EventHeader
 from .facts import get_facts, measure_absence_s
 from .faults import Report
-from .pair_outages import Outage
+from .pair_outages import MIN_CUT_OFF_S, Outage
 from .timeline import MAX_FAILOVER_S, MAX_HANDOVER_S, MAX_LOSS_DELAY_S, is_handover, iso
 
 #: An incident shows the events this long before and after it, in seconds.
@@ -54,6 +54,7 @@ class Incident:
     :param during_rehearsal: whether a rehearsal was running during the failover. The cause may still be a real fault.
     :param is_planned: whether maintenance explains its fault.
     :param successor: the name of the gateway that was seen to take over, if its own events are missing.
+    :param deafness: the last event in which the former gateway, still active, has missed the one that took over.
     :param measurement: the event in which a rehearsal reports what guests saw of this failover.
     """
 
@@ -68,6 +69,7 @@ class Incident:
     during_rehearsal: bool = False
     is_planned: bool = False
     successor: str = ""
+    deafness: EventHeader | None = None
     measurement: EventHeader | None = None
 
     @property
@@ -118,7 +120,10 @@ class Incident:
     def _describe_outage(self, bodies: Bodies) -> OutageJson | None:
         if self.outage:
             return self.outage.as_dict()
-        return None if failovers.is_drained(self.moves, bodies) else failovers.find_outage(self.moves, bodies)
+        figure = None if failovers.is_drained(self.moves, bodies) else failovers.find_outage(self.moves, bodies)
+        if figure and self.deafness and figure["ms"] / 1000 > max(MIN_CUT_OFF_S, self.at - self.deafness.at):
+            return None  # The former gateway was only unheard. Its own record says whether it served.
+        return figure
 
     def _measure_s(self, bodies: Bodies) -> int | None:
         if self.end is None or self.end not in bodies:
@@ -142,6 +147,7 @@ def list_incidents(events: Sequence[EventHeader], bodies: Bodies, outages: Seque
     moved = [_build_failover(moves, outages) for moves in failovers.list_failovers(events, split_brains)]
     _flag_rehearsals(moved, events)
     _attach_measurements(moved, events)
+    _attach_deafness(moved, events)
     lost = [Incident(max(each.began_at, each.start.at), each.start, [*each.events], outage=each) for each in outages]
     incidents = [*moved, *_list_split_brains(split_brains, moved, events), *lost]
     told = {event for incident in incidents for event in incident.events}
@@ -257,6 +263,14 @@ def _attach_measurements(moved: Sequence[Incident], events: Sequence[EventHeader
         index = bisect_right(rehearsed, event.at, key=_AT)
         if index and event.at - rehearsed[index - 1].at < MAX_FAILOVER_S:
             rehearsed[index - 1].measurement = rehearsed[index - 1].measurement or event
+
+
+def _attach_deafness(moved: Sequence[Incident], events: Sequence[EventHeader]) -> None:
+    signs = [event for event in events if event.kind in ("peer_lost", "passive")]
+    for incident in moved:
+        index = bisect_left(signs, incident.at, key=_AT)
+        if index and (last := signs[index - 1]).kind == "peer_lost" and last.node != incident.lead.node:
+            incident.deafness = last
 
 
 def _flag_rehearsals(moved: Sequence[Incident], events: Sequence[EventHeader]) -> None:

@@ -317,6 +317,32 @@ def test_a_reboot_hides_no_split_brain(events: list[Event], is_split_brain: bool
     assert any(entry["kind"] == "both_active" for entry in incidents) == is_split_brain
 
 
+@pytest.mark.parametrize(
+    ("events", "ms", "keeps_figure"),
+    [
+        ([(-15, "A", "peer_lost", "warning", "")], 16_000, False),
+        ([], 16_000, True),
+        ([(-60, "A", "peer_lost", "warning", "")], 16_000, True),
+        ([(-4, "A", "peer_lost", "warning", ""), (-3, "A", "passive", "warning", "no arbiter")], 5000, True),
+        ([(-0.5, "A", "peer_lost", "warning", "")], 1500, True),
+    ],
+    ids=["it served", "it was dead", "it missed the spare earlier", "it gave up", "it was cut off"],
+)
+def test_a_long_silence_is_no_outage_if_the_silent_gateway_was_active(
+    events: list[Event], ms: int, keeps_figure: bool
+) -> None:
+    incidents = summarize_incidents(*events, *make_takeover_events(0, "B", "A stopped answering", ms))
+    [takeover] = (each for each in incidents if each["kind"] == "active")
+    assert (takeover["outage"] or {}).get("ms") == (ms if keeps_figure else None)
+
+
+def test_a_handover_after_a_split_brain_is_no_part_of_its_takeover() -> None:
+    step_down = (0.1, "B", "passive", "warning", STEP_DOWN)
+    bodies = make_bodies((*TAKEOVER[:2], step_down, *make_handover_events(1.2, "A", "B")))
+    failovers = ([move.kind for move in each.moves] for each in find_incidents(bodies) if each.moves)
+    assert list(failovers) == [["active", "announced"], ["passive", "active", "announced"]]
+
+
 def test_a_split_brain_with_an_outage_is_listed_once_and_in_order() -> None:
     incidents = summarize_incidents(
         *TAKEOVER,
