@@ -143,7 +143,8 @@ class OutageRecorder(Manager):
             return "the role has just moved"  # The peer has yet to report its takeover, which looks like an outage.
         if is_active:
             self._watch_own_reach(status)
-        verdict = judge(status)
+        repaired = self._heartbeat.snapshot()["recovering"]  # their alarms outlast the outage
+        verdict = judge(status | {"alarms": [alarm for alarm in status["alarms"] if alarm["key"] not in repaired]})
         if verdict["state"] in OUTAGES:
             # In a partial outage, such as a wait, guests may go on browsing.
             headline = verdict["text"] if verdict["state"] == "offline" else ""

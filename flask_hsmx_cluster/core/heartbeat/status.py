@@ -468,6 +468,7 @@ def snapshot(
             "unanswered_by_peer": [],
             "unreached_by_peer": [],
             "alarms": [],
+            "recovering": [],
             "pair_proofs": [build_missing_peer_readiness_check(NO_CLUSTER, boot_time_s())],
             "preference": None,
             "data": {
@@ -482,6 +483,7 @@ def snapshot(
         }
     core = runtime.core
     now = boot_time_s()
+    recovering = core.health.causes - core.health.present()
     return {
         "node": {
             "role": ROLE_NAMES[core.role],
@@ -514,6 +516,7 @@ def snapshot(
             if report.unseen or (port in core.suspicions.reached and not report.answered)
         ],
         "alarms": registry.as_dicts(now),
+        "recovering": [alarm.key for cause, alarm in HEALTH_ALARMS.items() if cause in recovering],
         "pair_proofs": list(list_pair_readiness_checks(core, now)),
         "spare_accepts_role": would_spare_accept_role(core),
         "preference": _build_preference_status(core),

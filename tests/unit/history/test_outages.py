@@ -19,6 +19,8 @@ class Gateway:
         self.why = "it had a fault"
         self.answered_at = {}
         self.served_s = {}
+        self.alarms = []
+        self.recovering = []
         self.verdict = {"state": "protected", "text": "", "cause": "", "alarm": None, "since_s": 2.0}
         self.app_outage_s = 0
         self.events = []
@@ -42,12 +44,13 @@ class Gateway:
     def snapshot(self):
         return {
             "node": {"why": self.why},
+            "recovering": self.recovering,
             "unanswered_s": {port: self.now - at for port, at in self.answered_at.items()},
         }
 
     def get_status(self, _asks_peer):
         path = {"ports": ["lan0", "lan1"], "uplinks": [], "served_s": self.served_s}
-        return {"node": {"role": self.role}, "peer": None, "virtual_ips": [], "guest_path": path}
+        return {"node": {"role": self.role}, "peer": None, "virtual_ips": [], "guest_path": path, "alarms": self.alarms}
 
     def wait(self, seconds):
         for _ in range(seconds):
@@ -81,6 +84,16 @@ def test_a_silent_fault_that_a_trial_cures_counts_from_the_last_answer(gateway, 
     gateway.served_s = {served_port: 0.0}
     gateway.wait(30)
     assert gateway.events == [("guests_offline", None), end]
+
+
+def test_an_outage_ends_when_the_database_answers_although_its_alarm_lasts(gateway, monkeypatch):
+    outage = gateway.verdict | {"state": "partly_offline", "since_s": 0.0}
+    monkeypatch.setattr(outages, "judge", lambda status: outage if status["alarms"] else gateway.verdict)
+    gateway.alarms = [{"key": "database"}]
+    gateway.wait(4)
+    gateway.recovering = ["database"]
+    gateway.wait(5)
+    assert gateway.events == [("guests_offline", None), ("guests_served", "4")]
 
 
 def test_a_failover_without_a_doubt_is_no_outage(gateway):
