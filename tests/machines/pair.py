@@ -191,11 +191,12 @@ class Pair:
 
     def upgrade(self) -> None:
         """Replace the extension by this checkout's."""
-        self.run_in_turn(self.build_upgrade_command(self.put_newer_wheel()))
+        self.run_in_turn(self.build_upgrade_command(self.put_newer_wheel(), migrates=False))
 
-    def build_upgrade_command(self, package: str) -> str:
-        """Return the manual's command, for another package."""
-        return re.sub(r"\S+\.whl", package, self.upgrading.read_first_block("sh"))
+    def build_upgrade_command(self, package: str, migrates: bool = True) -> str:
+        """Return the manual's command, for another package. The app of "Getting started" has no migrations."""
+        command = re.sub(r"\S+\.whl", package, self.upgrading.read_first_block("sh"))
+        return command if migrates else re.sub("--migrate '.*?' ", "", command)
 
     def build_single_steps(self, wheel: str, migrates: bool = False) -> str:
         """Return the single steps of an upgrade, as their page puts them together."""

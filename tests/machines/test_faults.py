@@ -101,7 +101,7 @@ def on_active(command: str) -> Fault:
 def back_a_version(pair: Pair) -> None:
     with tempfile.TemporaryDirectory() as directory:
         former = extract_last_release(Path(directory))
-        pair.run_in_turn(pair.build_upgrade_command(pair.put_wheel(source=former)))
+        pair.run_in_turn(pair.build_upgrade_command(pair.put_wheel(source=former), migrates=False))
 
 
 FAULTS: dict[str, Fault] = {
