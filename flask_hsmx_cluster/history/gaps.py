@@ -6,6 +6,7 @@ import math
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
@@ -33,6 +34,11 @@ class GatewayTimeline(NamedTuple):
     recorded_until: float
     member: bool = True
     joined_at: float = 0.0
+
+    def find_end_of_term(self, since: float) -> float:
+        """Return when the gateway next ceased to be active, or infinity."""
+        first = bisect_left(self.points, since, key=itemgetter(0))
+        return next((at for at, state in islice(self.points, first, None) if state != "active"), math.inf)
 
 
 @dataclass(frozen=True)

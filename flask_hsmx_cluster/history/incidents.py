@@ -18,7 +18,8 @@ from .api import IncidentSummary, OutageJson
 from .archive import ArchivedEvent, EventHeader
 from .facts import get_facts, measure_absence_s
 from .faults import Report
-from .pair_outages import MIN_CUT_OFF_S, Outage
+from .gaps import GatewayTimeline
+from .pair_outages import MIN_CUT_OFF_S, Outage, Span
 from .timeline import MAX_FAILOVER_S, MAX_HANDOVER_S, MAX_LOSS_DELAY_S, is_handover, iso
 
 #: An incident shows the events this long before and after it, in seconds.
@@ -54,7 +55,7 @@ class Incident:
     :param during_rehearsal: whether a rehearsal was running during the failover. The cause may still be a real fault.
     :param is_planned: whether maintenance explains its fault.
     :param successor: the name of the gateway that was seen to take over, if its own events are missing.
-    :param deafness: the last event in which the former gateway, still active, has missed the one that took over.
+    :param former_alone: the last period in which the former gateway was active without hearing the other one.
     :param measurement: the event in which a rehearsal reports what guests saw of this failover.
     """
 
@@ -69,7 +70,7 @@ class Incident:
     during_rehearsal: bool = False
     is_planned: bool = False
     successor: str = ""
-    deafness: EventHeader | None = None
+    former_alone: Span | None = None
     measurement: EventHeader | None = None
 
     @property
@@ -121,8 +122,11 @@ class Incident:
         if self.outage:
             return self.outage.as_dict()
         figure = None if failovers.is_drained(self.moves, bodies) else failovers.find_outage(self.moves, bodies)
-        if figure and self.deafness and figure["ms"] / 1000 > max(MIN_CUT_OFF_S, self.at - self.deafness.at):
-            return None  # The former gateway was only unheard. Its own record says whether it served.
+        if figure and self.former_alone:
+            # The figure is the time of silence. While the former gateway was only unheard, it recorded its own outages.
+            (since, until), silent_since = self.former_alone, self.at - figure["ms"] / 1000
+            if since > silent_since and min(until, self.at) - silent_since >= MIN_CUT_OFF_S:
+                return figure | {"ms": round(1000 * (self.at - until))} if until < self.at else None
         return figure
 
     def _measure_s(self, bodies: Bodies) -> int | None:
@@ -141,13 +145,20 @@ def needs_body(event: EventHeader) -> bool:
     return is_step_down or event.kind in (*pair_outages.KINDS, *pair_outages.CUT_OFF_KINDS, "peer_maintenance")
 
 
-def list_incidents(events: Sequence[EventHeader], bodies: Bodies, outages: Sequence[Outage]) -> list[Incident]:
-    """Return the incidents of sorted events, oldest first. ``bodies`` has those for which :func:`needs_body` holds."""
+def list_incidents(
+    events: Sequence[EventHeader], bodies: Bodies, lanes: Mapping[str, GatewayTimeline]
+) -> list[Incident]:
+    """Return the incidents of sorted events, oldest first.
+
+    :param bodies: at least the events for which :func:`needs_body` holds.
+    :param lanes: each gateway's roles, by node id.
+    """
+    outages = pair_outages.list_outages(events, bodies, lanes)
     split_brains = failovers.find_split_brains(events, bodies)
     moved = [_build_failover(moves, outages) for moves in failovers.list_failovers(events, split_brains)]
     _flag_rehearsals(moved, events)
     _attach_measurements(moved, events)
-    _attach_deafness(moved, events)
+    _attach_times_alone(moved, events, lanes)
     lost = [Incident(max(each.began_at, each.start.at), each.start, [*each.events], outage=each) for each in outages]
     incidents = [*moved, *_list_split_brains(split_brains, moved, events), *lost]
     told = {event for incident in incidents for event in incident.events}
@@ -265,12 +276,15 @@ def _attach_measurements(moved: Sequence[Incident], events: Sequence[EventHeader
             rehearsed[index - 1].measurement = rehearsed[index - 1].measurement or event
 
 
-def _attach_deafness(moved: Sequence[Incident], events: Sequence[EventHeader]) -> None:
-    signs = [event for event in events if event.kind in ("peer_lost", "passive")]
+def _attach_times_alone(
+    moved: Sequence[Incident], events: Sequence[EventHeader], lanes: Mapping[str, GatewayTimeline]
+) -> None:
+    """Only its ``peer_lost`` shows that a gateway ran on. The lane of a frozen one says "active" too."""
+    losses = [event for event in events if event.kind == "peer_lost"]
     for incident in moved:
-        index = bisect_left(signs, incident.at, key=_AT)
-        if index and (last := signs[index - 1]).kind == "peer_lost" and last.node != incident.lead.node:
-            incident.deafness = last
+        index = bisect_left(losses, incident.at, key=_AT)
+        if index and (loss := losses[index - 1]).node != incident.lead.node and loss.node in lanes:
+            incident.former_alone = loss.at, lanes[loss.node].find_end_of_term(loss.at)
 
 
 def _flag_rehearsals(moved: Sequence[Incident], events: Sequence[EventHeader]) -> None:

@@ -99,6 +99,7 @@ class OutageRecorder(Manager):
         self._earliest_start = -math.inf  # of the next outage
         self._was_active = False
         self._is_alone = False
+        self._is_recovering = False
         self._cut_off_seen_at: float | None = None
         self._outage: _Outage | None = None
 
@@ -120,7 +121,7 @@ class OutageRecorder(Manager):
         return {JOB: (self._get_interval_s, self.observe)}
 
     def _get_interval_s(self) -> float:
-        if self._outage or self._cut_off_seen_at is not None:
+        if self._outage or self._is_recovering or self._cut_off_seen_at is not None:
             return OUTAGE_INTERVAL_S
         return ALONE_INTERVAL_S if self._is_alone else IDLE_INTERVAL_S
 
@@ -137,14 +138,14 @@ class OutageRecorder(Manager):
         elif is_active and not was_active:
             self._active_since = boot_time_s()
         if not (is_active or self._outage):
+            self._is_recovering = False
             return "the active gateway records them"
         status = self._get_status(not is_active)
         if not self._outage and status["node"]["role"] != "active":
             return "the role has just moved"  # The peer has yet to report its takeover, which looks like an outage.
         if is_active:
             self._watch_own_reach(status)
-        repaired = self._heartbeat.snapshot()["recovering"]  # their alarms outlast the outage
-        verdict = judge(status | {"alarms": [alarm for alarm in status["alarms"] if alarm["key"] not in repaired]})
+        verdict = judge(self._drop_alarms_in_recovery(status))
         if verdict["state"] in OUTAGES:
             # In a partial outage, such as a wait, guests may go on browsing.
             headline = verdict["text"] if verdict["state"] == "offline" else ""
@@ -154,6 +155,14 @@ class OutageRecorder(Manager):
             # While the test of the uplink fails, the guests may only have given up.
             self._end_if_over(self._outage, status, is_known=verdict["state"] != "unknown")
         return "an outage" if self._outage else "no outage"
+
+    def _drop_alarms_in_recovery(self, status: Status) -> Status:
+        """An alarm outlasts its fault by some seconds. They are no outage, but may be the first news of a short one."""
+        keys = self._heartbeat.snapshot()["recovering"] if self._outage or self._is_recovering else []
+        self._is_recovering = bool(keys)
+        if keys and not self._outage:  # if the fault returns, its alarm still has the first one's age
+            self._earliest_start = max(self._earliest_start, boot_time_s())
+        return status | {"alarms": [alarm for alarm in status["alarms"] if alarm["key"] not in keys]}
 
     def _watch_own_reach(self, status: Status) -> None:
         peer = status["peer"]

@@ -149,11 +149,8 @@ def _read_cut_offs(
         own = [mark for mark in marks if mark.node == node]
         for start, end in zip(own, [*own[1:], None], strict=False):
             if start.kind == "cut_off":
-                ends = (at for at, state in lane.points if at >= start.at and state != "active")
-                yield (
-                    start,
-                    (start.at - measure_s(bodies[start]), min(next(ends, math.inf), end.at if end else math.inf)),
-                )
+                ended_at = min(lane.find_end_of_term(start.at), end.at if end else math.inf)
+                yield start, (start.at - measure_s(bodies[start]), ended_at)
 
 
 def _list_terms(lane: GatewayTimeline, since: float, until: float) -> Iterator[Span]:

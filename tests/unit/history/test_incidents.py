@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.history import pair_outages, text, timeline
+from flask_hsmx_cluster.history import text, timeline
 from flask_hsmx_cluster.history.archive import EventHeader
+from flask_hsmx_cluster.history.gaps import GatewayTimeline
 from flask_hsmx_cluster.history.incidents import Incident, choose_incidents_for_timeline, list_incidents
 
 REQUESTED = "an operator requested a failover"
@@ -31,7 +32,7 @@ def summarize_incidents(*events: Event) -> list[dict]:
 
 def find_incidents(bodies: dict[EventHeader, dict]) -> list[Incident]:
     events = timeline.sort_events(bodies)
-    return list_incidents(events, bodies, pair_outages.list_outages(events, bodies, {}))
+    return list_incidents(events, bodies, {})
 
 
 def make_bodies(events: tuple[Event, ...]) -> dict[EventHeader, dict]:
@@ -318,22 +319,24 @@ def test_a_reboot_hides_no_split_brain(events: list[Event], is_split_brain: bool
 
 
 @pytest.mark.parametrize(
-    ("events", "ms", "keeps_figure"),
+    ("lost_at", "active_until", "silence_ms", "outage_ms"),
     [
-        ([(-15, "A", "peer_lost", "warning", "")], 16_000, False),
-        ([], 16_000, True),
-        ([(-60, "A", "peer_lost", "warning", "")], 16_000, True),
-        ([(-4, "A", "peer_lost", "warning", ""), (-3, "A", "passive", "warning", "no arbiter")], 5000, True),
-        ([(-0.5, "A", "peer_lost", "warning", "")], 1500, True),
+        pytest.param(-15, 0.1, 16_000, None, id="it served"),
+        pytest.param(-60, -40, 61_000, 40_000, id="it served, and then died"),
+        pytest.param(None, 0.1, 16_000, 16_000, id="it was frozen"),
+        pytest.param(-60, 0.1, 16_000, 16_000, id="it missed the spare earlier"),
+        pytest.param(-4, -3, 5000, 5000, id="it gave up"),
+        pytest.param(-0.5, 40, 1500, 1500, id="it was cut off"),
     ],
-    ids=["it served", "it was dead", "it missed the spare earlier", "it gave up", "it was cut off"],
 )
-def test_a_long_silence_is_no_outage_if_the_silent_gateway_was_active(
-    events: list[Event], ms: int, keeps_figure: bool
+def test_a_silence_is_no_outage_while_the_silent_gateway_was_active(
+    lost_at: float | None, active_until: float, silence_ms: int, outage_ms: int | None
 ) -> None:
-    incidents = summarize_incidents(*events, *make_takeover_events(0, "B", "A stopped answering", ms))
-    [takeover] = (each for each in incidents if each["kind"] == "active")
-    assert (takeover["outage"] or {}).get("ms") == (ms if keeps_figure else None)
+    loss = [(lost_at, "A", "peer_lost", "warning", "")] if lost_at else []
+    bodies = make_bodies((*loss, *make_takeover_events(0, "B", "A stopped answering", silence_ms)))
+    lanes = {"A": GatewayTimeline([(-1000, "active"), (active_until, "off")], 100)}
+    [takeover] = (each for each in list_incidents(timeline.sort_events(bodies), bodies, lanes) if each.moves)
+    assert (takeover.summarize(bodies)["outage"] or {}).get("ms") == outage_ms
 
 
 def test_a_handover_after_a_split_brain_is_no_part_of_its_takeover() -> None:

@@ -86,14 +86,25 @@ def test_a_silent_fault_that_a_trial_cures_counts_from_the_last_answer(gateway, 
     assert gateway.events == [("guests_offline", None), end]
 
 
-def test_an_outage_ends_when_the_database_answers_although_its_alarm_lasts(gateway, monkeypatch):
-    outage = gateway.verdict | {"state": "partly_offline", "since_s": 0.0}
-    monkeypatch.setattr(outages, "judge", lambda status: outage if status["alarms"] else gateway.verdict)
+@pytest.mark.parametrize(
+    ("course", "lengths"),
+    [("ddddrrrrr", ["4"]), ("ddddddrrrrrddddddrrrrr", ["6", "7"]), ("rrr", ["1"])],
+    ids=["once", "it fails again", "it is back before the first look"],
+)
+def test_an_outage_ends_when_the_database_answers_although_its_alarm_lasts(gateway, monkeypatch, course, lengths):
+    """Each letter is a second in which the database is down, or recovering."""
+    raised_at = gateway.now
+
+    def judge(status):
+        outage = {"state": "partly_offline", "since_s": gateway.now - raised_at}
+        return gateway.verdict | (outage if status["alarms"] else {})
+
+    monkeypatch.setattr(outages, "judge", judge)
     gateway.alarms = [{"key": "database"}]
-    gateway.wait(4)
-    gateway.recovering = ["database"]
-    gateway.wait(5)
-    assert gateway.events == [("guests_offline", None), ("guests_served", "4")]
+    for letter in course:
+        gateway.recovering = ["database"] * (letter == "r")
+        gateway.wait(1)
+    assert [seconds for kind, seconds in gateway.events if kind == "guests_served"] == lengths
 
 
 def test_a_failover_without_a_doubt_is_no_outage(gateway):
