@@ -93,6 +93,19 @@ def test_settings_change_during_a_takeover_does_not_add_addresses_early(
     assert done == ([] if renewed_at is None else ["its term", Renew(), Announce(), "reconciled"])
 
 
+def test_restart_right_after_a_takeover_waits_for_the_addresses(
+    loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run_calls_inline(loop, monkeypatch)
+    answers, left_at_request = [False, False, True], []
+    monkeypatch.setattr(HeartbeatLoop, "role", "active", raising=False)
+    monkeypatch.setattr(loop, "_request_role_change", lambda _event: left_at_request.append(len(answers)))
+    monkeypatch.setattr(loop, "_restart_memory", SimpleNamespace(save=lambda _core: None))
+    loop._runtime = SimpleNamespace(core=None, holds_addresses=lambda: answers.pop(0))  # type: ignore[assignment]
+    loop.prepare_restart(60.0)
+    assert left_at_request == [0]
+
+
 def test_failure_to_reapply_the_settings_is_retried_and_logged_once(
     loop: HeartbeatLoop, notes: list[tuple[Any, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
