@@ -452,6 +452,24 @@ def test_replacement_gateway_asks_about_a_table_that_was_new_and_empty_when_it_j
     assert list_undecided(pair.a) == {"public.job": True}
 
 
+@pytest.mark.parametrize(
+    ("removal", "is_on_both"),
+    [("DROP TABLE radius", True), ("ALTER TABLE radius RENAME TO former", True), ("DROP TABLE radius", False)],
+)
+def test_table_with_a_former_local_ones_name_is_new_once_neither_gateway_has_had_that(
+    begin: Begin, removal: str, is_on_both: bool
+) -> None:
+    pair = begin()
+    gateways = (pair.a, pair.b) if is_on_both else (pair.a,)
+    for statement in (removal, "CREATE TABLE radius (name text)"):
+        for gateway in gateways:
+            gateway.sql(statement)
+        pair.settle()
+    pair.a.sql("INSERT INTO radius VALUES ('guest')")
+    pair.settle()
+    assert list_undecided(pair.a) == ({"public.radius": True} if is_on_both else {})
+
+
 def test_undecided_table_is_read_again_only_after_it_was_written(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
     pair = begin()
     run_on_both(pair, "CREATE TABLE month_1 AS SELECT generate_series(1, 100) AS id")
