@@ -158,11 +158,14 @@ class OutageRecorder(Manager):
 
     def _drop_alarms_in_recovery(self, status: Status) -> Status:
         """An alarm outlasts its fault by some seconds. They are no outage, but may be the first news of a short one."""
-        keys = self._heartbeat.snapshot()["recovering"] if self._outage or self._is_recovering else []
-        self._is_recovering = bool(keys)
-        if keys and not self._outage:  # if the fault returns, its alarm still has the first one's age
+        if not (self._outage or self._is_recovering):
+            return status
+        passed = self._heartbeat.snapshot()["passed_checks"]
+        alarms = [alarm for alarm in status["alarms"] if alarm["key"] not in passed]
+        self._is_recovering = len(alarms) < len(status["alarms"])
+        if self._is_recovering and not self._outage:  # if the fault returns, its alarm still has the first one's age
             self._earliest_start = max(self._earliest_start, boot_time_s())
-        return status | {"alarms": [alarm for alarm in status["alarms"] if alarm["key"] not in keys]}
+        return status | {"alarms": alarms}
 
     def _watch_own_reach(self, status: Status) -> None:
         peer = status["peer"]

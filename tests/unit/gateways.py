@@ -137,7 +137,7 @@ class FakeHeartbeat:
             "preference": None,
             "arbiter": None,
             "alarms": [],
-            "recovering": [],
+            "passed_checks": [],
             "guest_path": {"ports": ["lan0"], "uplinks": [], "served_s": None} if self.membership else None,
             "unanswered_s": {},
             "unanswered_by_peer": [],

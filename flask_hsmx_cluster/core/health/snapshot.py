@@ -42,8 +42,8 @@ class Snapshot(TypedDict):
 
     ``unanswered_s`` has the ports on which this gateway doubts that it serves, or doubted that when it gave up the
     role. Each has the time since its guests were last answered. ``unanswered_by_peer`` has the ports for whose
-    guests the peer has handed the role over. ``recovering`` has the keys of the alarms whose check has passed again,
-    but not yet for long enough.
+    guests the peer has handed the role over. ``passed_checks`` has the keys of the health alarms whose last
+    check has passed. Such an alarm lasts until its recovery period is over.
     """
 
     node: RoleStatus
@@ -57,7 +57,7 @@ class Snapshot(TypedDict):
     unanswered_by_peer: list[str]
     unreached_by_peer: list[str]  #: the ports on which the peer has lost the virtual IP
     alarms: list[AlarmStatus]
-    recovering: list[str]
+    passed_checks: list[str]
     pair_proofs: list[Proof]
     spare_accepts_role: NotRequired[bool]
     preference: PreferenceStatus | None

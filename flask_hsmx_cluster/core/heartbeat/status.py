@@ -468,7 +468,7 @@ def snapshot(
             "unanswered_by_peer": [],
             "unreached_by_peer": [],
             "alarms": [],
-            "recovering": [],
+            "passed_checks": [],
             "pair_proofs": [build_missing_peer_readiness_check(NO_CLUSTER, boot_time_s())],
             "preference": None,
             "data": {
@@ -483,7 +483,7 @@ def snapshot(
         }
     core = runtime.core
     now = boot_time_s()
-    recovering = core.health.causes - core.health.present()
+    faults = core.health.present()
     return {
         "node": {
             "role": ROLE_NAMES[core.role],
@@ -516,7 +516,7 @@ def snapshot(
             if report.unseen or (port in core.suspicions.reached and not report.answered)
         ],
         "alarms": registry.as_dicts(now),
-        "recovering": [alarm.key for cause, alarm in HEALTH_ALARMS.items() if cause in recovering],
+        "passed_checks": [alarm.key for cause, alarm in HEALTH_ALARMS.items() if cause not in faults],
         "pair_proofs": list(list_pair_readiness_checks(core, now)),
         "spare_accepts_role": would_spare_accept_role(core),
         "preference": _build_preference_status(core),

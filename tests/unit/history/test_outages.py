@@ -20,7 +20,7 @@ class Gateway:
         self.answered_at = {}
         self.served_s = {}
         self.alarms = []
-        self.recovering = []
+        self.passed_checks = []
         self.verdict = {"state": "protected", "text": "", "cause": "", "alarm": None, "since_s": 2.0}
         self.app_outage_s = 0
         self.events = []
@@ -44,7 +44,7 @@ class Gateway:
     def snapshot(self):
         return {
             "node": {"why": self.why},
-            "recovering": self.recovering,
+            "passed_checks": self.passed_checks,
             "unanswered_s": {port: self.now - at for port, at in self.answered_at.items()},
         }
 
@@ -102,7 +102,7 @@ def test_an_outage_ends_when_the_database_answers_although_its_alarm_lasts(gatew
     monkeypatch.setattr(outages, "judge", judge)
     gateway.alarms = [{"key": "database"}]
     for letter in course:
-        gateway.recovering = ["database"] * (letter == "r")
+        gateway.passed_checks = ["database"] * (letter == "r")
         gateway.wait(1)
     assert [seconds for kind, seconds in gateway.events if kind == "guests_served"] == lengths
 
