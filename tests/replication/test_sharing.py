@@ -246,6 +246,21 @@ def test_table_of_a_pattern_that_the_spare_lacks_is_not_kept_local_in_silence(be
     assert pair.b.sql("TABLE bill_2027") == [(1,)]
 
 
+def test_question_about_a_table_of_a_pattern_outlasts_its_reload(begin: Begin) -> None:
+    pair = begin()
+    for agent in (pair.b, pair.a):
+        agent.sql(f"INSERT INTO radius VALUES ('{agent is pair.a}')")
+        agent.restart(replace(BEFORE, patterns=(TableScope("public", "rad*", "shared"),)))
+    pair.settle()
+    run_on_both(pair, "DROP TABLE radius")
+    pair.settle()
+    for agent in (pair.b, pair.a):
+        agent.sql(f"CREATE TABLE radius (name text PRIMARY KEY); INSERT INTO radius VALUES ('{agent is pair.a}')")
+    pair.settle()
+    assert "radius" in pair.a.list_alarms()["kept_local"]
+    assert pair.b.sql("TABLE radius") == [("False",)]
+
+
 def test_column_that_is_compared_during_a_rejoin_is_still_copied(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
     pair = begin()
     pair.a.sql("UPDATE guest SET seen = 'hotel'")
