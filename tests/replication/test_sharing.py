@@ -485,6 +485,20 @@ def test_table_with_a_former_local_ones_name_is_new_once_neither_gateway_has_had
     assert list_undecided(pair.a) == ({"public.radius": True} if is_on_both else {})
 
 
+@pytest.mark.parametrize("is_answered", [False, True])
+def test_question_and_answer_follow_a_renamed_table(begin: Begin, is_answered: bool) -> None:
+    pair = begin()
+    run_on_both(pair, "CREATE TABLE job (id int PRIMARY KEY)")
+    pair.a.sql("INSERT INTO job VALUES (1)")
+    pair.settle()
+    if is_answered:
+        pair.a.undecided.decide_tables(api.DecideTables(names=("public.job",), answer="local"))
+    for agent in (pair.b, pair.a):
+        agent.sql("ALTER TABLE job RENAME TO task")
+        pair.settle()
+    assert list_undecided(pair.a) == list_undecided(pair.b) == ({} if is_answered else {"public.task": True})
+
+
 def test_undecided_table_is_read_again_only_after_it_was_written(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
     pair = begin()
     run_on_both(pair, "CREATE TABLE month_1 AS SELECT generate_series(1, 100) AS id")
