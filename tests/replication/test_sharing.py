@@ -246,10 +246,18 @@ def test_table_of_a_pattern_that_the_spare_lacks_is_not_kept_local_in_silence(be
     assert pair.b.sql("TABLE bill_2027") == [(1,)]
 
 
-def test_question_about_a_table_of_a_pattern_outlasts_its_reload(begin: Begin) -> None:
+@pytest.mark.parametrize("was_undecided", [False, True])
+def test_question_about_a_table_of_a_pattern_outlasts_its_reload(begin: Begin, was_undecided: bool) -> None:
     pair = begin()
+    if was_undecided:
+        for statement in ("DROP TABLE radius", "CREATE TABLE radius (name text PRIMARY KEY)"):
+            run_on_both(pair, statement)
+            pair.settle()
     for agent in (pair.b, pair.a):
         agent.sql(f"INSERT INTO radius VALUES ('{agent is pair.a}')")
+    pair.settle()
+    assert list_undecided(pair.a) == ({"public.radius": True} if was_undecided else {})
+    for agent in (pair.b, pair.a):
         agent.restart(replace(BEFORE, patterns=(TableScope("public", "rad*", "shared"),)))
     pair.settle()
     run_on_both(pair, "DROP TABLE radius")
@@ -497,6 +505,27 @@ def test_question_and_answer_follow_a_renamed_table(begin: Begin, is_answered: b
         agent.sql("ALTER TABLE job RENAME TO task")
         pair.settle()
     assert list_undecided(pair.a) == list_undecided(pair.b) == ({} if is_answered else {"public.task": True})
+
+
+@pytest.mark.parametrize(
+    ("change", "asked"),
+    [
+        ("ALTER TABLE job RENAME TO old_job; CREATE TABLE job (id int)", ["public.old_job"]),
+        ("DROP TABLE radius; ALTER TABLE job RENAME TO radius", []),
+    ],
+    ids=["rotated", "rebuilds a local table"],
+)
+def test_question_follows_the_rows_of_a_swapped_table(
+    begin: Begin, monkeypatch: pytest.MonkeyPatch, change: str, asked: list[str]
+) -> None:
+    pair = begin()
+    run_on_both(pair, "CREATE TABLE job (id int PRIMARY KEY)")
+    pair.a.sql("INSERT INTO job VALUES (1)")
+    pair.settle()
+    monkeypatch.setattr(ledger, "UNDECIDED_DELAY_S", 600.0)
+    run_on_both(pair, change)
+    pair.settle()
+    assert list(list_undecided(pair.a)) == asked
 
 
 def test_undecided_table_is_read_again_only_after_it_was_written(begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
