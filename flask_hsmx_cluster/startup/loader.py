@@ -126,7 +126,7 @@ class Loader:
                 launch.command,
                 {**launch.environment, REPORT_FD: str(inherited)},
                 file_actions=[(os.POSIX_SPAWN_DUP2, descriptor, inherited)],
-                setsid=True,
+                setpgroup=0,  # for kill(); conda-forge's Python can't ask for a session here
             )
         except OSError:
             os.close(descriptor)

@@ -22,6 +22,7 @@ TOOLS = ("flask-sqlalchemy", "hypothesis", "pytest")
 SELECTED = (
     "tests/unit/linux/test_memory_file.py",
     "tests/unit/node/test_scheduler.py",
+    "tests/unit/startup/test_manager.py",
     "tests/unit/linux/test_address_lease.py",
     "tests/unit/node/test_node_store.py::test_old_revisions_are_forgotten",
     "tests/unit/node/test_node_store.py::test_store_is_thread_safe",
@@ -80,7 +81,7 @@ def from_conda_forge(package: str, directory: Path) -> Path:
     ("resolution", "version"),
     [
         ("lowest-direct", "3.11"),
-        ("highest", "3.14"),
+        ("highest", "3.15"),
         pytest.param("highest", "3.11", marks=pytest.mark.thorough),
         pytest.param("lowest-direct", "3.13", marks=pytest.mark.thorough),
     ],
