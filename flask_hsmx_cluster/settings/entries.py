@@ -60,7 +60,7 @@ class SettingsEntryForm(BaseRevisionForm):
         self.attach(Finding("secret_lost", text, remedy, field.short_name) for field in lost)
 
     def _find_field(self, path: list[str]) -> Field | None:
-        return self[path[-1]] if path[-1] in self else None  # noqa: SIM401 - a form has no get
+        return self[path[-1]] if path[-1] in self else None
 
 
 Form = TypeVar("Form", bound=SettingsEntryForm)
