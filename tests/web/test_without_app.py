@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import os
-import runpy
 import subprocess
 import sys
 import time
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 from typing import Any
 
@@ -190,8 +190,9 @@ def test_a_load_error_names_the_apps_own_line(tmp_path: Path, folder: str, line:
     file = tmp_path / folder / "app.py"
     file.parent.mkdir(parents=True)
     file.write_text(f"import contextlib, logging, sqlalchemy\n{line}\n")
+    spec = spec_from_file_location("app", file)
     with pytest.raises(host_app.AppNotLoaded) as raised:
-        host_app.load(partial(runpy.run_path, str(file)))
+        host_app.load(partial(spec.loader.exec_module, module_from_spec(spec)))
     assert raised.value.failure.cause.endswith(f"({file}, line 2)")
 
 

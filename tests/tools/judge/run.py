@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import multiprocessing
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
@@ -78,7 +79,8 @@ def play_episodes(
     waiting = iter(numbers)
     left_s = hours * 3600
     running: set[Future[Result]] = set()
-    with ProcessPoolExecutor(jobs) as pool, path.open("a", buffering=1) as file:
+    # The default of Python 3.14 and later, a fork server, would outlive the pool.
+    with ProcessPoolExecutor(jobs, multiprocessing.get_context("fork")) as pool, path.open("a", buffering=1) as file:
         while True:
             if len(running) < jobs and left_s > 0 and (number := next(waiting, None)):
                 if number not in stored:

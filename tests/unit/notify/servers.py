@@ -77,10 +77,11 @@ class FakeMailServer:
         while line := files[0].readline(2000).decode(errors="replace").strip():
             verb = line.split(" ")[0].upper()
             self.words.append(line)
-            if line in self.answers:
-                reply_with(self.answers[line])
-            elif verb in self.answers:
-                reply_with(self.answers[verb])
+            answers = {command.upper(): answer for command, answer in self.answers.items()}  # SMTP ignores case.
+            if line.upper() in answers:
+                reply_with(answers[line.upper()])
+            elif verb in answers:
+                reply_with(answers[verb])
             elif verb == "EHLO":
                 offers = ["mail"] + (["STARTTLS"] if self.starttls and not secure else []) + ["AUTH PLAIN", "HELP"]
                 reply_with("\r\n".join(f"250{' ' if offer == 'HELP' else '-'}{offer}" for offer in offers))
