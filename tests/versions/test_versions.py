@@ -22,7 +22,7 @@ TOOLS = ("flask-sqlalchemy", "hypothesis", "pytest")
 SELECTED = (
     "tests/unit/linux/test_memory_file.py",
     "tests/unit/node/test_scheduler.py",
-    "tests/unit/startup/test_manager.py",
+    "tests/unit/startup/test_manager.py",  # Builds of Python differ in what posix_spawn can do.
     "tests/unit/linux/test_address_lease.py",
     "tests/unit/node/test_node_store.py::test_old_revisions_are_forgotten",
     "tests/unit/node/test_node_store.py::test_store_is_thread_safe",
