@@ -17,6 +17,7 @@ from ...errors import RequestRefused
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables
 from ..postgres.connections import Connection, fetch_first_value, table
+from ..postgres.owner_rights import TableOwnerSession
 from ..postgres.row_sql import join_identifiers, join_with_commas
 from .archive_info import Archive, ArchivedTable
 from .schema import grant_read_to_owners
@@ -53,29 +54,36 @@ def archive_tables(connection: Connection, names: Iterable[Name], stamp: str = "
     :return: each table's full name, its copy's name as in SQL, and its number of rows.
     """
     sources = describe_tables(connection, [TableSpec(*name) for name in names]).values()
-    copies = [_copy_table(connection, source, stamp) for source in sources]
+    if not sources:
+        return []
+    # One transaction for all tables, because ending one costs about as much as copying a small table.
+    with owner_rights.transaction(connection) as owners:
+        _open_archive(connection)
+        copies = [_copy_table(owners.of(source.oid), source, stamp) for source in sources]
     grant_read_to_owners(connection)
     return copies
 
 
-def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> tuple[str, str, int]:
-    qualified_name = f"{source.schema}.{source.name}"
-    copy = table(ASIDE, _shorten_name(f"{stamp} {qualified_name}" if stamp else qualified_name))
-    if not fetch_first_value(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
-        connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(ASIDE)))
+def _open_archive(connection: Connection) -> None:
+    connection.execute(sql.SQL("CREATE SCHEMA IF NOT EXISTS {}").format(sql.Identifier(ASIDE)))
     # The archive bears the date of its latest table, so that nobody deletes new data for being old.
     at = fetch_first_value(connection, _NOW)
     connection.execute(sql.SQL("COMMENT ON SCHEMA {} IS {}").format(sql.Identifier(ASIDE), sql.Literal(at)))
+
+
+def _copy_table(owner: TableOwnerSession, source: SharedTable, stamp: str) -> tuple[str, str, int]:
+    connection = owner.connection
+    qualified_name = f"{source.schema}.{source.name}"
+    copy = table(ASIDE, _shorten_name(f"{stamp} {qualified_name}" if stamp else qualified_name))
     # Columns of custom types are copied as text, so that the copy does not stop a migration from dropping a type.
     columns = join_with_commas(
         sql.SQL("{0}" if column.type.portable else "{0}::text AS {0}").format(sql.Identifier(name))
         for name, column in source.every.items()
     )
     types = [column.declared if column.type.portable else "text" for column in source.every.values()]
-    with owner_rights.transaction(connection) as owners:
-        rows = owners.of(source.oid).select(sql.SQL("SELECT {} FROM {}").format(columns, source.only), types)
-        create = sql.SQL("CREATE TABLE {} ({}) AS {}").format(copy, join_identifiers(source.every), rows)
-        count = connection.execute(create).rowcount
+    rows = owner.select(sql.SQL("SELECT {} FROM {}").format(columns, source.only), types)
+    create = sql.SQL("CREATE TABLE {} ({}) AS {}").format(copy, join_identifiers(source.every), rows)
+    count = connection.execute(create).rowcount
     connection.execute(sql.SQL("COMMENT ON TABLE {} IS {}").format(copy, sql.Literal(qualified_name)))
     connection.execute(sql.SQL("ANALYZE {}").format(copy))  # This gives the archive list its row estimate.
     return qualified_name, copy.as_string(connection), count
