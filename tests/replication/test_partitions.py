@@ -14,10 +14,12 @@ import pytest
 
 from flask_hsmx_cluster.replication.failover import timelines, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
-from flask_hsmx_cluster.replication.partitions.follower import PartitionFollower, follow_partitions
+from flask_hsmx_cluster.replication.partitions.catching_up import archive_removed_partitions
+from flask_hsmx_cluster.replication.partitions.follower import PartitionFollower
+from flask_hsmx_cluster.replication.partitions.repeating import follow_partitions
 from flask_hsmx_cluster.replication.postgres.catalog import read_shared_tables
 from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_first_value
-from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, PUBLICATIONS
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, PUBLICATIONS, SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, first_copy
 from flask_hsmx_cluster.replication.resync.keeping import keep_partition
@@ -46,6 +48,7 @@ LIST_BELOW_HASH = (
     SALE_2 + " PARTITION BY HASH (id)",
     "CREATE TABLE sale_2a PARTITION OF sale_2 FOR VALUES WITH (MODULUS 1, REMAINDER 0) PARTITION BY LIST (day)",
 )
+SALE_1_ANEW = SALE_2.replace("sale_2", "sale_1")
 DETACH = "ALTER TABLE sale DETACH PARTITION sale_1"
 ATTACH = "ALTER TABLE sale ATTACH PARTITION sale_1 FOR VALUES FROM (10) TO (20)"
 ROWS = "SELECT tableoid::regclass::text, t::text FROM {} AS t ORDER BY 1, 2"
@@ -98,6 +101,35 @@ class Partitioned(TwoGateways):
         write_fence.revoke_lease(self.active.connection)
         self.active, self.passive = self.passive, self.active
         self.fork = self.promote(self.active, self.passive)
+
+    def fail_over_to_lone_gateway(self) -> None:
+        """The former active gateway gets nothing until it rejoins."""
+        subscriptions.disable(self.passive.connection)
+        is_sending = "SELECT bool_or(active) FROM pg_replication_slots"
+        wait_until(lambda: not fetch_first_value(self.active.connection, is_sending))
+        self.fail_over()
+
+    def replace_passive(self, *statements: str) -> None:
+        """Make ``b`` a gateway that has never followed, and whose migration has run these statements too."""
+        subscriptions.drop_local_subscriptions(self.b.connection)
+        self.write(*statements, on=self.b)
+        self.b.execute("UPDATE hsmx_cluster.partition SET id = gen_random_uuid(); DELETE FROM hsmx_cluster.followed")
+
+    def copy(self) -> None:
+        with self.open_peer() as peer:
+            first_copy(self.between(self.b, peer, self.a), self.scope, "1", NOT_BEGUN.copy())
+
+    @contextmanager
+    def go_back_in_time(self) -> Iterator[None]:
+        """Restore a snapshot of the active gateway from before the block."""
+        data, snapshot = self.active.server.data, self.active.server.directory / "snapshot"
+        with self.stop_active():
+            subprocess.run(["cp", "-a", data, snapshot], check=True)
+        yield
+        subscriptions.pause(self.passive.connection)
+        with self.stop_active():
+            shutil.rmtree(data)
+            snapshot.rename(data)
 
     @contextmanager
     def stop_active(self) -> Iterator[None]:
@@ -287,19 +319,45 @@ def test_rows_that_a_refill_has_not_brought_before_a_failover_go_to_quarantine(b
 
 @pytest.mark.parametrize("removal", ["DROP TABLE sale_1", DETACH])
 def test_partition_that_a_restored_database_removes_is_archived_first(both: Partitioned, removal: str) -> None:
-    data, snapshot = both.a.server.data, both.a.server.directory / "snapshot"
-    with both.stop_active():
-        subprocess.run(["cp", "-a", data, snapshot], check=True)
-    both.write("INSERT INTO sale SELECT 11, generate_series(1, 30)")
-    both.follow()
-    subscriptions.pause(both.b.connection)
-    with both.stop_active():
-        shutil.rmtree(data)
-        snapshot.rename(data)
+    with both.go_back_in_time():
+        both.write("INSERT INTO sale SELECT 11, generate_series(1, 30)")
+        both.follow()
     both.write(removal)
     both.resync()
     both.assert_alike()
     assert both.read_archive() == [("public.sale_1", 31)]
+
+
+@pytest.mark.parametrize("is_detach_restored", [False, True])
+def test_partition_that_a_restored_database_detaches_again_is_archived_once(
+    both: Partitioned, is_detach_restored: bool
+) -> None:
+    if is_detach_restored:
+        both.write(DETACH)
+        both.follow()
+    with both.go_back_in_time():
+        both.write(*[ATTACH] * is_detach_restored, "INSERT INTO sale SELECT 11, generate_series(1, 30)")
+        both.follow()
+        both.write(DETACH)
+        both.follow()
+    both.write(*[DETACH] * (not is_detach_restored))
+    both.resync()
+    with both.open_peer() as peer:
+        archive_removed_partitions(both.b.connection, peer, keep_partition)
+    both.write("DROP TABLE sale_1")
+    both.follow()
+    both.assert_alike()
+    assert both.read_archive().count(("public.sale_1", 31)) == 1
+
+
+def test_partition_that_was_detached_before_a_snapshot_is_not_archived(both: Partitioned) -> None:
+    both.write(DETACH)
+    both.follow()
+    with both.go_back_in_time():
+        both.write("INSERT INTO log VALUES (1)")
+        both.follow()
+    both.resync()
+    assert both.read_archive() == []
 
 
 def test_partitions_below_a_hash_take_rows_from_their_default_and_are_attached_again(both: Partitioned) -> None:
@@ -366,6 +424,49 @@ def test_partition_with_a_deferrable_constraint_returns_beside_a_default_one(bot
     both.assert_alike()
 
 
+@pytest.mark.parametrize("is_on_both", [False, True])
+def test_partitions_follow_into_other_schemas(both: Partitioned, is_on_both: bool) -> None:
+    schemas = """SELECT nspname, nspowner::regrole::text, ARRAY(SELECT unnest(nspacl)::text ORDER BY 1)
+        FROM pg_namespace WHERE nspname IN ('Year 2', 'attic') ORDER BY 1"""
+    creation = f"""CREATE SCHEMA "Year 2"; GRANT USAGE, CREATE ON SCHEMA "Year 2" TO {OWNER};
+        CREATE SCHEMA attic AUTHORIZATION {OWNER}; GRANT USAGE ON SCHEMA attic TO PUBLIC, reader"""
+    for gateway in (both.a, both.b) if is_on_both else (both.a,):
+        gateway.execute(creation)
+    both.write(
+        SALE_2.replace("sale_2", '"Year 2".sale_2') + " PARTITION BY HASH (id)",
+        'CREATE TABLE "Year 2".sale_2a PARTITION OF "Year 2".sale_2 FOR VALUES WITH (MODULUS 1, REMAINDER 0)',
+        'CREATE INDEX ON "Year 2".sale_2a (note)',
+        "INSERT INTO sale VALUES (20, 1)",
+    )
+    both.follow()
+    both.write(DETACH, "ALTER TABLE sale_1 SET SCHEMA attic")
+    both.follow()
+    both.assert_alike()
+    assert both.b.execute(schemas) == both.a.execute(schemas)
+    assert both.b.execute("SELECT count(*) FROM attic.sale_1") == [(1,)]
+    assert both.b.execute("SELECT count(*) FROM pg_indexes WHERE tablename = 'sale_2a'") == [(2,)]
+    both.write('DROP TABLE attic.sale_1, "Year 2".sale_2')
+    both.follow()
+    both.assert_alike()
+
+
+@pytest.mark.parametrize(
+    "part",
+    [
+        "CREATE INDEX ON sale_2 (id) WHERE note::varchar IN ('a', 'b')",
+    ],
+)
+def test_own_part_that_postgresql_prints_differently_here_is_made_once(both: Partitioned, part: str) -> None:
+    oids = """SELECT oid FROM pg_constraint WHERE conrelid = 'sale_2'::regclass
+        UNION SELECT indexrelid FROM pg_index WHERE indrelid = 'sale_2'::regclass ORDER BY 1"""
+    both.write(SALE_2, part)
+    both.follow()
+    before = both.b.execute(oids)
+    both.follow()
+    assert both.b.execute(oids) == before
+    assert len(before) == len(both.a.execute(oids))
+
+
 def test_partition_that_comes_from_a_dump_follows(both: Partitioned) -> None:
     both.write("SET application_name = pg_restore", SALE_2, "INSERT INTO sale_2 VALUES (20, 1)")
     both.follow()
@@ -411,15 +512,9 @@ def test_drop_that_a_failover_has_cut_off_is_undone(both: Partitioned) -> None:
 
 
 def test_rows_of_a_partition_that_a_restored_database_lacks_go_to_quarantine(both: Partitioned) -> None:
-    data, snapshot = both.a.server.data, both.a.server.directory / "snapshot"
-    with both.stop_active():
-        subprocess.run(["cp", "-a", data, snapshot], check=True)
-    both.write(SALE_2, "INSERT INTO sale SELECT 20, generate_series(1, 30)")
-    both.follow()
-    subscriptions.pause(both.b.connection)
-    with both.stop_active():
-        shutil.rmtree(data)
-        snapshot.rename(data)
+    with both.go_back_in_time():
+        both.write(SALE_2, "INSERT INTO sale SELECT 20, generate_series(1, 30)")
+        both.follow()
     with both.open_peer() as peer:
         follow_partitions(both.b.connection, peer, lambda _entry: True, keep_partition)
     assert both.b.execute("SELECT count(*) FROM sale_2") == [(30,)]
@@ -484,6 +579,20 @@ def test_change_that_fails_is_named_and_holds_up_no_other(both: Partitioned) -> 
     assert both.has("log_1")
 
 
+def test_name_that_is_taken_is_a_finding_only_once_no_removal_can_free_it(both: Partitioned) -> None:
+    with connect(both.b.server.dsn) as blocker, blocker.transaction():
+        blocker.execute("LOCK hsmx_cluster.incarnation")
+        both.a.execute("INSERT INTO hsmx_cluster.incarnation VALUES ('x', 1, gen_random_uuid())")
+        both.write("DROP TABLE sale_1", SALE_1_ANEW)
+        assert not both.follow_once()
+        assert both.follower.findings == []
+    both.follow()
+    both.write("CREATE TABLE sale_2 PARTITION OF sale FOR VALUES FROM (0) TO (5)", on=both.b)
+    both.write(SALE_2.replace("30", "40").replace("(20)", "(30)"))
+    assert not both.follow_once()
+    assert "already exists" in both.follower.findings[0].text
+
+
 def test_rejoin_quarantines_own_writes_and_replaces_a_partition_that_is_in_the_way(both: Partitioned) -> None:
     subscriptions.disable(both.b.connection)
     wait_until(lambda: not fetch_first_value(both.a.connection, "SELECT bool_or(active) FROM pg_replication_slots"))
@@ -496,11 +605,106 @@ def test_rejoin_quarantines_own_writes_and_replaces_a_partition_that_is_in_the_w
     assert [row.table_name for row in both.a.quarantine()] == ["sale"]
 
 
+@pytest.mark.parametrize("most_applied", [0, 1 << 30], ids=["large backlog", "small backlog"])
+@pytest.mark.parametrize(
+    "job",
+    [
+        pytest.param(["DROP TABLE sale_1", SALE_1_ANEW], id="name used again"),
+        pytest.param([DETACH, "ALTER TABLE sale_1 RENAME TO old_1", SALE_1_ANEW], id="rotated"),
+        pytest.param([DETACH, ATTACH.replace("20", "30")], id="wider bounds"),
+    ],
+)
+def test_rejoin_follows_a_job_that_has_run_meanwhile(both: Partitioned, job: list[str], most_applied: int) -> None:
+    both.fail_over_to_lone_gateway()
+    both.write("INSERT INTO sale VALUES (10, 2)", *job, "INSERT INTO sale VALUES (20, 1)")
+    both.resync(most_applied=most_applied)
+    if most_applied:  # the stream may stall at a row for which it has no partition yet
+        both.resync(stalled=[SUBSCRIPTION])
+    both.follow()
+    both.assert_alike()
+    assert not both.passive.quarantine()
+
+
+@pytest.mark.parametrize("most_applied", [0, 1 << 30], ids=["large backlog", "small backlog"])
+def test_rejoin_deletes_no_row_of_a_partition_that_was_detached_meanwhile(both: Partitioned, most_applied: int) -> None:
+    both.fail_over_to_lone_gateway()
+    both.write("UPDATE sale SET note = 'closed'", DETACH)
+    both.resync(most_applied=most_applied)
+    both.follow()
+    assert both.passive.execute("SELECT day, id FROM sale_1") == [(10, 1)]
+
+
+def test_rejoin_drops_a_partition_to_which_outdated_rows_refer(both: Partitioned) -> None:
+    both.scope = Scope((*both.scope.tables, TableScope("public", "line", "shared")))
+    for each in (both.a, both.b):
+        both.write("CREATE TABLE line (day int, id int PRIMARY KEY, FOREIGN KEY (day, id) REFERENCES sale)", on=each)
+        publish(each.connection, both.scope)
+        access.grant_apply_privileges(each.connection)
+    both.b.execute("ALTER SUBSCRIPTION hsmx_cluster REFRESH PUBLICATION WITH (copy_data = false)")
+    both.resync()
+    both.write("INSERT INTO line VALUES (10, 1)")
+    both.follow()
+    both.fail_over_to_lone_gateway()
+    both.write("DELETE FROM line", DETACH, "DROP TABLE sale_1", SALE_1_ANEW, "INSERT INTO sale VALUES (20, 1)")
+    both.resync(most_applied=0)
+    both.follow()
+    both.assert_alike()
+    assert both.passive.execute("TABLE line") == []
+
+
+@pytest.mark.parametrize(
+    "migration",
+    [
+        pytest.param(["CREATE TABLE old_1 PARTITION OF sale FOR VALUES FROM (0) TO (15)"], id="overlap"),
+        pytest.param(["CREATE TABLE sale_1 PARTITION OF sale FOR VALUES FROM (0) TO (5)"], id="same name"),
+        pytest.param(
+            [
+                "CREATE TABLE old_1 PARTITION OF sale FOR VALUES FROM (0) TO (15) PARTITION BY LIST (id)",
+                "CREATE TABLE old_1a PARTITION OF old_1 DEFAULT",
+            ],
+            id="with partitions",
+        ),
+    ],
+)
+def test_initial_copy_archives_and_drops_partitions_that_are_in_the_way(
+    both: Partitioned, migration: list[str]
+) -> None:
+    both.replace_passive("DROP TABLE sale_1", *migration)
+    both.b.execute(
+        "SET session_replication_role = replica; INSERT INTO sale VALUES (1, 1); RESET session_replication_role"
+    )
+    both.write("INSERT INTO sale VALUES (19, 1)")
+    both.copy()
+    both.assert_alike()
+    assert ("public.sale", 1) in both.read_archive()
+
+
+def test_initial_copy_keeps_its_own_partitions_unless_dropping_them_helps(both: Partitioned) -> None:
+    both.replace_passive(
+        "DROP TABLE sale_1",
+        "CREATE TABLE old_1 PARTITION OF sale FOR VALUES FROM (0) TO (99)",
+        "CREATE TABLE sale_1 (mine int)",
+        "CREATE TABLE log_1 PARTITION OF log FOR VALUES IN (1)",
+    )
+    both.copy()
+    assert both.b.execute("SELECT day, id FROM old_1") == [(10, 1)]
+    assert both.has("log_1")
+
+
+def test_partition_that_is_dropped_right_after_the_initial_copy_goes_on_both(both: Partitioned) -> None:
+    both.replace_passive()
+    both.copy()
+    both.write("DROP TABLE sale_1", SALE_1_ANEW)
+    both.follow()
+    both.write("INSERT INTO sale VALUES (20, 1)")
+    both.follow()
+    both.assert_alike()
+
+
 def test_initial_copy_creates_the_partitions(both: Partitioned) -> None:
     subscriptions.drop_local_subscriptions(both.b.connection)
     both.write(SALE_2, "INSERT INTO sale VALUES (20, 1)")
-    with both.open_peer() as peer:
-        first_copy(both.between(both.b, peer, both.a), both.scope, "1", NOT_BEGUN.copy())
+    both.copy()
     assert not both.needs_resync()
     both.assert_alike()
 

@@ -10,13 +10,13 @@ import logging
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Final
+from typing import Any, Final
 
 import psycopg
 from psycopg import sql
 
 from ..postgres import owner_rights
-from ..postgres.catalog import Name
+from ..postgres.catalog import Name, normalize_expressions
 from ..postgres.connections import Connection, fetch_first_value
 from ..storage import partition_register
 from ..storage.partition_register import Partition
@@ -57,6 +57,13 @@ INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name)
 SELECT gen_random_uuid(), nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE c.oid = %s::regclass
 """
+#: Selects a table's oid, which stands for its name in a schema that the session may not use.
+_FIND: Final = """SELECT c.oid::text FROM parse_ident(%s) AS name
+JOIN pg_namespace n ON nspname = name[1]::name JOIN pg_class c ON (relnamespace, relname) = (n.oid, name[2]::name)"""
+_HAS_SCHEMA: Final = "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = %s)"
+_SCHEMA_OWNER: Final = "SELECT pg_get_userbyid(nspowner)::text FROM pg_namespace WHERE nspname = %s"
+_SCHEMA_RIGHTS: Final = b"""SELECT privilege_type = 'CREATE', coalesce(rolname::text, 'public')
+FROM pg_namespace, aclexplode(nspacl) LEFT JOIN pg_roles r ON r.oid = grantee WHERE nspname = %s"""
 _OWNER_NAME: Final = "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s::regclass"
 #: Selects what a partition doesn't inherit from its parent, as the statements that add it and remove it, and whether
 #: it has an index.
@@ -101,6 +108,8 @@ class PartitionChanges:
         tree = list(walk(missing))
         ancestors = fetch_first_value(self._own, _LINEAGE, missing.parent)
         with owner_rights.transaction(self._own, as_replica=True):
+            for schema in {self._split(each.peer.name)[0] for each in tree}:
+                self._provide_schema(schema)
             for each in filter(_is_reused, tree):  # attaching needs one owner; `complete` gives it back
                 self._set_owner(each.peer.name, fetch_first_value(self._own, _OWNER_NAME, missing.parent))
             with self._as_owner_of(missing.parent, [each.peer.name for each in tree]) as run:
@@ -111,18 +120,30 @@ class PartitionChanges:
                 self._own.execute("SELECT hsmx_cluster.adopt(%s, %s)", (entry.root, each.peer.name))
                 partition_register.store(self._own, each.peer, each.peer.name, "attached")
             is_streamed = all(each.peer.is_streamed and each.former is None for each in tree)
-            is_returning = missing.former or entry.reattachment
-            if not is_streamed and (is_returning or fetch_first_value(self._peer, _HAS_PAGES, entry.name)):
+            is_returning = missing.former or entry.last_move
+            if not is_streamed and (is_returning or self._ask_peer(_HAS_PAGES, entry.name)):
                 self.refill(entry.root)
             for each in tree:
                 self.complete(each.peer.name)
+
+    def _provide_schema(self, name: str) -> None:
+        """Create the schema of a partition like the peer's, unless it exists. A job may make one for each year."""
+        if fetch_first_value(self._own, _HAS_SCHEMA, name):
+            return
+        if owner := fetch_first_value(self._peer, _SCHEMA_OWNER, name):
+            schema = sql.Identifier(name)
+            self._own.execute(sql.SQL("CREATE SCHEMA {} AUTHORIZATION {}").format(schema, sql.Identifier(owner)))
+            for is_create, role in self._peer.execute(_SCHEMA_RIGHTS, (name,)).fetchall():
+                grant = sql.SQL("GRANT CREATE ON SCHEMA {} TO {}" if is_create else "GRANT USAGE ON SCHEMA {} TO {}")
+                with self._attempt(name):
+                    self._own.execute(grant.format(schema, sql.Identifier(role)))
 
     def _build(self, run: _Runner, missing: Missing, model: str, ancestors: list[int]) -> None:
         name = missing.peer.name
         if _is_reused(missing):
             self._reuse(run, missing.peer, ancestors)
         else:
-            key = fetch_first_value(self._peer, "SELECT ' PARTITION BY ' || pg_get_partkeydef(%s::regclass)", name)
+            key = self._ask_peer("SELECT ' PARTITION BY ' || pg_get_partkeydef(%s::regclass)", name)
             place = fetch_first_value(self._own, _TABLESPACE, model)
             run(f"CREATE TABLE {name} (LIKE {model} {_INHERITED}){key or ''}{place or ''}")
         for child in missing.children:
@@ -146,8 +167,8 @@ class PartitionChanges:
 
     def _read_condition(self, entry: Partition, ancestors: list[int]) -> str:
         """Return what the rows of the peer's partition satisfy, in this gateway's terms."""
-        condition = fetch_first_value(self._peer, _CONDITION, entry.name)
-        return _translate_oids(condition, fetch_first_value(self._peer, _LINEAGE, entry.parent), ancestors)
+        condition = self._ask_peer(_CONDITION, entry.name)
+        return _translate_oids(condition, self._ask_peer(_LINEAGE, entry.parent), ancestors)
 
     def _take_rows_from_default(self, run: _Runner, missing: Missing, ancestors: list[int]) -> None:
         """Move the rows that have arrived before their partition. One that returns may have them already."""
@@ -173,10 +194,10 @@ class PartitionChanges:
         """
         with owner_rights.transaction(self._own, as_replica=True):
             with self._attempt(name):
-                self._set_owner(name, fetch_first_value(self._peer, _OWNER_NAME, name))
-            ours, theirs = _read_own_parts(self._own, name), _read_own_parts(self._peer, name)
-            statements = [(removal, False) for addition, (removal, _) in ours.items() if addition not in theirs]
-            statements += [(addition, is_index) for addition, (_, is_index) in theirs.items() if addition not in ours]
+                self._set_owner(name, self._ask_peer(_OWNER_NAME, name))
+            ours, theirs = _read_own_parts(self._own, name), _read_own_parts(self._peer, self._find_on_peer(name))
+            statements = [(removal, False) for key, (_, removal, _) in ours.items() if key not in theirs]
+            statements += [(addition, is_index) for key, (addition, _, is_index) in theirs.items() if key not in ours]
             for statement, creates_index in statements:
                 with self._attempt(name), self._as_owner_of(name, [name] if creates_index else []) as run:
                     run(statement)
@@ -201,20 +222,33 @@ class PartitionChanges:
             )
             if is_shared or not entry.parent:
                 condition = fetch_first_value(self._own, _CONDITION, mine.name)
-                with self._as_owner_of(mine.parent) as run:
-                    run(f"ALTER TABLE {mine.parent} DETACH PARTITION {mine.name}")
-                    for (statement,) in self._own.execute(_GUARDS, (mine.name,)).fetchall():
-                        self._own.execute(statement)
+                try:
+                    self._detach_from_parent(mine)
+                except psycopg.errors.ForeignKeyViolation:  # a resync may yet have to delete the rows that refer to it
+                    if entry.state != "dropped":
+                        raise
+                    with self._as_owner_of(mine.name) as run:
+                        run(f"DELETE FROM ONLY {mine.name}")
+                    self._detach_from_parent(mine)
                 if is_shared and self._has_peer_rows(mine, condition):
                     self.refill(mine.root)
             partition_register.store(self._own, entry, mine.name, "detached")
         self._just_detached.add(mine.name)
 
+    def _detach_from_parent(self, mine: Partition) -> None:
+        with self._as_owner_of(mine.parent) as run:
+            run(f"ALTER TABLE {mine.parent} DETACH PARTITION {mine.name}")
+            for (statement,) in self._own.execute(_GUARDS, (mine.name,)).fetchall():
+                self._own.execute(statement)
+
     def _has_peer_rows(self, mine: Partition, condition: str) -> bool:
         """Return whether the peer may have such rows in another partition by now. Here they went to the former one."""
         with suppress(psycopg.ProgrammingError):
             if _HASHED_OID.search(condition):
-                ours, theirs = (fetch_first_value(each, _LINEAGE, mine.parent) for each in (self._own, self._peer))
+                ours, theirs = (
+                    fetch_first_value(self._own, _LINEAGE, mine.parent),
+                    self._ask_peer(_LINEAGE, mine.parent),
+                )
                 condition = _translate_oids(condition, ours, theirs)
             return bool(fetch_first_value(self._peer, f"SELECT EXISTS (SELECT FROM {mine.root} WHERE {condition})"))
         return True
@@ -226,6 +260,15 @@ class PartitionChanges:
             run(f"DROP TABLE {mine.name}")
             partition_register.store(self._own, entry, "", "dropped")
 
+    def discard(self, mine: Partition) -> None:
+        """Archive and drop a partition that the peer knows nothing of. Its own partitions stay, as tables."""
+        with self._own.transaction():
+            self.keep(mine.name)
+            if len(fetch_first_value(self._own, _LINEAGE, mine.name)) > 1:  # its parent may have gone before it
+                self._detach_from_parent(mine)
+            self.drop(mine, mine)
+            partition_register.store(self._own, mine, "", "lost")
+
     def rename(self, mine: Partition, entry: Partition) -> None:
         (schema, table), (new_schema, new_table) = (self._split(each.name) for each in (mine, entry))
         with owner_rights.transaction(self._own, as_replica=True):
@@ -233,6 +276,7 @@ class PartitionChanges:
                 names = sql.Identifier(schema, table), sql.Identifier(new_table)
                 self._own.execute(sql.SQL("ALTER TABLE {} RENAME TO {}").format(*names))
             if schema != new_schema:
+                self._provide_schema(new_schema)
                 names = sql.Identifier(schema, new_table), sql.Identifier(new_schema)
                 self._own.execute(sql.SQL("ALTER TABLE {} SET SCHEMA {}").format(*names))
 
@@ -246,6 +290,13 @@ class PartitionChanges:
         if not fetch_first_value(self._own, _CHILDREN, name):
             schema, table = self._split(name)
             self._keep(self._own, (schema, table))
+
+    def _find_on_peer(self, name: str) -> str:
+        return fetch_first_value(self._peer, _FIND, name) or name
+
+    def _ask_peer(self, query: str, name: str) -> Any:
+        """Return what the peer's catalog says about one of its tables."""
+        return fetch_first_value(self._peer, query, self._find_on_peer(name))
 
     def _split(self, name: str) -> list[str]:
         return list(fetch_first_value(self._own, "SELECT parse_ident(%s)", name))
@@ -285,9 +336,9 @@ def _translate_oids(condition: str, lineage: Sequence[int], other_lineage: Seque
     return _HASHED_OID.sub(lambda oid: str(oids.get(int(oid[0]), oid[0])), condition)
 
 
-def _read_own_parts(connection: Connection, name: str) -> dict[str, tuple[str, bool]]:
+def _read_own_parts(connection: Connection, name: str) -> dict[str, tuple[str, str, bool]]:
     parts = connection.execute(_OWN_PARTS, {"name": name})
-    return {addition: (removal, is_index) for addition, removal, is_index in parts}
+    return {normalize_expressions(addition): (addition, removal, is_index) for addition, removal, is_index in parts}
 
 
 def walk(missing: Missing) -> Iterator[Missing]:

@@ -1,7 +1,7 @@
-"""Decides when the passive gateway repeats the active one's changes of partitions: as it follows, and before it does.
+"""Repeats the active gateway's changes of partitions while the streams run.
 
 A partition is created at once, because its first row stops the stream. It is removed once the streams have delivered
-its last row. While the gateways' migrations differ, nothing is changed.
+its last row.
 """
 
 from __future__ import annotations
@@ -9,14 +9,10 @@ from __future__ import annotations
 import logging
 import select
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass, field
+from collections.abc import Callable
 from functools import cache
 from typing import Final
 from uuid import UUID
-
-import psycopg
 
 from ...core.backoff import Backoff
 from ...core.i18n.sentence import Sentence
@@ -26,11 +22,11 @@ from ..postgres.catalog_version import read_catalog_version
 from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.failures import translate_errors
 from ..postgres.names import REJOIN_LOCK
-from ..storage import migration_state, partition_register
+from ..storage import partition_register
 from ..storage.partition_register import Partition
 from ..streams import subscriptions
-from .changes import Keeper, PartitionChanges, walk
-from .plan import Plan, make_plan
+from .changes import Keeper, PartitionChanges
+from .repeating import Outcome, attempt, do_migrations_differ, follow_partitions
 
 log = logging.getLogger(__name__)
 #: The peer announces a new partition. Other changes are looked for after this many seconds.
@@ -53,137 +49,6 @@ _SLOTS: Final = """SELECT array_agg(subslotname::text) FROM pg_subscription JOIN
 WHERE datname = current_database() AND subname::text = ANY(%s)"""
 _IS_DELIVERED: Final = """SELECT bool_and(confirmed_flush_lsn >= %s::pg_lsn) FROM pg_replication_slots
 WHERE slot_name::text = ANY(%s)"""
-
-
-@dataclass
-class Outcome:
-    """What one pass has done.
-
-    :ivar is_settled: nothing is left to do until a register changes.
-    """
-
-    is_settled: bool = True
-    created: list[UUID] = field(default_factory=list)
-    findings: list[Finding] = field(default_factory=list)
-
-
-def follow_partitions(
-    own: Connection,
-    peer: Connection,
-    may_remove: Callable[[Partition], bool],
-    keep: Keeper,
-    refills: bool = True,
-    archives: bool = False,
-) -> Outcome:
-    """Repeat the peer's changes of partitions. One that fails keeps no other from being made.
-
-    :param may_remove: returns whether no row is on its way to a partition that the peer has removed.
-    :param refills: whether a table is marked for a resync if it lacks rows that no stream will bring.
-    :param archives: whether a partition is archived before it is removed.
-    """
-    outcome = Outcome()
-    roots = partition_register.read_roots(own)
-    if not roots or not partition_register.is_readable(peer):
-        return outcome
-    theirs = partition_register.read_partitions(peer)
-
-    def plan() -> Plan:
-        return make_plan(partition_register.read_partitions(own), theirs, roots)
-
-    if (steps := plan()).is_empty():
-        return outcome
-    if _do_migrations_differ(own, peer):  # read last, because a migration may have made these changes
-        return Outcome(is_settled=False)
-    changes = PartitionChanges(own, peer, keep, refills)
-    due = {entry.id for entry in steps.removals if may_remove(entry)}
-    outcome.is_settled = all(entry.id in due for entry in steps.removals)
-    if archives:  # also before a detach, because the later drop is repeated without that
-        for name in sorted({mine.name for mine, entry in (*steps.detach, *steps.drop) if entry.id in due}):
-            changes.keep(name)
-    if due:
-        _remove(own, changes, steps, due, outcome)
-        steps = plan()
-    for mine, entry in steps.rename:
-        with _attempt(own, mine.name, outcome):
-            changes.rename(mine, entry)
-    _add(own, changes, plan() if steps.rename else steps, outcome)
-    return outcome
-
-
-def _do_migrations_differ(own: Connection, peer: Connection) -> bool:
-    ours, theirs = migration_state.read_state(own), migration_state.read_state(peer)
-    return ours.running or theirs.running or ours.revision != theirs.revision
-
-
-def _remove(own: Connection, changes: PartitionChanges, steps: Plan, due: set[UUID], outcome: Outcome) -> None:
-    attached = set()
-    for mine, entry in steps.detach:
-        attached.add(entry.id)
-        if entry.id in due:
-            with _attempt(own, mine.name, outcome):
-                changes.detach(mine, entry)
-                attached.remove(entry.id)
-    for mine, entry in steps.drop:
-        if entry.id in due - attached:
-            with _attempt(own, mine.name, outcome):
-                changes.drop(mine, entry)
-    unknown = [entry for entry in steps.unknown if entry.id in due]
-    with own.transaction():
-        for entry in unknown:
-            partition_register.store(own, entry, "", "lost")
-        for root in {entry.root for entry in unknown}:  # their rows may have gone to another partition here
-            changes.refill(root)
-
-
-def _add(own: Connection, changes: PartitionChanges, steps: Plan, outcome: Outcome) -> None:
-    with own.transaction():
-        for twin, entry in steps.twins:
-            partition_register.store(own, entry, twin.name, "attached")
-        for root in steps.refilled:
-            changes.refill(root)
-    for missing in steps.create:
-        for each in walk(missing):
-            # This gateway removed it just before a failover. The peer has served it since, so that is no evidence now.
-            if each.former and each.former.state != "lost":
-                partition_register.store(own, each.peer, each.former.name, "lost")
-        with _attempt(own, missing.peer.name, outcome):
-            changes.create(missing)
-            outcome.created += (each.peer.id for each in walk(missing))
-
-
-@contextmanager
-def _attempt(own: Connection, name: str, outcome: Outcome) -> Iterator[None]:
-    try:
-        yield
-    except psycopg.DatabaseError as error:
-        if own.broken or not error.sqlstate:
-            raise
-        outcome.is_settled = False
-        text = Sentence(
-            "The partition %(name)s cannot follow the active gateway's. PostgreSQL reports: %(detail)s.",
-            name=name,
-            detail=error.diag.message_primary,
-        )
-        remedy = Sentence("Remove that cause on the passive gateway. It then tries again.")
-        outcome.findings.append(Finding("schema_partition", text, remedy, blocking=False))
-
-
-def follow_before_copy(own: Connection, peer: Connection, keep: Keeper) -> None:
-    """Take over the peer's partitions, once this gateway's rows are archived."""
-    follow_partitions(own, peer, lambda _entry: True, keep, refills=False)
-
-
-def follow_before_resync(own: Connection, peer: Connection, keep: Keeper, replaces_rows: bool, archives: bool) -> None:
-    """Take over the peer's partitions in a rejoin, once this gateway's own writes are in quarantine.
-
-    :param replaces_rows: a snapshot takes the place of the backlog, so no removal needs to wait for that.
-    :param archives: this gateway may have rows that the peer lacks, and that are not in quarantine yet.
-    """
-    outcome = follow_partitions(own, peer, lambda _entry: replaces_rows, keep, archives=archives)
-    if outcome.findings and not replaces_rows:  # a removed partition may be in the way of a new one
-        outcome = follow_partitions(own, peer, lambda _entry: True, keep, archives=archives)
-    for finding in outcome.findings:
-        log.warning("%s", finding.text)
 
 
 class PartitionFollower:
@@ -272,7 +137,8 @@ class PartitionFollower:
         if self._created_at:
             self._complete(own, peer, outcome)
         self._created_at |= dict.fromkeys(outcome.created, boot_time_s())
-        self.findings = outcome.findings
+        if all(map(has_reached, removed_at.values())):  # until then, a removed partition may be in the way
+            self.findings = outcome.findings
         return outcome.is_settled and not outcome.created  # the peer may have gone on meanwhile
 
     def _complete(self, own: Connection, peer: Connection, outcome: Outcome) -> None:
@@ -281,9 +147,9 @@ class PartitionFollower:
             {(each.id, each.name) for each in partition_register.read_partitions(server) if each.state == "attached"}
             for server in (own, peer)
         )
-        if _do_migrations_differ(own, peer):
+        if do_migrations_differ(own, peer):
             self._created_at = {}  # each gateway's migration makes its own changes
         changes = PartitionChanges(own, peer, self._keep, refills=True)
         for name in sorted(name for each, name in ours & theirs if each in self._created_at):
-            with _attempt(own, name, outcome):
+            with attempt(own, name, outcome):
                 changes.complete(name)

@@ -33,6 +33,7 @@ class Missing:
 class Plan:
     """What the passive gateway must do. Each pair is its own entry and the peer's.
 
+    :ivar detached_apart: partitions that each gateway has detached at another time, and so perhaps with other rows.
     :ivar unknown: removed partitions that this gateway has never had.
     :ivar twins: partitions that both gateways have made, and that get the peer's id.
     :ivar refilled: the tables in which such a twin has replaced a partition that had the peer's rows.
@@ -41,6 +42,7 @@ class Plan:
     detach: list[tuple[Partition, Partition]] = field(default_factory=list)
     drop: list[tuple[Partition, Partition]] = field(default_factory=list)
     rename: list[tuple[Partition, Partition]] = field(default_factory=list)
+    detached_apart: list[tuple[Partition, Partition]] = field(default_factory=list)
     unknown: list[Partition] = field(default_factory=list)
     twins: list[tuple[Partition, Partition]] = field(default_factory=list)
     refilled: set[str] = field(default_factory=set)
@@ -84,18 +86,19 @@ def _plan_removals(plan: Plan, own: Iterable[Partition], peer: list[Partition]) 
     for mine in own:
         if not mine.name or (entry := by_id.get(mine.id)) is None:
             continue
-        has_left = entry.state in _REMOVED or (entry.state == "attached" and entry.reattachment != mine.reattachment)
+        has_left = entry.state in _REMOVED or (entry.state == "attached" and entry.last_move != mine.last_move)
         if (has_left and mine.state == "attached") or (entry.state == "dropped" and mine.parent):
             plan.detach.append((mine, entry))
         if entry.state == "dropped":
             plan.drop.append((mine, entry))
+        elif entry.state == "detached" and mine.state != "attached" and entry.last_move != mine.last_move:
+            plan.detached_apart.append((mine, entry))
 
 
 def _plan_additions(plan: Plan, own: list[Partition], peer: list[Partition], roots: Mapping[str, bool]) -> None:
     by_id = {each.id: each for each in own}
     attached = [each for each in own if each.state == "attached" and each.parent]
     by_place = {(each.parent, each.bound): each for each in attached}
-    taken = {each.name for each in attached}
     claimed = {each.id for each in peer if each.state != "lost"}
     children: dict[str, list[Partition]] = defaultdict(list)
     for entry in peer:
@@ -118,5 +121,5 @@ def _plan_additions(plan: Plan, own: list[Partition], peer: list[Partition], roo
                 if roots[entry.root]:
                     plan.twins.append((twin, entry))
                     plan.refilled |= {entry.root} if mine else set()
-            elif not twin and entry.name not in taken:  # otherwise it waits for a removal or a new name
+            elif not twin:  # otherwise it waits for a removal
                 plan.create.append(describe_missing(entry, parent))

@@ -37,7 +37,7 @@ from ..storage.schema import is_writable
 from ..streams import origins, subscriptions, synced_tables
 from . import keeping
 from .peer_changes import PeerChanges
-from .rejoin_plan import StreamPlan
+from .rejoin_plan import DivergedStream, StreamPlan
 from .row_resync import RowReplacement
 
 Strategy = Literal["resume", "replace", "compare"]
@@ -76,13 +76,13 @@ class StreamResync:
         self._was_active = not subscriptions.was_only_passive(self._own)
         self.quarantined = self.replaced = 0
 
-    def run(self, has_dirty_rows: bool, most_applied: int, timeout_s: float) -> Strategy:
+    def run(self, must_replace: bool, most_applied: int, timeout_s: float) -> Strategy:
         """Replace rows if that is needed or faster than applying the backlog. Return the strategy that was used."""
         strategy: Strategy = "resume"
         needed = bool(
-            self._plan.compares_all_rows or has_dirty_rows or self._never_synced or self._has_lost_replication_origin()
+            self._plan.compares_all_rows or must_replace or self._never_synced or self._has_lost_replication_origin()
         )
-        if needed or self._is_stalled or self._backlog_bytes() > most_applied:
+        if needed or self._is_stalled or measure_backlog(self._gateways, self._stream) > most_applied:
             self._stop_apply_worker()
             try:
                 strategy = self._replace_from_snapshot(timeout_s if needed or self._is_stalled else 0)
@@ -119,42 +119,21 @@ class StreamResync:
             self._replace(position, compare=True)
         return "compare"
 
-    def _read_subscription(self) -> subscriptions.SubscriptionState:
-        states = subscriptions.read_subscription_states(self._own)
-        return next(state for state in states if state.name == self._stream.subscription)
-
     def _has_lost_replication_origin(self) -> bool:
         """Return whether the stream's subscription was dropped, together with its record of the applied position."""
-        state = self._read_subscription()
+        state = _read_subscription(self._gateways, self._stream)
         return (
             not state.enabled
             and state.origin_lsn == ZERO_LSN
             # The two servers may write a position differently: PostgreSQL 19 pads it with zeros.
-            and lsn_to_int(self._find_start_position()) != lsn_to_int(self._stream.start_lsn)
+            and lsn_to_int(_find_start_position(self._gateways, self._stream)) != lsn_to_int(self._stream.start_lsn)
         )
 
     def _stop_apply_worker(self) -> None:
         """Stop a running apply worker, because only one session at a time can advance the replication origin."""
-        if self._read_subscription().enabled:
+        if _read_subscription(self._gateways, self._stream).enabled:
             subscriptions.alter(self._own, self._stream.subscription, "DISABLE")
             terminate_sessions(self._own, sql.SQL(_WORKER).format(self._stream.subscription).as_bytes(), SLOT_TIMEOUT_S)
-
-    def _find_start_position(self) -> str:
-        """Return the WAL position at which the stream starts or resumes."""
-        return str(
-            fetch_first_value(
-                self._peer,
-                "SELECT greatest(confirmed_flush_lsn, %s::pg_lsn, %s::pg_lsn)::text FROM pg_replication_slots "
-                "WHERE slot_name = %s",
-                self._read_subscription().origin_lsn,
-                self._stream.start_lsn,
-                self._stream.peer_slot,
-            )
-        )
-
-    def _backlog_bytes(self) -> int:
-        position = self._find_start_position()
-        return int(fetch_first_value(self._peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
 
     @contextmanager
     def _open_peer_snapshot(self, timeout_s: float) -> Iterator[str]:
@@ -195,7 +174,8 @@ class StreamResync:
         tables = [table for name, table in sent.items() if copied.get(name, self._was_active)]
         self._progress(Sentence("Replacing changed rows"))
         changes = PeerChanges(self._peer, self._stream, position, tables)
-        stalled_at = lsn_to_int(self._find_start_position()) if self._is_stalled and not compare else None
+        knows_stall = self._is_stalled and not compare
+        stalled_at = lsn_to_int(_find_start_position(self._gateways, self._stream)) if knows_stall else None
         resync = keeping.Resync(self._plan, changes, self._knows_peer_changes, self._never_synced, stalled_at)
         with (
             origins.write_under_origin(self._own, self._stream.subscription),
@@ -224,3 +204,28 @@ class StreamResync:
             self._own.execute("SELECT pg_current_xact_id(), pg_replication_origin_xact_setup(%s, now())", (position,))
         self.quarantined += kept
         self.replaced += replacement.rows
+
+
+def measure_backlog(gateways: Gateways, stream: DivergedStream) -> int:
+    """Return how many bytes of the peer's WAL a stream has yet to pass."""
+    position = _find_start_position(gateways, stream)
+    return int(fetch_first_value(gateways.peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
+
+
+def _find_start_position(gateways: Gateways, stream: DivergedStream) -> str:
+    """Return the WAL position at which a stream starts or resumes."""
+    return str(
+        fetch_first_value(
+            gateways.peer,
+            "SELECT greatest(confirmed_flush_lsn, %s::pg_lsn, %s::pg_lsn)::text FROM pg_replication_slots "
+            "WHERE slot_name = %s",
+            _read_subscription(gateways, stream).origin_lsn,
+            stream.start_lsn,
+            stream.peer_slot,
+        )
+    )
+
+
+def _read_subscription(gateways: Gateways, stream: DivergedStream) -> subscriptions.SubscriptionState:
+    states = subscriptions.read_subscription_states(gateways.own)
+    return next(state for state in states if state.name == stream.subscription)

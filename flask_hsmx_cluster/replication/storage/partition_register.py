@@ -25,10 +25,10 @@ _IS_RESTORE: Final = """(current_setting('application_name') = 'pg_restore'
 # This table is created outside the versioned schema migrations, so that a downgrade stays possible.
 FUNCTIONS: Final = f"""
 -- is_streamed: its table was shared before it had this partition, so the stream has all its rows.
--- reattachment: a new value each time that it is attached again.
+-- last_move: a new value each time that the active gateway detaches it, or attaches it again.
 CREATE TABLE IF NOT EXISTS {TABLE} (
     id uuid PRIMARY KEY DEFAULT gen_random_uuid(), root regclass NOT NULL, relation regclass UNIQUE,
-    state text NOT NULL DEFAULT 'attached', is_streamed boolean NOT NULL DEFAULT false, reattachment uuid);
+    state text NOT NULL DEFAULT 'attached', is_streamed boolean NOT NULL DEFAULT false, last_move uuid);
 
 -- Unlike pg_partition_tree(), this takes no locks, and reads the catalog under the same snapshot as the register.
 CREATE OR REPLACE FUNCTION hsmx_cluster.shared_partitions() RETURNS TABLE (root oid, relation oid)
@@ -52,11 +52,12 @@ BEGIN
         SELECT member FROM hsmx_cluster.publication_row JOIN pg_partitioned_table ON partrelid = member);
     UPDATE {TABLE} SET state = 'lost', relation = NULL
     WHERE relation IS NOT NULL AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation::oid);
-    UPDATE {TABLE} SET state = CASE WHEN is_evidence THEN 'detached' ELSE 'lost' END
+    UPDATE {TABLE} SET state = CASE WHEN is_evidence THEN 'detached' ELSE 'lost' END,
+        last_move = CASE WHEN is_evidence THEN gen_random_uuid() ELSE last_move END
     WHERE state = 'attached' AND (root::oid, relation::oid) NOT IN (SELECT * FROM hsmx_cluster.shared_partitions());
     -- One that is attached again keeps its id, so that the other gateway keeps its table.
     UPDATE {TABLE} AS entry
-    SET state = 'attached', root = shared.root, is_streamed = false, reattachment = gen_random_uuid()
+    SET state = 'attached', root = shared.root, is_streamed = false, last_move = gen_random_uuid()
     FROM hsmx_cluster.shared_partitions() AS shared
     WHERE is_evidence AND state = 'detached' AND entry.relation::oid = shared.relation;
     UPDATE {TABLE} SET relation = NULL, state = 'lost'
@@ -97,7 +98,7 @@ $$;
 """
 _READ: Final = f"""
 SELECT id, state, is_streamed, root::text, coalesce(c.oid::regclass::text, ''),
-    coalesce(inhparent::regclass::text, ''), coalesce(pg_get_expr(relpartbound, 0), ''), reattachment
+    coalesce(inhparent::regclass::text, ''), coalesce(pg_get_expr(relpartbound, 0), ''), last_move
 FROM {TABLE} LEFT JOIN pg_class c ON c.oid = relation::oid
 LEFT JOIN pg_inherits ON inhrelid = c.oid AND relispartition ORDER BY 5
 """.encode()
@@ -106,10 +107,10 @@ SELECT member::regclass::text, member IN (SELECT here FROM hsmx_cluster.followed
 FROM hsmx_cluster.publication_row JOIN pg_partitioned_table ON partrelid = member
 """
 _STORE: Final = f"""
-INSERT INTO {TABLE} (id, root, relation, state, reattachment)
+INSERT INTO {TABLE} (id, root, relation, state, last_move)
 VALUES (%s, %s::regclass, nullif(%s, '')::regclass, %s, %s)
 ON CONFLICT (id) DO UPDATE
-SET root = excluded.root, relation = excluded.relation, state = excluded.state, reattachment = excluded.reattachment
+SET root = excluded.root, relation = excluded.relation, state = excluded.state, last_move = excluded.last_move
 """.encode()
 _FORGET: Final = f"DELETE FROM {TABLE} WHERE relation = nullif(%s, '')::regclass AND id <> %s".encode()
 
@@ -123,7 +124,7 @@ class Partition:
     :param root: the shared table.
     :param name: empty if the partition is gone.
     :param parent: empty unless it is a partition now, like ``bound``.
-    :param reattachment: changes whenever it is attached again, perhaps with other rows or bounds.
+    :param last_move: changes whenever it is detached or attached again, perhaps with other rows or bounds.
     """
 
     id: UUID
@@ -133,7 +134,7 @@ class Partition:
     name: str
     parent: str
     bound: str
-    reattachment: UUID | None
+    last_move: UUID | None
 
 
 def note_partitions(connection: Connection) -> None:
@@ -158,4 +159,4 @@ def read_roots(connection: Connection) -> dict[str, bool]:
 def store(connection: Connection, entry: Partition, name: str, state: State) -> None:
     """Record which of this gateway's tables stands for the peer's entry, if any."""
     connection.execute(_FORGET, (name, entry.id))
-    connection.execute(_STORE, (entry.id, entry.root, name, state, entry.reattachment))
+    connection.execute(_STORE, (entry.id, entry.root, name, state, entry.last_move))
