@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
 
 import pytest
@@ -60,6 +61,39 @@ HOTFIXES = {
     "rights on log": "ALTER TABLE log OWNER TO clerk",
 }
 
+#: PostgreSQL prints each of these differently once it has parsed its own text.
+UNSTEADY_CONDITIONS = (
+    "id BETWEEN 1 AND 9 AND kind <> ''",
+    "id NOT BETWEEN 1 AND 9 OR kind = ') OR ('",
+    "id BETWEEN SYMMETRIC 9 AND 1 OR id = 0",
+    "(id, kind) IN ((1, 'a'), (2, 'b'), (3, 'c'), (4, 'd'))",
+    "(id, kind, hotel) IS DISTINCT FROM (1, 'a', 'b')",
+    "kind IN ('a', NULL, upper('b'))",
+    "kind NOT IN ('a'::varchar(3), 'b'::varchar(3))",
+    "kind = ANY (ARRAY[hotel, 'it''s'])",
+    "id::numeric = ANY (ARRAY[1, 2])",
+    "id::float = ANY (ARRAY[1, 2.5])",
+)
+#: Each place of a condition.
+PLACES = """
+ALTER TABLE room ADD CHECK ({condition});
+CREATE UNIQUE INDEX ON room (({condition})) WHERE {condition};
+CREATE POLICY p{n} ON room USING ({condition});
+CREATE VIEW v{n} AS SELECT id FROM room WHERE {condition};
+CREATE RULE r{n} AS ON DELETE TO charge WHERE EXISTS (SELECT FROM room WHERE {condition}) DO INSTEAD NOTHING;
+CREATE FUNCTION f{n}(id int, kind varchar, hotel varchar) RETURNS boolean RETURN {condition};
+"""
+UNSTEADY = (
+    "".join(PLACES.format(n=n, condition=each) for n, each in enumerate(UNSTEADY_CONDITIONS))
+    + """
+CREATE TRIGGER t BEFORE UPDATE ON room FOR EACH ROW WHEN (NEW.id BETWEEN 1 AND 9 AND OLD.id > 0)
+    EXECUTE FUNCTION add_tax();
+CREATE DOMAIN digit AS int CHECK (VALUE BETWEEN 1 AND 9 AND VALUE <> 5) CHECK (VALUE <> 3 AND VALUE <> 4);
+CREATE VIEW constants AS SELECT id FROM room WHERE EXISTS (SELECT 'a', -1, NULL, -1.5)
+    AND kind IN (SELECT hotel UNION SELECT 'b') AND now() IN (SELECT now() UNION SELECT NULL);
+"""
+)
+
 
 @pytest.fixture
 def gateways(pair: Pair) -> Iterator[TwoGateways]:
@@ -110,6 +144,26 @@ def test_names_local_tables_and_what_the_cluster_adds_make_no_difference(gateway
         CREATE INDEX ON charge (net); ALTER TABLE charge ADD FOREIGN KEY (room_id) REFERENCES room NOT VALID"""
     )
     assert compare_gateways(gateways) == Comparison([], [])
+
+
+def test_sql_that_postgresql_parses_into_another_form_ends_the_difference(gateways: TwoGateways) -> None:
+    gateways.a.execute(UNSTEADY)
+    for each in compare_gateways(gateways).differences:
+        assert each.peer
+        gateways.b.execute(each.peer["sql"])
+    assert compare_gateways(gateways).differences == []
+
+
+def test_database_from_a_dump_has_the_same_definitions(pair: Pair) -> None:
+    with connect(pair.a.dsn) as original, connect(pair.b.dsn) as restored:
+        original.execute(f"SET search_path = public; {TABLES} {UNSTEADY} RESET search_path".encode())
+        dump = subprocess.run(["pg_dump", "--schema-only", pair.a.dsn], capture_output=True, check=True).stdout
+        subprocess.run(["psql", "-Xq", "-vON_ERROR_STOP=1", pair.b.dsn], input=dump, capture_output=True, check=True)
+        first, second = (
+            {each["name"]: each["digest"] for each in catalog.read_definitions(connection, is_member=False)}
+            for connection in (original, restored)
+        )
+    assert first == second
 
 
 def test_rows_and_temporary_objects_cause_no_new_reading(gateways: TwoGateways) -> None:

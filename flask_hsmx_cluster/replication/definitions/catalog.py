@@ -1,8 +1,8 @@
 """Reads the host's definitions from PostgreSQL's catalog, as SQL.
 
 Each query selects a kind, a name, a table, the SQL, and two texts to compare: one between equal major versions, and one
-between different ones. NULL stands for the column before it. Indexes and constraints are known by what they do,
-because their names depend on how a database was made.
+between different ones. NULL stands for the column before it, and an array for parts in any order. Indexes and
+constraints are known by what they do, because their names depend on how a database was made.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from ...core.i18n.sentence import replace_unprintable
-from ..postgres.catalog import normalize_expressions
 from ..postgres.catalog_version import read_catalog_version
 from ..postgres.connections import Connection
+from ..postgres.expressions import normalize_expressions
 from ..postgres.search_path import HOST_ONLY
 from .comparison import make_digest
 from .worker_api import DIGEST_LENGTH, MAX_NAME, MAX_SQL, Definition
@@ -85,13 +85,12 @@ FROM views, concat(CASE relkind WHEN 'v' THEN 'CREATE OR REPLACE VIEW ' ELSE 'CR
     WHERE relkind = 'v')) AS head
 """
 _DOMAINS: Final = f"""
-SELECT 'other', 'domain ' || t.oid::regtype, '', concat_ws(' ', 'CREATE DOMAIN', t.oid::regtype, 'AS',
-    format_type(typbasetype, typtypmod), 'DEFAULT ' || pg_get_expr(typdefaultbin, 0),
-    CASE WHEN typnotnull THEN 'NOT NULL' END, (
-        SELECT string_agg(rule, ' ' ORDER BY rule COLLATE "C")
-        FROM pg_constraint c, regexp_replace(pg_get_constraintdef(c.oid), ' NOT VALID$', '') AS rule
-        WHERE contypid = t.oid AND contype = 'c')) || ';', NULL, NULL
-FROM pg_type t WHERE typtype = 'd' AND typnamespace IN ({_SCHEMAS}) AND (tableoid, oid) NOT IN (TABLE made_by_others)
+SELECT 'other', 'domain ' || t.oid::regtype, '', array_to_string(parts, ' ') || ';', parts, NULL
+FROM pg_type t, array_prepend(concat_ws(' ', 'CREATE DOMAIN', t.oid::regtype, 'AS', format_type(typbasetype, typtypmod),
+        'DEFAULT ' || pg_get_expr(typdefaultbin, 0), CASE WHEN typnotnull THEN 'NOT NULL' END), ARRAY(
+    SELECT rule FROM pg_constraint c, regexp_replace(pg_get_constraintdef(c.oid), ' NOT VALID$', '') AS rule
+    WHERE contypid = t.oid AND contype = 'c' AND rule IS NOT NULL ORDER BY rule COLLATE "C")) AS parts
+WHERE typtype = 'd' AND typnamespace IN ({_SCHEMAS}) AND (tableoid, oid) NOT IN (TABLE made_by_others)
 """
 _EXTENSIONS: Final = """
 SELECT 'other', 'extension ' || extname, '', format('%s VERSION %L;', head, extversion), NULL, head
@@ -200,7 +199,8 @@ def read_definitions(connection: Connection, is_member: bool = True) -> Iterator
             if name is None or text is None:  # it has just been dropped
                 continue
             sql = _PINNED.sub("", text)
-            digest = make_digest(normalize_expressions(sql if compared is None else compared))
+            parts = compared if isinstance(compared, list) else [sql if compared is None else compared]
+            digest = make_digest(*sorted(map(normalize_expressions, parts)))
             yield Definition(
                 kind=kind,
                 name=_shorten(normalize_expressions(name)),

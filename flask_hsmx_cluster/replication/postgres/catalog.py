@@ -367,7 +367,7 @@ def _read_definitions(
             indexes[oid].append(Index(tuple(key), *properties))
         for oid, definition, steady in connection.execute(_CHECKS, (oids,)):
             if definition:  # otherwise its partition has just been dropped
-                checks[oid][normalize_expressions(definition).removesuffix(" NOT VALID")] = steady
+                checks[oid][_format_check(definition).removesuffix(" NOT VALID")] = steady
         for place, schema, name, oid, partitioned, logged, identity in relations:
             relation = Relation(schema, name, oid, partitioned, logged, identity, tuple(indexes[oid]), checks[oid])
             trees[names[place - 1]].append(relation)
@@ -439,8 +439,8 @@ def _read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, di
     return columns_by_table
 
 
-def normalize_expressions(definition: str) -> str:
-    """Return a definition as PostgreSQL prints it in a database that was not restored from a dump."""
+def _format_check(definition: str) -> str:
+    """Return a CHECK as each release sends it to its peer. Compare it by :func:`.expressions.normalize_expressions`."""
     return _RESTORED.sub(_normalize_constraint, definition)
 
 
