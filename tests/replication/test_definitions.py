@@ -11,6 +11,8 @@ from flask_hsmx_cluster.replication.definitions import catalog
 from flask_hsmx_cluster.replication.definitions.comparison import Comparison, Definitions, compare
 from flask_hsmx_cluster.replication.definitions.worker_api import Summary
 from flask_hsmx_cluster.replication.failover import write_fence
+from flask_hsmx_cluster.replication.postgres import old_rows
+from flask_hsmx_cluster.replication.postgres.catalog import TableSpec, describe_tables
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -164,6 +166,15 @@ def test_database_from_a_dump_has_the_same_definitions(pair: Pair) -> None:
             for connection in (original, restored)
         )
     assert first == second
+
+
+def test_old_rows_may_pass_a_check_that_was_restored_from_a_dump(gateways: TwoGateways) -> None:
+    gateways.a.execute("ALTER TABLE log ADD CHECK (day BETWEEN 1 AND 9 AND line <> '') NOT VALID")
+    gateways.b.execute("ALTER TABLE log ADD CHECK (day >= 1 AND day <= 9 AND line <> '') NOT VALID")
+    [peer], [own] = (
+        describe_tables(each.connection, [TableSpec("public", "log")]).values() for each in (gateways.a, gateways.b)
+    )
+    assert own.oid in old_rows.find_tables_whose_checks_may_reject_rows(peer, own)
 
 
 def test_rows_and_temporary_objects_cause_no_new_reading(gateways: TwoGateways) -> None:

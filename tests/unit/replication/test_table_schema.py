@@ -128,6 +128,12 @@ def test_constraints_only_on_the_passive_gateway_are_reported() -> None:
     assert finding_keys(layout(ID, CODE, constraints=unique), layout(ID, CODE)) == []
 
 
+def test_constraint_that_was_restored_from_a_dump_is_the_same() -> None:
+    original = layout(ID, constraints=("CHECK ((((id >= 1) AND (id <= 9)) AND (id <> 5)))",))
+    restored = layout(ID, constraints=("CHECK (((id >= 1) AND (id <= 9) AND (id <> 5)))",))
+    assert finding_keys(original, restored) == finding_keys(restored, original) == []
+
+
 def test_table_layout_digest_covers_only_properties_that_must_match_on_both_gateways() -> None:
     plain = layout(ID, CODE)
     assert (
