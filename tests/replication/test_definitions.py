@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import subprocess
+import threading
 from collections.abc import Iterator
+from unittest.mock import Mock
 
 import pytest
 
-from flask_hsmx_cluster.replication.definitions import catalog
+from flask_hsmx_cluster.replication.definitions import catalog, manager, reader
+from flask_hsmx_cluster.replication.definitions.catalog import read_definitions
 from flask_hsmx_cluster.replication.definitions.comparison import Comparison, Definitions, compare
-from flask_hsmx_cluster.replication.definitions.worker_api import Summary
+from flask_hsmx_cluster.replication.definitions.worker_api import Definition, Summarize, Summary, SummaryReply
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.postgres import old_rows
 from flask_hsmx_cluster.replication.postgres.catalog import TableSpec, describe_tables
-from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.postgres.connections import Connection, connect
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import Pair
-from .gateways import TwoGateways
+from .gateways import Gateway, TwoGateways
 
 TABLES = """
 CREATE ROLE clerk;
@@ -182,6 +185,56 @@ def test_rows_and_temporary_objects_cause_no_new_reading(gateways: TwoGateways) 
     with connect(gateways.a.server.dsn) as other:
         other.execute("CREATE TEMP TABLE t (id serial PRIMARY KEY); INSERT INTO public.room VALUES (1); ANALYZE")
         assert catalog.read_version(gateways.a.connection) == version
+
+
+class SlowCatalog:
+    """A reader whose readings outlast the request that starts them."""
+
+    def __init__(self, gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.readings = 0
+        self.has_read, self._may_end = threading.Event(), threading.Event()
+        monkeypatch.setattr(catalog, "read_definitions", self._read)
+        monkeypatch.setattr(reader, "PATIENCE_S", 0.0)
+        monkeypatch.setattr(manager, "READ_POLL_INTERVAL_S", 0.01)
+        databases = Mock(connection=lambda: gateway.connection, open=lambda _name: connect(gateway.server.dsn))
+        self.reader = reader.DefinitionReader(databases)
+
+    def _read(self, connection: Connection) -> list[Definition]:
+        self._may_end.clear()
+        self.readings += 1
+        definitions = list(read_definitions(connection))
+        self.has_read.set()
+        self._may_end.wait(10)
+        return definitions
+
+    def ask(self, waited_s: float) -> SummaryReply:
+        self._may_end.set()
+        return self.reader.summarize(Summarize(waited_s=waited_s))
+
+
+def test_summary_comes_although_the_catalog_changes_during_each_reading(
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    slow = SlowCatalog(gateways.a, monkeypatch)
+
+    def ask(waited_s: float) -> SummaryReply:
+        gateways.a.execute("TRUNCATE licence")
+        return slow.ask(waited_s)
+
+    assert manager.await_summary(ask)
+
+
+def test_summary_has_a_change_that_was_made_during_an_earlier_reading(
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    slow = SlowCatalog(gateways.a, monkeypatch)
+    slow.ask(0.0)
+    assert slow.has_read.wait(10)
+    gateways.a.execute(HOTFIXES["view open_room"])
+    summary = manager.await_summary(slow.ask)
+    assert summary["digests"] == Definitions(read_definitions(gateways.a.connection)).digests
+    assert manager.await_summary(slow.ask) == summary
+    assert slow.readings == 2
 
 
 def test_other_major_version_is_compared_in_what_both_print_alike(gateways: TwoGateways) -> None:

@@ -40,6 +40,8 @@ MAX_AGE_S: Final = 60.0
 READ_TIMEOUT_S: Final = 15.0
 READ_POLL_INTERVAL_S: Final = 0.5
 _NOT_YET: Final = Sentence("The definitions have not been compared yet.")
+#: Asks for a summary, and says for how many seconds it has been asked for.
+Summarizer = Callable[[float], SummaryReply]
 
 
 @dataclass(frozen=True)
@@ -52,10 +54,14 @@ class _Result:
     since: dict[str, float] = field(default_factory=dict)
 
 
-def await_summary(ask: Callable[[], SummaryReply]) -> Summary:
-    """:raises RequestRefused: a gateway is still reading its catalog."""
+def await_summary(ask: Summarizer) -> Summary:
+    """Return a summary that has every change from before this call.
+
+    :raises RequestRefused: a gateway is still reading its catalog.
+    """
+    began_at = boot_time_s()
     for _attempt in poll(READ_TIMEOUT_S, READ_POLL_INTERVAL_S):
-        if summary := ask()["summary"]:
+        if summary := ask(boot_time_s() - began_at)["summary"]:
             return summary
     raise RequestRefused(_NOT_YET, Sentence("Try again in a moment."))
 
@@ -106,7 +112,7 @@ class DefinitionsManager(AgentPart, Manager):
         if (peer.firmware, peer.version) != (self._config.firmware_version, __version__):
             return different
         own = await_summary(self.summarize)
-        theirs = await_summary(lambda: self._rpc.send(peer_api.PeerSummarize()))
+        theirs = await_summary(lambda waited_s: self._rpc.send(peer_api.PeerSummarize(waited_s=waited_s)))
         if own["is_migrating"] or theirs["is_migrating"] or own["revision"] != theirs["revision"]:
             return different
         if (own, theirs) == self._result.summaries:
@@ -124,13 +130,13 @@ class DefinitionsManager(AgentPart, Manager):
         since = {each.name: self._result.since[each.name] if each.name in waiting else now for each in found}
         return _Result("", (own, theirs), differences, since)
 
-    def compare_before_joining(self, summarize_peer: Callable[[], SummaryReply], list_peer: Lister) -> Comparison:
+    def compare_before_joining(self, summarize_peer: Summarizer, list_peer: Lister) -> Comparison:
         worker = self._worker
         if worker is None or self._replication is None:
             return Comparison([], [])
         theirs = await_summary(summarize_peer)
         with self._replication.supervisor.run_without_config() as (dsn, _scope):
-            own = await_summary(lambda: worker.send(worker_api.Summarize(dsn=dsn)))
+            own = await_summary(lambda _waited_s: worker.send(worker_api.Summarize(dsn=dsn)))
             return compare(
                 own, theirs, lambda buckets: worker.send(worker_api.ListDefinitions(buckets=buckets)), list_peer
             )
@@ -140,11 +146,14 @@ class DefinitionsManager(AgentPart, Manager):
         sides = (self._cluster.node_id, difference.own), (peer_id, difference.peer)
         return make_digest(difference.name, *sorted(node + (each["digest"] if each else "") for node, each in sides))
 
-    @handles(peer_api.PeerSummarize)
-    def summarize(self) -> SummaryReply:
+    def summarize(self, waited_s: float) -> SummaryReply:
         if self._worker is None or self._replication is None or self._replication.supervisor.applied is None:
             raise RequestRefused(Sentence("Replication is not set up yet."), Sentence("Try again in a moment."))
-        return self._worker.send(worker_api.Summarize())
+        return self._worker.send(worker_api.Summarize(waited_s=waited_s))
+
+    @handles(peer_api.PeerSummarize)
+    def summarize_for_peer(self, request: peer_api.PeerSummarize) -> SummaryReply:
+        return self.summarize(request.waited_s)
 
     def list_definitions(self, buckets: list[int]) -> Page:
         if self._worker is None:

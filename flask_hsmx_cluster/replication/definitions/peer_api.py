@@ -6,13 +6,13 @@ from typing import Annotated, Final
 
 from ...core.rpc.request import PeerRequest
 from ...core.values import max_length
-from .worker_api import Buckets, Digest, Page, SummaryReply
+from .worker_api import Buckets, Digest, Page, SummaryReply, Waiting
 
 #: So many fingerprints fit into a message.
 MAX_ACCEPTED: Final = 30_000
 
 
-class PeerSummarize(PeerRequest[SummaryReply], name="definitions_summary", timeout_s=3.0, direct=True):
+class PeerSummarize(Waiting, PeerRequest[SummaryReply], name="definitions_summary", timeout_s=3.0, direct=True):
     """Ask for the digests of the other gateway's definitions."""
 
 

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import logging
+import math
 import threading
+from dataclasses import dataclass
 from typing import Final
 
 from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s
 from ...core.rpc.dispatch import handles
 from ...errors import ClusterError
 from ..databases import Databases
@@ -22,57 +25,70 @@ log = logging.getLogger(__name__)
 PATIENCE_S: Final = 0.3
 
 
+@dataclass(frozen=True)
+class _Reading:
+    """:param version: the catalog's, just before the reading began."""
+
+    definitions: Definitions
+    version: object = None
+    began_at: float = -math.inf
+
+
 class DefinitionReader:
     """Reads on a thread, because thousands of tables take seconds, and a migration may lock them."""
 
     def __init__(self, databases: Databases) -> None:
         self._databases = databases
         self._thread = threading.Thread()
-        self._definitions = Definitions(())
-        self._version: object = None
+        self._last = _Reading(Definitions(()))
 
     @handles(worker_api.Summarize)
     def summarize(self, request: worker_api.Summarize) -> SummaryReply:
         if request.dsn:
             with connect(request.dsn) as connection:
-                self._version = None
-                self._definitions = Definitions(catalog.read_definitions(connection, is_member=False))
+                self._last = _Reading(Definitions(catalog.read_definitions(connection, is_member=False)))
                 return {"summary": self._sum_up(connection, "", is_migrating=False)}
-        if self._thread.is_alive():
-            return {"summary": None}
+        asked_at = boot_time_s() - request.waited_s
         connection = self._databases.connection()
-        version = catalog.read_version(connection)
-        if version != self._version:
-            self._thread = threading.Thread(target=self._read, args=(version,), name="definitions", daemon=True)
-            self._thread.start()
-            self._thread.join(PATIENCE_S)
-        if version != self._version:
+        # A busy catalog changes during each reading. So one that began after the first request counts all the same.
+        if self._last.began_at < asked_at and not self._refresh(connection):
             return {"summary": None}
         with nonblocking_transaction(connection, lock_timeout_ms=50):
             state = migration_state.read_state(connection)
         return {"summary": self._sum_up(connection, state.revision, state.running or state.migrated)}
 
+    def _refresh(self, connection: Connection) -> bool:
+        """Start a reading if the catalog has changed. Return whether the last one is up to date."""
+        if self._thread.is_alive():
+            return False
+        version = catalog.read_version(connection)
+        if version != self._last.version:
+            self._thread = threading.Thread(target=self._read, args=(version,), name="definitions", daemon=True)
+            self._thread.start()
+            self._thread.join(PATIENCE_S)
+        return version == self._last.version
+
     def _read(self, version: object) -> None:
+        began_at = boot_time_s()
         try:
             with (
                 translate_errors(Sentence("The shared tables cannot be inspected")),
                 self._databases.open("hsmx_cluster definitions") as connection,
             ):
-                self._definitions = Definitions(catalog.read_definitions(connection))
+                self._last = _Reading(Definitions(catalog.read_definitions(connection)), version, began_at)
         except ClusterError as error:
             log.debug("The definitions are not read: %s", error.message)
-        else:
-            self._version = version
 
     def _sum_up(self, connection: Connection, revision: str, is_migrating: bool) -> Summary:
+        definitions = self._last.definitions
         return Summary(
             major_version=connection.info.server_version // 10000,
             revision=revision,
             is_migrating=is_migrating,
-            digests=self._definitions.digests,
-            portable=self._definitions.portable,
+            digests=definitions.digests,
+            portable=definitions.portable,
         )
 
     @handles(worker_api.ListDefinitions)
     def list_definitions(self, request: worker_api.ListDefinitions) -> Page:
-        return self._definitions.get_page(request.buckets)
+        return self._last.definitions.get_page(request.buckets)

@@ -43,7 +43,12 @@ class SummaryReply(TypedDict):
     summary: Summary | None  #: None while the catalog is being read
 
 
-class Summarize(WorkerRequest[SummaryReply], name="summarize_definitions", timeout_s=30.0):
+class Waiting(Arguments):
+    #: For how many seconds the sender has been asking. A reading that began in that time has every earlier change.
+    waited_s: Annotated[float, between(0, 3600)] = 0.0
+
+
+class Summarize(Waiting, WorkerRequest[SummaryReply], name="summarize_definitions", timeout_s=30.0):
     """Read the definitions if the catalog has changed, and sum them up."""
 
     dsn: str = ""  #: needed before a gateway has joined. All its tables then count as shared.
