@@ -132,6 +132,77 @@ def test_each_hotfix_is_named_and_its_sql_ends_the_difference(gateways: TwoGatew
     assert compare_gateways(gateways).differences == []
 
 
+@pytest.mark.parametrize(
+    ("before", "hotfix", "name"),
+    [
+        pytest.param(
+            "CREATE TRIGGER t BEFORE INSERT ON log FOR EACH ROW EXECUTE FUNCTION add_tax()",
+            "ALTER TABLE log_1 DISABLE TRIGGER t",
+            "trigger t on log_1",
+            id="inherited trigger",
+        ),
+        pytest.param(
+            "ALTER TABLE charge ADD FOREIGN KEY (room_id) REFERENCES room",
+            "ALTER TABLE charge DISABLE TRIGGER ALL, ENABLE TRIGGER add_tax",
+            "disabled foreign keys of charge",
+            id="foreign key",
+        ),
+        pytest.param(
+            "ALTER TABLE log ADD FOREIGN KEY (day) REFERENCES room",
+            "ALTER TABLE room DISABLE TRIGGER ALL",
+            "disabled foreign keys of room",
+            id="referenced table",
+        ),
+        pytest.param(
+            "SELECT", "ALTER VIEW open_room ALTER id SET DEFAULT 7", "default of open_room.id", id="view's default"
+        ),
+        pytest.param(
+            """CREATE SEQUENCE invoice; ALTER TABLE room ALTER id SET DEFAULT nextval('invoice');
+            ALTER TABLE log ALTER day SET DEFAULT nextval('invoice')""",
+            "GRANT USAGE ON invoice TO clerk",
+            "rights on invoice",
+            id="unowned sequence",
+        ),
+        pytest.param(
+            "CREATE MATERIALIZED VIEW rooms AS SELECT id FROM room",
+            "CREATE UNIQUE INDEX ON rooms (id)",
+            "unique index on rooms (id)",
+            id="materialized view",
+        ),
+    ],
+)
+def test_hotfix_of_a_dependent_object_is_named_and_its_sql_ends_the_difference(
+    gateways: TwoGateways, before: str, hotfix: str, name: str
+) -> None:
+    for gateway in (gateways.a, gateways.b):
+        gateway.execute(before)
+    version = catalog.read_version(gateways.a.connection)
+    gateways.a.execute(hotfix)
+    assert catalog.read_version(gateways.a.connection) != version
+    [difference] = compare_gateways(gateways).differences
+    assert difference.name == name and difference.peer
+    gateways.b.execute(difference.peer["sql"])
+    assert compare_gateways(gateways).differences == []
+
+
+def test_the_way_in_which_a_partition_was_made_is_no_difference(gateways: TwoGateways) -> None:
+    for gateway in (gateways.a, gateways.b):
+        gateway.execute(
+            """ALTER TABLE log ALTER line SET DEFAULT '', ADD FOREIGN KEY (day) REFERENCES room;
+            CREATE TRIGGER t BEFORE INSERT ON log FOR EACH ROW EXECUTE FUNCTION add_tax();
+            ALTER TABLE log DISABLE TRIGGER t"""
+        )
+    gateways.a.execute(
+        """CREATE TABLE log_2 PARTITION OF log FOR VALUES IN (2); CREATE SEQUENCE old;
+        CREATE TABLE log_3 (day int DEFAULT nextval('old'), line text);
+        ALTER TABLE log ATTACH PARTITION log_3 FOR VALUES IN (3)"""
+    )
+    for n in (2, 3):
+        gateways.b.execute(f"CREATE TABLE log_{n} (LIKE log INCLUDING ALL)")
+        gateways.b.execute(f"ALTER TABLE log ATTACH PARTITION log_{n} FOR VALUES IN ({n})")
+    assert compare_gateways(gateways).differences == []
+
+
 def test_names_local_tables_and_what_the_cluster_adds_make_no_difference(gateways: TwoGateways) -> None:
     write_fence.arm(gateways.a.connection, gateways.scope)
     access.grant_peer_privileges(gateways.a.connection)

@@ -47,7 +47,8 @@ views AS (SELECT *, oid::regclass::text AS name FROM pg_class WHERE relkind IN (
     AND relnamespace IN ({_SCHEMAS}) AND (tableoid, oid) NOT IN (TABLE made_by_others)),
 routines AS (SELECT *, oid::regprocedure::text AS name FROM pg_proc
     WHERE pronamespace IN ({_SCHEMAS}) AND (tableoid, oid) NOT IN (TABLE made_by_others)),
-relations AS (SELECT oid, name, name AS place FROM tables UNION ALL SELECT oid, name, '' FROM views)
+relations AS (SELECT oid, name, name AS place, relispartition AS is_partition FROM tables
+    UNION ALL SELECT oid, name, '', false FROM views)
 """
 _GENERATED: Final = """CASE WHEN attidentity <> '' THEN
         concat('GENERATED ', CASE attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, ' AS IDENTITY')
@@ -97,12 +98,28 @@ SELECT 'other', 'extension ' || extname, '', format('%s VERSION %L;', head, extv
 FROM pg_extension, format('CREATE EXTENSION %I SCHEMA %s', extname, extnamespace::regnamespace) AS head
 """
 _SWITCH: Final = """CASE {} WHEN 'D' THEN 'DISABLE' WHEN 'R' THEN 'ENABLE REPLICA' WHEN 'A' THEN 'ENABLE ALWAYS' END"""
+_IS_HOSTS: Final = "NOT tgisinternal AND tgname !~ '^(zz_)?hsmx_cluster_'"
+_SET_TRIGGER: Final = f"""format('ALTER TABLE %s %s TRIGGER %I;', name,
+    coalesce({_SWITCH.format("tgenabled")}, 'ENABLE'), tgname)"""
+#: An inherited trigger is listed only if it is switched otherwise than its parent's.
 _TRIGGERS: Final = f"""
 SELECT 'other', format('trigger %I on %s', tgname, name), place, concat(
     regexp_replace(pg_get_triggerdef(t.oid), '^CREATE TRIGGER', 'CREATE OR REPLACE TRIGGER'), ';',
     E'\\nALTER TABLE ' || name || ' ' || {_SWITCH.format("tgenabled")} || format(' TRIGGER %I;', tgname)), NULL, NULL
 FROM pg_trigger t JOIN relations r ON r.oid = tgrelid
-WHERE NOT tgisinternal AND tgparentid = 0 AND tgname !~ '^(zz_)?hsmx_cluster_'
+WHERE {_IS_HOSTS} AND tgparentid = 0
+UNION ALL
+SELECT 'other', format('trigger %I on %s', tgname, name), name, {_SET_TRIGGER}, NULL, NULL
+FROM pg_trigger t JOIN tables r ON r.oid = tgrelid
+WHERE {_IS_HOSTS} AND tgenabled <> (SELECT tgenabled FROM pg_trigger WHERE oid = t.tgparentid)
+"""
+#: A foreign key's triggers have other names on each gateway. So the SQL disables all, and enables the host's again.
+_DISABLED_KEYS: Final = f"""
+SELECT 'other', 'disabled foreign keys of ' || name, name, concat(format('ALTER TABLE %s DISABLE TRIGGER ALL;', name), (
+    SELECT string_agg(E'\\n' || {_SET_TRIGGER}, '' ORDER BY tgname)
+    FROM pg_trigger WHERE tgrelid = t.oid AND tgenabled <> 'D' AND {_IS_HOSTS})), '', NULL
+FROM tables t
+WHERE oid IN (SELECT tgrelid FROM pg_trigger WHERE tgisinternal AND tgconstrrelid <> 0 AND tgenabled = 'D')
 """
 _RULES: Final = f"""
 SELECT 'other', format('rule %I on %s', rulename, name), place, concat(
@@ -111,14 +128,15 @@ SELECT 'other', format('rule %I on %s', rulename, name), place, concat(
     concat(ev_type, ev_enabled, is_instead)
 FROM pg_rewrite w JOIN relations r ON r.oid = ev_class WHERE rulename <> '_RETURN'
 """
+#: A partition's defaults depend on how it was made, and the passive gateway's always get their table's.
 _DEFAULTS: Final = f"""
 SELECT 'other', format('%s %s.%I', CASE attgenerated WHEN '' THEN 'default of' ELSE 'generated column' END,
-    name, attname), name, format('ALTER TABLE %s %s;', name, CASE
+    name, attname), place, format('ALTER TABLE %s %s;', name, CASE
         WHEN attgenerated <> '' THEN format('ADD %I %s %s', attname, format_type(atttypid, atttypmod), {_GENERATED})
         WHEN attidentity <> '' THEN format('ALTER %I ADD %s', attname, {_GENERATED})
         ELSE format('ALTER %I SET DEFAULT %s', attname, pg_get_expr(adbin, adrelid)) END), NULL, NULL
-FROM tables t JOIN pg_attribute ON attrelid = t.oid LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
-WHERE NOT relispartition AND NOT attisdropped AND (atthasdef OR attidentity <> '')
+FROM relations r JOIN pg_attribute ON attrelid = r.oid LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
+WHERE NOT is_partition AND NOT attisdropped AND (atthasdef OR attidentity <> '')
 """
 #: A copy of old rows may leave a constraint NOT VALID. A unique constraint counts as its index.
 _CONSTRAINTS: Final = """
@@ -129,8 +147,8 @@ FROM pg_constraint c JOIN tables t ON t.oid = conrelid,
 WHERE (contype IN ('c', 'f', 'p', 'x') OR contype = 'u' AND condeferrable) AND conparentid = 0 AND coninhcount = 0
 """
 _INDEXES: Final = """
-SELECT CASE WHEN indisunique THEN 'other' ELSE 'index' END, what, name, creation || ';', what, NULL
-FROM pg_index JOIN tables t ON t.oid = indrelid JOIN pg_class i ON i.oid = indexrelid,
+SELECT CASE WHEN indisunique THEN 'other' ELSE 'index' END, what, place, creation || ';', what, NULL
+FROM pg_index JOIN relations r ON r.oid = indrelid JOIN pg_class i ON i.oid = indexrelid,
     replace(pg_get_indexdef(indexrelid), ' ON ONLY ', ' ON ') AS creation,
     concat(CASE WHEN indisunique THEN 'unique ' END, 'index on ', name, replace(
         substr(creation, strpos(creation, name || ' USING ') + length(name)), ' USING btree', '')) AS what
@@ -153,7 +171,7 @@ SELECT 'other', 'row security of ' || name, name, format('ALTER TABLE %s ENABLE 
     CASE WHEN relforcerowsecurity THEN ', FORCE ROW LEVEL SECURITY' END), NULL, NULL
 FROM tables WHERE relrowsecurity
 """
-#: Only PostgreSQL 17 and later have the right MAINTAIN.
+#: A sequence belongs to the first table that owns or uses it. Only PostgreSQL 17 and later have the right MAINTAIN.
 _RIGHTS: Final = """
 SELECT 'other', 'rights on ' || name, place, concat(format('ALTER %s %s OWNER TO %s;', kind, name, owner::regrole), (
     SELECT string_agg(line, '' ORDER BY line COLLATE "C") FROM (
@@ -169,14 +187,19 @@ FROM (
     SELECT 'TABLE', name, place, oid, relowner, coalesce(relacl, acldefault('r', relowner))
     FROM relations JOIN pg_class USING (oid)
     UNION ALL SELECT 'ROUTINE', name, '', 0, proowner, coalesce(proacl, acldefault('f', proowner)) FROM routines
-    UNION ALL SELECT 'SEQUENCE', s.oid::regclass::text, name, 0, s.relowner,
-        coalesce(s.relacl, acldefault('s', s.relowner))
-    FROM tables t JOIN pg_depend ON (refclassid, refobjid, deptype) = ('pg_class'::regclass, t.oid, 'a')
-    JOIN pg_class s ON (classid, objid) = ('pg_class'::regclass, s.oid) AND s.relkind = 'S'
+    UNION ALL SELECT 'SEQUENCE', oid::regclass::text, place, 0, relowner, coalesce(relacl, acldefault('s', relowner))
+    FROM (
+        SELECT oid, min(name COLLATE "C") FROM (
+            SELECT objid, name FROM tables t JOIN pg_depend ON (classid, refclassid, refobjid, deptype)
+                = ('pg_class'::regclass, 'pg_class'::regclass, t.oid, 'a')
+            UNION ALL SELECT refobjid, name FROM tables t JOIN pg_attrdef d ON adrelid = t.oid AND NOT relispartition
+            JOIN pg_depend ON (classid, objid, refclassid) = ('pg_attrdef'::regclass, d.oid, 'pg_class'::regclass)
+        ) AS uses (oid, name) GROUP BY oid) AS used (oid, place)
+    JOIN pg_class USING (oid) WHERE relkind = 'S'
 ) AS objects (kind, name, place, relation, owner, acl)
 """
 _QUERIES: Final = (
-    *(_TABLES, _FUNCTIONS, _VIEWS, _DOMAINS, _EXTENSIONS, _TRIGGERS),
+    *(_TABLES, _FUNCTIONS, _VIEWS, _DOMAINS, _EXTENSIONS, _TRIGGERS, _DISABLED_KEYS),
     *(_RULES, _DEFAULTS, _CONSTRAINTS, _INDEXES, _POLICIES, _RIGHTS),
 )
 #: Matches the search path that the cluster has pinned on a function.
