@@ -453,6 +453,7 @@ def test_partitions_follow_into_other_schemas(both: Partitioned, is_on_both: boo
 @pytest.mark.parametrize(
     "part",
     [
+        "ALTER TABLE sale_2 ADD CHECK (day BETWEEN 20 AND 29 AND id > 0)",
         "CREATE INDEX ON sale_2 (id) WHERE note::varchar IN ('a', 'b')",
     ],
 )

@@ -14,8 +14,8 @@ from typing import Final
 from ...core.i18n.sentence import replace_unprintable
 from ..postgres.catalog_version import read_catalog_version
 from ..postgres.connections import Connection
-from ..postgres.expressions import normalize_expressions
 from ..postgres.search_path import HOST_ONLY
+from ..scope.expressions import normalize_expressions
 from .comparison import make_digest
 from .worker_api import DIGEST_LENGTH, MAX_NAME, MAX_SQL, Definition
 

@@ -16,8 +16,9 @@ import psycopg
 from psycopg import sql
 
 from ..postgres import owner_rights
-from ..postgres.catalog import Name, normalize_expressions
+from ..postgres.catalog import Name
 from ..postgres.connections import Connection, fetch_first_value
+from ..scope.expressions import normalize_expressions
 from ..storage import partition_register
 from ..storage.partition_register import Partition
 from .plan import Missing

@@ -440,7 +440,7 @@ def _read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, di
 
 
 def _format_check(definition: str) -> str:
-    """Return a CHECK as each release sends it to its peer. Compare it by :func:`.expressions.normalize_expressions`."""
+    """Return a CHECK as each release sends it to its peer. To compare it, see :mod:`..scope.expressions`."""
     return _RESTORED.sub(_normalize_constraint, definition)
 
 

@@ -12,9 +12,9 @@ from typing import Final, NamedTuple, TypeVar
 
 from psycopg import errors, sql
 
+from ..scope.expressions import normalize_expressions
 from .catalog import IS_STEADY_CHECK, SharedTable
 from .connections import Connection
-from .expressions import normalize_expressions
 from .owner_rights import TableOwnerSession
 
 #: Selects a :class:`ViolatedCheck`. For an inherited constraint, it selects the ancestor's, which alone can be dropped.

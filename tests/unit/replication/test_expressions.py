@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.replication.postgres.expressions import normalize_expressions
+from flask_hsmx_cluster.replication.scope.expressions import normalize_expressions
 
 
 @pytest.mark.parametrize(
