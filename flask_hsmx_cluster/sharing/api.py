@@ -156,7 +156,7 @@ declare_alarms(
     AlarmKind("undecided_tables", Sentence("tables are not replicated"), is_shared=True, is_threat=True),
     #: A table is shared only because it has been so far. Fix: Add it to ``HSMX_CLUSTER_SHARED_TABLES``.
     AlarmKind("scopes_kept", Sentence("undeclared tables are still shared")),
-    #: A newly shared table has other columns or another key on the passive gateway, so it stays local. Fix: Make it
-    #: alike on both gateways.
+    #: A newly shared table is missing on the passive gateway, or has other columns or another key there. So it stays
+    #: local. Fix: Make it alike on both gateways.
     AlarmKind("table_waits", Sentence("a new table waits"), is_shared=True, is_threat=True),
 )

@@ -44,6 +44,7 @@ class Facts(NamedTuple):
 
     :param is_open: it has stopped being shared, or it is new and has had rows for a while. Nobody has answered.
     :param is_led: an operator has said in advance that the active gateway's data counts.
+    :param was_lacked: the passive gateway has lacked the table, and has not served since.
     """
 
     active: Side
@@ -51,6 +52,7 @@ class Facts(NamedTuple):
     is_same_release: bool = True
     is_open: bool = False
     is_led: bool = False
+    was_lacked: bool = False
 
 
 def find_state(facts: Facts, amounts: Sequence[Amount] = ()) -> State:
@@ -69,7 +71,7 @@ def find_state(facts: Facts, amounts: Sequence[Amount] = ()) -> State:
     is_agreed = active.declared == passive.declared or (facts.is_same_release and active.keeps and not passive.exists)
     if facts.is_led:
         return State.SAFE if is_agreed else State.KEPT
-    if is_agreed and active.is_new and not passive.keeps:
+    if is_agreed and (active.is_new or facts.was_lacked) and not passive.keeps:
         return State.SAFE  # the passive gateway has only what its own migration or app has put there
     if not is_agreed and not active.keeps:
         return State.KEPT  # what only the passive gateway declares is not served yet

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
+from typing import Final
 
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence, join_sentences
@@ -23,14 +24,26 @@ from ..replication.scope.table_schema import Layout, compare_layouts
 from ..replication.worker_api import GetLayouts, LayoutList
 from . import api, peer_api
 
+_CREATE_MISSING: Final = Sentence(
+    "Create a missing table as the app's role. `pg_dump --schema-only --table TABLE` prints the statements on the "
+    "gateway that has it. If the table has a model, run the firmware's migration instead."
+)
+
 
 class WaitingTables(AgentPart, Manager):
-    """Compares the layouts of the tables that are about to be shared. Both agents do, so that both have the alarm."""
+    """Compares the layouts of the tables that are about to be shared. Both agents do, so that both have the alarm.
+
+    :ivar lacked: the unshared tables that the passive gateway has lacked since the role last moved.
+    """
 
     def __init__(self, core: AgentCore, worker: ReplicatorProcess | None) -> None:
         super().__init__(core)
         self._worker = worker
         self._obstacles: dict[str, Finding] = {}
+        self.lacked: set[str] = set()
+
+    def on_role_change(self) -> None:
+        self.lacked = set()
 
     def select_fitting(self, parts: peer_api.Parts, names: Collection[str]) -> list[str]:
         """Return those of these names that need not wait. From now on, the alarm names the others.
@@ -38,6 +51,7 @@ class WaitingTables(AgentPart, Manager):
         :raises ClusterError: the peer or a database does not answer.
         """
         self._obstacles = obstacles = self._find_obstacles(parts, names)
+        self.lacked = self.lacked.intersection(names).union(_select_missing(obstacles))
         return [name for name in names if name not in obstacles]
 
     def require_fitting(self, parts: peer_api.Parts, names: Collection[str]) -> None:
@@ -62,7 +76,7 @@ class WaitingTables(AgentPart, Manager):
         ]
         (active, sent), (passive, stored) = sides if self._cluster.role() == "active" else reversed(sides)
         for name, entry in tables.items():
-            if entry.name in sent and entry.name in stored:
+            if entry.name in sent:
                 findings = compare_layouts({entry.name: sent[entry.name]}, stored, active, passive)
                 if obstacle := next((each for each in findings if each.blocking), None):
                     yield name, obstacle
@@ -75,10 +89,21 @@ class WaitingTables(AgentPart, Manager):
         dsn = load_credentials(self._config.state_dir).dsn
         return self._worker.send(GetLayouts(dsn=dsn, scope=request.scope, names=names))
 
+    def check_requested_failover(self) -> None:
+        """Refuse to hand over to a gateway that lacks a table."""
+        if any(manager.is_migrating() for manager in self._managers):  # a migration must end with its takeover
+            return
+        if missing := {name: each for name, each in _select_missing(self._obstacles).items() if name in self.lacked}:
+            raise RequestRefused(*_describe(missing))
+
     def alarms(self) -> Iterator[Alarm]:
         if (obstacles := self._obstacles) and self._cluster.peer():
             text, remedy = _describe(obstacles)
             yield Alarm("table_waits", "critical", text, remedy)
+
+
+def _select_missing(obstacles: Mapping[str, Finding]) -> dict[str, Finding]:
+    return {name: each for name, each in obstacles.items() if each.key == "schema_table_missing"}
 
 
 def _describe(obstacles: Mapping[str, Finding]) -> tuple[str, str]:
@@ -90,7 +115,8 @@ def _describe(obstacles: Mapping[str, Finding]) -> tuple[str, str]:
         "Give each table the same columns and key on both gateways. It is then copied. The other tables go on "
         "replicating."
     )
-    return join_sentences([text, next(iter(obstacles.values())).text]), remedy
+    remedies = [_CREATE_MISSING, remedy] if _select_missing(obstacles) else [remedy]
+    return join_sentences([text, next(iter(obstacles.values())).text]), join_sentences(remedies)
 
 
 def _parse(reply: LayoutList) -> dict[str, Layout]:

@@ -134,6 +134,7 @@ class SharingPair:
 
     def fail_over(self, _request: FailOver | None = None) -> None:
         """Fail over as an operator does."""
+        self.active.waiting.check_requested_failover()
         self.active.sharing.check_requested_failover()
         self.active.undecided.check_failover_command()
         self.move_role()
@@ -159,4 +160,5 @@ class SharingPair:
         self.gateways.fail_over()
         assert self.gateways.follow() == ""
         for agent in (self.a, self.b):
+            agent.waiting.on_role_change()
             agent.sharing.on_role_change()

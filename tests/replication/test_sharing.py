@@ -239,7 +239,8 @@ def test_table_of_a_pattern_that_the_spare_lacks_is_not_kept_local_in_silence(be
     for agent in (pair.b, pair.a):
         agent.restart(replace(BEFORE, patterns=(TableScope("public", "bill_*", "shared"),)))
     pair.a.sharing.settle()
-    assert "bill_2027" in pair.gateways.settle()
+    assert "bill_2027" in pair.a.list_alarms()["table_waits"]
+    assert pair.gateways.settle() == ""
     pair.b.sql("CREATE TABLE bill_2027 (id int PRIMARY KEY)")
     pair.b.gateway.install(pair.b.gateway.scope)  # as the agent does when the replicator has seen the table
     pair.settle()
@@ -599,3 +600,90 @@ def test_newly_shared_table_whose_columns_differ_waits_alone(begin: Begin) -> No
     pair.settle()
     assert pair.b.sql("TABLE plate") == [("a", 1)]
     assert not pair.a.list_alarms() and not pair.b.list_alarms()
+
+
+MINIBAR = "CREATE TABLE minibar (name text PRIMARY KEY)"
+SHARING_MINIBAR = {
+    "key": with_key(BEFORE, "minibar"),
+    "declaration": with_table(BEFORE, "minibar"),
+    "pattern": replace(BEFORE, patterns=(TableScope("public", "mini*", "shared"),)),
+}
+
+
+def share_table_that_the_spare_lacks(begin: Begin, way: str) -> SharingPair:
+    pair = begin()
+    pair.a.sql(f"{MINIBAR}; INSERT INTO minibar VALUES ('before')")
+    pair.install(SHARING_MINIBAR[way])
+    pair.a.sql("INSERT INTO minibar VALUES ('since')")
+    return pair
+
+
+def create_minibar(agent: Agent, *names: str) -> None:
+    agent.sql("; ".join([MINIBAR, *(f"INSERT INTO minibar VALUES ('{name}')" for name in names)]))
+    agent.gateway.install(agent.gateway.scope)  # as the agent does when the replicator has seen the table
+
+
+@pytest.mark.parametrize("way", SHARING_MINIBAR)
+def test_newly_shared_table_that_the_spare_lacks_waits_alone(begin: Begin, way: str) -> None:
+    pair = share_table_that_the_spare_lacks(begin, way)
+    pair.install(SHARING_MINIBAR[way])  # a restart forgets nothing
+    pair.a.sql("INSERT INTO log VALUES (1)")
+    assert pair.gateways.caught_up() and pair.b.sql("TABLE log")
+    for agent in (pair.a, pair.b):
+        [alarm] = agent.waiting.alarms()
+        assert "public.minibar, but b does not have it" in alarm.text and "pg_dump" in alarm.remedy
+    with pytest.raises(RequestRefused, match="minibar"):
+        pair.fail_over()
+
+    create_minibar(pair.b, "a default of the plug-in")
+    pair.settle()
+    assert pair.b.sql("TABLE minibar ORDER BY 1") == [("before",), ("since",)]
+    assert pair.a.list_alarms() == pair.b.list_alarms() == {}
+    pair.fail_over()
+
+
+@pytest.mark.parametrize("way", ["key", *(pytest.param(each, marks=thorough) for each in ("declaration", "pattern"))])
+def test_missing_table_waits_again_when_the_role_is_back(begin: Begin, way: str) -> None:
+    pair = share_table_that_the_spare_lacks(begin, way)
+    pair.move_role()
+    pair.settle()
+    pair.fail_over()
+    pair.settle()
+    assert list(pair.a.list_alarms()) == ["table_waits"]
+    create_minibar(pair.b)
+    pair.settle()
+    assert (pair.b.sql("TABLE minibar ORDER BY 1"), pair.a.list_alarms()) == ([("before",), ("since",)], {})
+
+
+@pytest.mark.parametrize("way", ["key", *(pytest.param(each, marks=thorough) for each in ("declaration", "pattern"))])
+def test_missing_table_that_is_created_after_a_takeover_is_a_question(begin: Begin, way: str) -> None:
+    pair = share_table_that_the_spare_lacks(begin, way)
+    pair.move_role()
+    create_minibar(pair.b)
+    pair.b.sql("INSERT INTO minibar VALUES ('served')")
+    for agent in (pair.a, pair.b) * 2:
+        agent.sharing.settle()
+    assert "minibar (a: 2, b: 1)" in pair.b.list_alarms()["kept_local"]
+    pair.gateways.settle()
+    pair.answer("a")
+    assert pair.b.sql("TABLE minibar ORDER BY 1") == [("before",), ("since",)]
+    assert list_archived(pair.b, "served") == {"minibar"}
+
+
+@thorough
+@pytest.mark.parametrize("steps", ["Bb Aa", "BA ba", "AB ba", "ba BA", "Bb aA", "Aa Bb"])
+def test_release_that_creates_a_table_by_hand_makes_nothing_wait(
+    begin: Begin, monkeypatch: pytest.MonkeyPatch, steps: str
+) -> None:
+    """A capital migrates that gateway, and a small letter restarts its agent."""
+    monkeypatch.setattr(ledger, "UNDECIDED_DELAY_S", 600.0)
+    pair = begin()
+    for step in steps.replace(" ", ""):
+        agent: Agent = getattr(pair, step.lower())
+        if step.isupper():
+            create_minibar(agent, f"seed of {step}")
+        else:
+            agent.restart(SHARING_MINIBAR["declaration"])
+        pair.settle()
+        assert pair.a.list_alarms() == pair.b.list_alarms() == {}
+    assert pair.b.sql("TABLE minibar") == [("seed of A",)]

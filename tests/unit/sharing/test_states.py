@@ -44,6 +44,8 @@ TABLE = [
     ("keeps new", "keeps new", {}, "SAFE SAFE SAFE DISPUTED DISPUTED DISPUTED"),
     ("keeps new", "lacks", {}, "SAFE"),
     ("keeps new", "shares", {}, "SAFE"),
+    ("keeps", "shares", {"was_lacked": True}, "SAFE"),
+    ("keeps", "keeps", {"was_lacked": True}, "SAFE SAFE SAFE DISPUTED DISPUTED DISPUTED"),
     ("keeps", "keeps", LED, "SAFE"),
     ("keeps", "local", OTHER_RELEASE, "KEPT KEPT KEPT DISPUTED DISPUTED DISPUTED"),
     ("keeps", "keeps other", OTHER_RELEASE, "KEPT KEPT KEPT DISPUTED DISPUTED DISPUTED"),
