@@ -14,15 +14,17 @@ import pytest
 
 from flask_hsmx_cluster.replication.failover import timelines, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
-from flask_hsmx_cluster.replication.partitions.catching_up import archive_removed_partitions
+from flask_hsmx_cluster.replication.partitions.catching_up import follow_in_resync
 from flask_hsmx_cluster.replication.partitions.follower import PartitionFollower
 from flask_hsmx_cluster.replication.partitions.repeating import follow_partitions
 from flask_hsmx_cluster.replication.postgres.catalog import read_shared_tables
 from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, PUBLICATIONS, SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, first_copy
 from flask_hsmx_cluster.replication.resync.keeping import keep_partition
+from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import list_archives
 from flask_hsmx_cluster.replication.streams import subscriptions
@@ -343,7 +345,7 @@ def test_partition_that_a_restored_database_detaches_again_is_archived_once(
     both.write(*[DETACH] * (not is_detach_restored))
     both.resync()
     with both.open_peer() as peer:
-        archive_removed_partitions(both.b.connection, peer, keep_partition)
+        follow_in_resync(both.between(both.b, peer, both.a), keep_partition, PUBLICATIONS, has_own_rows=True)
     both.write("DROP TABLE sale_1")
     both.follow()
     both.assert_alike()
@@ -633,6 +635,38 @@ def test_rejoin_deletes_no_row_of_a_partition_that_was_detached_meanwhile(both: 
     both.resync(most_applied=most_applied)
     both.follow()
     assert both.passive.execute("SELECT day, id FROM sale_1") == [(10, 1)]
+
+
+def test_resync_that_fails_has_removed_and_archived_nothing(both: Partitioned, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the backlog's rows could go to the default partition, and each attempt would archive again."""
+    both.write("CREATE TABLE sale_rest PARTITION OF sale DEFAULT")
+    both.follow()
+    both.fail_over_to_lone_gateway()
+    both.write("INSERT INTO sale VALUES (10, 2)", "DROP TABLE sale_1")
+
+    def fail(_replacement: RowReplacement) -> None:
+        raise DatabaseFailure("the link fails")
+
+    with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the link fails"):
+        patch.setattr(RowReplacement, "apply", fail)
+        both.resync(most_applied=0)
+    assert both.has("sale_1")
+    both.resync()
+    both.follow()
+    both.assert_alike()
+    assert not both.passive.quarantine() and not both.read_archive()
+
+
+def test_open_transaction_lets_a_rejoin_apply_the_backlog_before_it_removes_a_partition(both: Partitioned) -> None:
+    both.write("CREATE TABLE sale_rest PARTITION OF sale DEFAULT")
+    both.follow()
+    both.fail_over_to_lone_gateway()
+    both.write("INSERT INTO sale VALUES (10, 2)", "DROP TABLE sale_1")
+    with connect(both.active.server.dsn) as job, job.transaction():
+        job.execute("SELECT pg_current_xact_id()")
+        both.resync(most_applied=0, timeout_s=0.1)
+    both.follow()
+    both.assert_alike()
 
 
 def test_rejoin_drops_a_partition_to_which_outdated_rows_refer(both: Partitioned) -> None:

@@ -1,15 +1,17 @@
-"""Takes over the active gateway's partitions before the streams start, in an initial copy or a rejoin."""
+"""Takes over the active gateway's partitions in an initial copy or a rejoin."""
 
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 
 import psycopg
 
 from ..postgres.connections import Connection
+from ..postgres.gateways import Gateways
 from ..storage import partition_register
-from .changes import Keeper, PartitionChanges
-from .repeating import Outcome, attempt, follow_partitions, make_planner
+from .changes import Keeper, PartitionChanges, walk
+from .repeating import Outcome, attempt, carry_out, do_migrations_differ, follow_partitions, make_planner
 
 log = logging.getLogger(__name__)
 
@@ -41,31 +43,35 @@ def _discard_own_partitions(own: Connection, peer: Connection, keep: Keeper, out
             changes.discard(mine)
 
 
-def archive_removed_partitions(own: Connection, peer: Connection, keep: Keeper) -> None:
-    """Archive what the peer has detached or dropped, in a gateway that may have rows which the peer has never had.
+def follow_before_streams(own: Connection, peer: Connection, keep: Keeper) -> None:
+    """Add the peer's partitions in a rejoin. A removal waits for the streams, or for :func:`follow_in_resync`."""
+    follow_partitions(own, peer, lambda _entry: False, keep)
 
-    A detached partition counts too, because its later drop is repeated without a look at its rows.
+
+def follow_in_resync(gateways: Gateways, keep: Keeper, publications: Sequence[str], has_own_rows: bool) -> None:
+    """Take over the partitions of the peer's snapshot, in the transaction that skips a stream's backlog.
+
+    At any other moment, the backlog's rows for a removed partition could still arrive, and end up in another one.
+
+    :param has_own_rows: this gateway may have rows that the peer has never had, and that are not in quarantine yet.
     """
-    steps = make_planner(own, peer)()
-    changes = PartitionChanges(own, peer, keep, refills=True)
-    with own.transaction():
-        for name in sorted({mine.name for mine, _ in (*steps.detach, *steps.drop, *steps.detached_apart)}):
-            changes.keep(name)
+    own, peer = gateways.own, gateways.peer
+    plan = make_planner(own, peer, publications)
+    if (steps := plan()).is_empty() and not steps.detached_apart:
+        return
+    with gateways.open_peer() as writable_session:  # reading the revision needs a temporary function
+        if do_migrations_differ(own, writable_session):
+            return
+    # A detached table that returns only now may have been written here.
+    names = {each.former.name for missing in steps.create for each in walk(missing) if each.former}
+    if has_own_rows:  # a detached partition counts too, because its later drop is repeated without a look at its rows
+        names |= {mine.name for mine, _ in (*steps.detach, *steps.drop, *steps.detached_apart)}
         for mine, entry in steps.detached_apart:
             partition_register.store(own, entry, mine.name, mine.state)
-
-
-def follow_before_resync(own: Connection, peer: Connection, keep: Keeper, replaces_rows: bool) -> bool:
-    """Take over the peer's partitions in a rejoin, once this gateway's own writes are in quarantine.
-
-    :param replaces_rows: a snapshot takes the place of the backlog, so no removal needs to wait for that.
-    :return: whether the backlog must be skipped, because it may have rows for a partition that is gone now.
-    """
-    outcome = follow_partitions(own, peer, lambda _entry: replaces_rows, keep)
-    if outcome.findings and not replaces_rows:  # a removed partition may be in the way of a new one
-        outcome = follow_partitions(own, peer, lambda _entry: True, keep)
-    _log(outcome)
-    return outcome.has_detached
+    changes = PartitionChanges(own, peer, keep, refills=True)
+    for name in sorted(filter(None, names)):
+        changes.keep(name)
+    _log(carry_out(own, plan, changes, lambda _entry: True))
 
 
 def _log(outcome: Outcome) -> None:

@@ -244,7 +244,7 @@ class PartitionChanges:
 
     def _has_peer_rows(self, mine: Partition, condition: str) -> bool:
         """Return whether the peer may have such rows in another partition by now. Here they went to the former one."""
-        with suppress(psycopg.ProgrammingError):
+        with suppress(psycopg.ProgrammingError), self._peer.transaction():  # it may be in a resync's snapshot
             if _HASHED_OID.search(condition):
                 ours, theirs = (
                     fetch_first_value(self._own, _LINEAGE, mine.parent),

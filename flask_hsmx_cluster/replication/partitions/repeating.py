@@ -5,7 +5,7 @@ While the gateways' migrations differ, nothing is changed.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from uuid import UUID
@@ -15,6 +15,7 @@ import psycopg
 from ...core.i18n.sentence import Sentence
 from ...errors import Finding
 from ..postgres.connections import Connection
+from ..postgres.names import PUBLICATIONS
 from ..storage import migration_state, partition_register
 from ..storage.partition_register import Partition
 from .changes import Keeper, PartitionChanges, walk
@@ -29,14 +30,17 @@ class Outcome:
     """
 
     is_settled: bool = True
-    has_detached: bool = False
     created: list[UUID] = field(default_factory=list)
     findings: list[Finding] = field(default_factory=list)
 
 
-def make_planner(own: Connection, peer: Connection, is_copy: bool = False) -> Callable[[], Plan]:
+def make_planner(
+    own: Connection, peer: Connection, publications: Iterable[str] = PUBLICATIONS, is_copy: bool = False
+) -> Callable[[], Plan]:
     """Read the peer's register, and return a function that compares this gateway's with it."""
-    roots = {root: is_in_sync or is_copy for root, is_in_sync in partition_register.read_roots(own).items()}
+    roots = {
+        root: is_copy or is_in_sync for root, is_in_sync in partition_register.read_roots(own, publications).items()
+    }
     if not roots or not partition_register.is_readable(peer):
         return Plan
     theirs = partition_register.read_partitions(peer)
@@ -44,26 +48,28 @@ def make_planner(own: Connection, peer: Connection, is_copy: bool = False) -> Ca
 
 
 def follow_partitions(
-    own: Connection,
-    peer: Connection,
-    may_remove: Callable[[Partition], bool],
-    keep: Keeper,
-    is_copy: bool = False,
+    own: Connection, peer: Connection, may_remove: Callable[[Partition], bool], keep: Keeper, is_copy: bool = False
 ) -> Outcome:
-    """Repeat the peer's changes of partitions. One that fails keeps no other from being made.
+    """Repeat the peer's changes of partitions, unless the migrations differ.
 
     :param may_remove: returns whether no row is on its way to a partition that the peer has removed.
     :param is_copy: an initial copy has archived this gateway's rows, and is about to replace them.
     """
-    outcome = Outcome()
-    plan = make_planner(own, peer, is_copy)
-    if (steps := plan()).is_empty():
-        return outcome
+    plan = make_planner(own, peer, is_copy=is_copy)
+    if plan().is_empty():
+        return Outcome()
     if do_migrations_differ(own, peer):  # read last, because a migration may have made these changes
         return Outcome(is_settled=False)
-    changes = PartitionChanges(own, peer, keep, refills=not is_copy)
+    return carry_out(own, plan, PartitionChanges(own, peer, keep, refills=not is_copy), may_remove)
+
+
+def carry_out(
+    own: Connection, plan: Callable[[], Plan], changes: PartitionChanges, may_remove: Callable[[Partition], bool]
+) -> Outcome:
+    """Take the steps of a plan. One that fails keeps no other from being taken."""
+    steps = plan()
     due = {entry.id for entry in steps.removals if may_remove(entry)}
-    outcome.is_settled = all(entry.id in due for entry in steps.removals)
+    outcome = Outcome(is_settled=all(entry.id in due for entry in steps.removals))
     if due:
         _remove(own, changes, steps, due, outcome)
         steps = plan()
@@ -87,7 +93,6 @@ def _remove(own: Connection, changes: PartitionChanges, steps: Plan, due: set[UU
             with attempt(own, mine.name, outcome):
                 changes.detach(mine, entry)
                 attached.remove(entry.id)
-                outcome.has_detached = True
     for mine, entry in steps.drop:
         if entry.id in due - attached:
             with attempt(own, mine.name, outcome):
@@ -118,8 +123,10 @@ def _add(own: Connection, changes: PartitionChanges, steps: Plan, outcome: Outco
 
 @contextmanager
 def attempt(own: Connection, name: str, outcome: Outcome) -> Iterator[None]:
+    """Make one change of a partition. If it fails, undo it and add a finding."""
     try:
-        yield
+        with own.transaction():
+            yield
     except psycopg.DatabaseError as error:
         if own.broken or not error.sqlstate:
             raise

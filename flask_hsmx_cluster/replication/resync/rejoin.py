@@ -47,8 +47,8 @@ from ..storage.schema import is_writable
 from ..streams import slots, subscriptions, synced_tables
 from . import keeping
 from .rejoin_facts import read_facts, read_streams
-from .rejoin_plan import EVERYTHING, DivergedStream, RejoinFacts, StreamPlan, list_reasons, plan_stream
-from .stream_resync import StreamResync, measure_backlog
+from .rejoin_plan import EVERYTHING, DivergedStream, StreamPlan, list_reasons, plan_stream
+from .stream_resync import StreamResync
 
 #: A backlog of up to this many WAL bytes is applied transaction by transaction. A larger one is replaced in bulk.
 MAX_APPLIED_BYTES: Final = 4 << 20
@@ -144,10 +144,10 @@ class _Rejoin:
         self._recreate_peer_slots([plan.stream for plan in plans if plan.recreates_peer_slot])
         self._subscribe()
 
-        # 5. Take over the peer's partitions, replace the rows that differ, and start each stream.
-        skips_backlog = self._follow_partitions(facts, plans)
+        # 5. Add the peer's new partitions, replace the rows that differ, and start each stream.
+        catching_up.follow_before_streams(self._own, self._peer, keeping.keep_partition)
         for plan in plans:
-            self._resync_stream(plan, was_passive, facts, skips_backlog)
+            self._resync_stream(plan, was_passive, facts.only_migrated, facts.unfilled_on_peer)
 
         # 6. Record on both gateways that all tables that are still shared are equal now.
         if facts.peer_was_interrupted or facts.own_went_back:
@@ -210,38 +210,33 @@ class _Rejoin:
                 self._own, self._gateways.conninfo, self._scope, self._gateways.own_id, enabled=False
             )
 
-    def _follow_partitions(self, facts: RejoinFacts, plans: Sequence[StreamPlan]) -> bool:
-        """Take over the peer's partitions, and return whether the streams must skip their backlog because of that."""
-        if facts.unfilled_on_peer or not all(plan.knows_own_writes for plan in plans):
-            catching_up.archive_removed_partitions(self._own, self._peer, keeping.keep_partition)
-        replaces_rows = bool(self._stalled or facts.own_markers) or any(
-            plan.compares_all_rows or measure_backlog(self._gateways, plan.stream) > self._most_applied
-            for plan in plans
-        )
-        return catching_up.follow_before_resync(self._own, self._peer, keeping.keep_partition, replaces_rows)
+    def _resync_stream(
+        self, plan: StreamPlan, was_passive: bool, only_migrated: bool, unfilled: frozenset[Name]
+    ) -> None:
+        """Resynchronise one stream and enable its subscription.
 
-    def _resync_stream(self, plan: StreamPlan, was_passive: bool, facts: RejoinFacts, skips_backlog: bool) -> None:
-        """Resynchronise one stream and enable its subscription."""
+        :param unfilled: the tables of which the peer may lack rows that the stream had delivered.
+        """
         name = plan.stream.subscription
         tables = read_shared_tables(self._peer, plan.stream.publications, self._scope)
         ours = set(tables) | set(read_shared_tables(self._own, plan.stream.publications))
         never_synced = frozenset[Name]()
         if was_passive:
             synced_tables.mark_recreated_tables(self._own, tables.values())
-        elif not facts.only_migrated:
+        elif not only_migrated:
             never_synced = self._list_never_synced_tables(tables.values())
-        never_synced |= facts.unfilled_on_peer & set(tables)
+        never_synced |= unfilled & set(tables)
         dirty = set(self._own.execute("SELECT DISTINCT schema_name, table_name FROM hsmx_cluster.dirty_key")) & ours
         if lacking := dirty - set(tables):
             raise SchemaMismatch(
                 Sentence("The active gateway does not share the table %(lacking)s.", lacking=".".join(min(lacking))),
                 Sentence("Install the same firmware on both gateways."),
             )
-        self._keep_local_data(name, tables, dirty, facts.only_migrated)
+        self._keep_local_data(name, tables, dirty, only_migrated)
         resync = StreamResync(
             self._gateways, self._scope, self._source, self._progress, plan, never_synced, name in self._stalled
         )
-        self._summary["ways"][name] = resync.run(bool(dirty) or skips_backlog, self._most_applied, self._timeout_s)
+        self._summary["ways"][name] = resync.run(bool(dirty), self._most_applied, self._timeout_s)
         self._summary["kept"] += resync.quarantined
         self._summary["replaced"] += resync.replaced
         synced_tables.record_synced_tables(self._own, tables.values())

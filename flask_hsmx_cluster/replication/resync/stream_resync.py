@@ -25,6 +25,7 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ..failover.promotion import ZERO_LSN, terminate_sessions
+from ..partitions import catching_up
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, describe_local_copies_of_peer_tables, read_shared_tables
 from ..postgres.connections import fetch_first_value
@@ -37,7 +38,7 @@ from ..storage.schema import is_writable
 from ..streams import origins, subscriptions, synced_tables
 from . import keeping
 from .peer_changes import PeerChanges
-from .rejoin_plan import DivergedStream, StreamPlan
+from .rejoin_plan import StreamPlan
 from .row_resync import RowReplacement
 
 Strategy = Literal["resume", "replace", "compare"]
@@ -76,13 +77,13 @@ class StreamResync:
         self._was_active = not subscriptions.was_only_passive(self._own)
         self.quarantined = self.replaced = 0
 
-    def run(self, must_replace: bool, most_applied: int, timeout_s: float) -> Strategy:
+    def run(self, has_dirty_rows: bool, most_applied: int, timeout_s: float) -> Strategy:
         """Replace rows if that is needed or faster than applying the backlog. Return the strategy that was used."""
         strategy: Strategy = "resume"
         needed = bool(
-            self._plan.compares_all_rows or must_replace or self._never_synced or self._has_lost_replication_origin()
+            self._plan.compares_all_rows or has_dirty_rows or self._never_synced or self._has_lost_replication_origin()
         )
-        if needed or self._is_stalled or measure_backlog(self._gateways, self._stream) > most_applied:
+        if needed or self._is_stalled or self._backlog_bytes() > most_applied:
             self._stop_apply_worker()
             try:
                 strategy = self._replace_from_snapshot(timeout_s if needed or self._is_stalled else 0)
@@ -119,21 +120,42 @@ class StreamResync:
             self._replace(position, compare=True)
         return "compare"
 
+    def _read_subscription(self) -> subscriptions.SubscriptionState:
+        states = subscriptions.read_subscription_states(self._own)
+        return next(state for state in states if state.name == self._stream.subscription)
+
     def _has_lost_replication_origin(self) -> bool:
         """Return whether the stream's subscription was dropped, together with its record of the applied position."""
-        state = _read_subscription(self._gateways, self._stream)
+        state = self._read_subscription()
         return (
             not state.enabled
             and state.origin_lsn == ZERO_LSN
             # The two servers may write a position differently: PostgreSQL 19 pads it with zeros.
-            and lsn_to_int(_find_start_position(self._gateways, self._stream)) != lsn_to_int(self._stream.start_lsn)
+            and lsn_to_int(self._find_start_position()) != lsn_to_int(self._stream.start_lsn)
         )
 
     def _stop_apply_worker(self) -> None:
         """Stop a running apply worker, because only one session at a time can advance the replication origin."""
-        if _read_subscription(self._gateways, self._stream).enabled:
+        if self._read_subscription().enabled:
             subscriptions.alter(self._own, self._stream.subscription, "DISABLE")
             terminate_sessions(self._own, sql.SQL(_WORKER).format(self._stream.subscription).as_bytes(), SLOT_TIMEOUT_S)
+
+    def _find_start_position(self) -> str:
+        """Return the WAL position at which the stream starts or resumes."""
+        return str(
+            fetch_first_value(
+                self._peer,
+                "SELECT greatest(confirmed_flush_lsn, %s::pg_lsn, %s::pg_lsn)::text FROM pg_replication_slots "
+                "WHERE slot_name = %s",
+                self._read_subscription().origin_lsn,
+                self._stream.start_lsn,
+                self._stream.peer_slot,
+            )
+        )
+
+    def _backlog_bytes(self) -> int:
+        position = self._find_start_position()
+        return int(fetch_first_value(self._peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
 
     @contextmanager
     def _open_peer_snapshot(self, timeout_s: float) -> Iterator[str]:
@@ -174,8 +196,7 @@ class StreamResync:
         tables = [table for name, table in sent.items() if copied.get(name, self._was_active)]
         self._progress(Sentence("Replacing changed rows"))
         changes = PeerChanges(self._peer, self._stream, position, tables)
-        knows_stall = self._is_stalled and not compare
-        stalled_at = lsn_to_int(_find_start_position(self._gateways, self._stream)) if knows_stall else None
+        stalled_at = lsn_to_int(self._find_start_position()) if self._is_stalled and not compare else None
         resync = keeping.Resync(self._plan, changes, self._knows_peer_changes, self._never_synced, stalled_at)
         with (
             origins.write_under_origin(self._own, self._stream.subscription),
@@ -183,6 +204,10 @@ class StreamResync:
         ):
             self._own.execute("SET LOCAL synchronous_commit = local")
             self._own.execute("SET LOCAL work_mem = '64MB'")
+            has_own_rows = bool(self._never_synced) or not self._plan.knows_own_writes
+            catching_up.follow_in_resync(
+                self._gateways, keeping.keep_partition, self._stream.publications, has_own_rows
+            )
             synced_tables.grant_select_to_apply_role(
                 self._own, (table.oid for table in describe_local_copies_of_peer_tables(self._own, tables).values())
             )
@@ -204,28 +229,3 @@ class StreamResync:
             self._own.execute("SELECT pg_current_xact_id(), pg_replication_origin_xact_setup(%s, now())", (position,))
         self.quarantined += kept
         self.replaced += replacement.rows
-
-
-def measure_backlog(gateways: Gateways, stream: DivergedStream) -> int:
-    """Return how many bytes of the peer's WAL a stream has yet to pass."""
-    position = _find_start_position(gateways, stream)
-    return int(fetch_first_value(gateways.peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
-
-
-def _find_start_position(gateways: Gateways, stream: DivergedStream) -> str:
-    """Return the WAL position at which a stream starts or resumes."""
-    return str(
-        fetch_first_value(
-            gateways.peer,
-            "SELECT greatest(confirmed_flush_lsn, %s::pg_lsn, %s::pg_lsn)::text FROM pg_replication_slots "
-            "WHERE slot_name = %s",
-            _read_subscription(gateways, stream).origin_lsn,
-            stream.start_lsn,
-            stream.peer_slot,
-        )
-    )
-
-
-def _read_subscription(gateways: Gateways, stream: DivergedStream) -> subscriptions.SubscriptionState:
-    states = subscriptions.read_subscription_states(gateways.own)
-    return next(state for state in states if state.name == stream.subscription)

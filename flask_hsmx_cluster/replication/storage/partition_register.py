@@ -7,11 +7,13 @@ any other way is ``lost``, which proves nothing.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, Literal
 from uuid import UUID
 
 from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.names import PUBLICATIONS
 
 TABLE: Final = "hsmx_cluster.partition"
 #: The NOTIFY channel that tells the peer of a change.
@@ -104,7 +106,7 @@ LEFT JOIN pg_inherits ON inhrelid = c.oid AND relispartition ORDER BY 5
 """.encode()
 _ROOTS: Final = b"""
 SELECT member::regclass::text, member IN (SELECT here FROM hsmx_cluster.followed)
-FROM hsmx_cluster.publication_row JOIN pg_partitioned_table ON partrelid = member
+FROM hsmx_cluster.publication_row JOIN pg_partitioned_table ON partrelid = member WHERE publication::text = ANY(%s)
 """
 _STORE: Final = f"""
 INSERT INTO {TABLE} (id, root, relation, state, last_move)
@@ -151,9 +153,9 @@ def read_partitions(connection: Connection) -> list[Partition]:
     return [Partition(*row) for row in connection.execute(_READ)]
 
 
-def read_roots(connection: Connection) -> dict[str, bool]:
+def read_roots(connection: Connection, publications: Iterable[str] = PUBLICATIONS) -> dict[str, bool]:
     """Return the shared tables that are partitioned, and whether each is in sync with the peer's."""
-    return dict(connection.execute(_ROOTS).fetchall())
+    return dict(connection.execute(_ROOTS, (list(publications),)).fetchall())
 
 
 def store(connection: Connection, entry: Partition, name: str, state: State) -> None:
