@@ -17,6 +17,7 @@ from ..core.node.peer import UnreadableReply
 from ..core.rpc.dispatch import UnknownRequest, handles
 from ..errors import Finding, RequestRefused
 from ..replication.config import NOT_PREPARED, load_credentials
+from ..replication.migration.worker_api import ReadRevision
 from ..replication.prepare.preflight import MAX_LAYOUTS, parse_layouts
 from ..replication.process import ReplicatorProcess
 from ..replication.scope.scope import Scope, TableScope
@@ -70,24 +71,24 @@ class WaitingTables(AgentPart, Manager):
     def _compare(self, tables: Mapping[str, TableScope]) -> Iterator[tuple[str, Finding]]:
         request = peer_api.DescribeTables(scope=Scope(tuple(tables.values())).to_json())
         peer = self._cluster.peer()
-        sides = [
-            (self._config.node_name, _parse(self.describe_tables(request))),
-            (peer.name if peer else "", _parse(self._rpc.send(request))),
-        ]
+        ours, theirs = self.describe_tables(request), self._rpc.send(request)
+        is_migration_due = ours["revision"] != theirs["revision"]  # it creates the missing tables
+        sides = [(self._config.node_name, _parse(ours)), (peer.name if peer else "", _parse(theirs))]
         (active, sent), (passive, stored) = sides if self._cluster.role() == "active" else reversed(sides)
         for name, entry in tables.items():
-            if entry.name in sent:
+            if entry.name in sent and (entry.name in stored or not is_migration_due):
                 findings = compare_layouts({entry.name: sent[entry.name]}, stored, active, passive)
                 if obstacle := next((each for each in findings if each.blocking), None):
                     yield name, obstacle
 
     @handles(peer_api.DescribeTables)
-    def describe_tables(self, request: peer_api.DescribeTables) -> LayoutList:
+    def describe_tables(self, request: peer_api.DescribeTables) -> peer_api.TableDescriptions:
         if self._worker is None:
             raise RequestRefused(NOT_PREPARED)
         names = [entry.name for entry in Scope.from_json(request.scope).tables]
         dsn = load_credentials(self._config.state_dir).dsn
-        return self._worker.send(GetLayouts(dsn=dsn, scope=request.scope, names=names))
+        layouts = self._worker.send(GetLayouts(dsn=dsn, scope=request.scope, names=names))["layouts"]
+        return {"layouts": layouts, "revision": self._worker.send(ReadRevision())["revision"]}
 
     def check_requested_failover(self) -> None:
         """Refuse to hand over to a gateway that lacks a table."""

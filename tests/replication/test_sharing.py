@@ -21,7 +21,7 @@ from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE
 from flask_hsmx_cluster.replication.streams import synced_tables
 from flask_hsmx_cluster.sharing import api, ledger, manager, measuring, record
 from flask_hsmx_cluster.sharing.measuring import Measurer
-from flask_hsmx_cluster.sharing.peer_api import Parts
+from flask_hsmx_cluster.sharing.peer_api import Parts, TablePart
 from flask_hsmx_cluster.sharing.states import State
 from tests.support.waiting import wait_until
 
@@ -687,3 +687,14 @@ def test_release_that_creates_a_table_by_hand_makes_nothing_wait(
         pair.settle()
         assert pair.a.list_alarms() == pair.b.list_alarms() == {}
     assert pair.b.sql("TABLE minibar") == [("seed of A",)]
+
+
+def test_table_that_a_pending_migration_will_create_raises_no_alarm(form: Form, tmp_path: Path) -> None:
+    gateways, history = form(f'op.execute("{MINIBAR}")')
+    pair = SharingPair(gateways, tmp_path)
+    gateways.b.migrate(history)
+    assert pair.active is pair.b
+    parts = Parts(tables={"minibar": TablePart(wanted=TableScope("public", "minibar", "shared"), shared=None)})
+    for agent in (pair.a, pair.b):
+        assert agent.waiting.select_fitting(parts, ["minibar"]) == ["minibar"]
+        assert not list(agent.waiting.alarms())
