@@ -87,7 +87,8 @@ SELECT i.indrelid,
              JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
              WHERE k.n <= i.indnkeyatts ORDER BY k.n),
        c.relname::text, i.indexprs IS NULL AND i.indpred IS NULL, i.indisunique, i.indimmediate, i.indisprimary,
-       i.indisreplident, split_part(pg_get_indexdef(i.indexrelid), ' USING ', -1)
+       i.indisreplident,
+       CASE WHEN i.indisprimary THEN '' ELSE split_part(pg_get_indexdef(i.indexrelid), ' USING ', -1) END
 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
 WHERE i.indrelid = ANY(%s::oid[]) AND (i.indisunique OR i.indisexclusion)
     AND (i.indisvalid OR i.indisprimary OR i.indisreplident)
@@ -192,6 +193,7 @@ class Index:
     :param plain: whether the index has neither an expression nor a condition.
     :param immediate: whether the index is not deferrable.
     :param chosen: whether the index is the table's ``REPLICA IDENTITY USING INDEX``.
+    :param definition: the SQL after ``USING``. A primary key has none, because printing it means opening its table.
     """
 
     columns: tuple[str, ...]
