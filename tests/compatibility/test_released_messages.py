@@ -25,17 +25,7 @@ RECORDED = read_messages()
 #: The sender adds this key to a message that has texts, and the receiver turns it into translatable ones.
 TRANSLATION_KEYS = "sentences"
 #: The fields that the last release sends and this version ignores, such as ``"peer uplink": {"reply.fit"}``.
-IGNORED: dict[str, set[str]] = {
-    "peer guest_checks": {f"reply.checks.{name} on lan0.failed" for name in ("DHCP", "DNS", "portal", "uplink")},
-    "peer proofs": {"reply.untested"},
-    "peer proofs_directly": {"reply.untested"},
-    "peer sharing_report": {
-        f"{part}.{name}"
-        for part in ("arguments.report", "reply")
-        for name in ("has_told", "kept_since_role_moved", "left_behind")
-    },
-    "replication configure": {"arguments.setup.commit_events", "arguments.setup.scope"},
-}
+IGNORED: dict[str, set[str]] = {}
 
 
 def list_lost_fields(recorded: Any, written: Any, path: str = "") -> Iterator[str]:
