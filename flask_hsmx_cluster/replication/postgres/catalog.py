@@ -6,7 +6,6 @@ builds SQL from them.
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -18,6 +17,7 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError
+from ..scope.expressions import normalize_expressions
 from ..scope.scope import Scope, TableScope, parse_condition_columns
 from .catalog_version import read_catalog_version
 from .connections import Connection
@@ -99,9 +99,6 @@ IS_STEADY_CHECK: Final = r"""convalidated AND conbin::text !~ 'SQLVALUEFUNCTION'
     WHERE p.provolatile <> 'i' OR p.pronamespace <> 'pg_catalog'::regnamespace)"""
 _CHECKS: Final = f"""SELECT conrelid, pg_get_constraintdef(oid), {IS_STEADY_CHECK}
 FROM pg_constraint WHERE conrelid = ANY(%s::oid[]) AND contype = 'c'""".encode()
-#: Matches an IN condition on a varchar, as PostgreSQL rewrites it after a dump was restored.
-_ELEMENT: Final = re.compile(r"\(('(?:[^']|'')*'::character varying)\)::text")
-_RESTORED: Final = re.compile(rf"ARRAY\[(?:{_ELEMENT.pattern}(?:, )?)+\]")
 _PUBLISHED: Final = b"""
 SELECT schemaname::text, tablename::text, attnames::text[], coalesce(rowfilter, '') FROM pg_publication_tables
 WHERE pubname = ANY(%s) ORDER BY 1, 2
@@ -212,7 +209,7 @@ class Relation:
 
     :param logged: whether changes to the table are written to the write-ahead log.
     :param identity: the replica identity: ``d`` (primary key), ``i`` (an index), ``f`` (whole row) or ``n`` (none).
-    :param checks: maps each CHECK definition to whether a stored row is certain to pass that check again.
+    :param checks: maps each CHECK, in its normal form, to whether a stored row is certain to pass it again.
     """
 
     schema: str
@@ -369,7 +366,7 @@ def _read_definitions(
             indexes[oid].append(Index(tuple(key), *properties))
         for oid, definition, steady in connection.execute(_CHECKS, (oids,)):
             if definition:  # otherwise its partition has just been dropped
-                checks[oid][_format_check(definition).removesuffix(" NOT VALID")] = steady
+                checks[oid][normalize_expressions(definition).removesuffix(" NOT VALID")] = steady
         for place, schema, name, oid, partitioned, logged, identity in relations:
             relation = Relation(schema, name, oid, partitioned, logged, identity, tuple(indexes[oid]), checks[oid])
             trees[names[place - 1]].append(relation)
@@ -439,15 +436,6 @@ def _read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, di
     for table, type_oid, name, *properties in rows:
         columns_by_table[table][name] = Column(types[type_oid], name, *properties)
     return columns_by_table
-
-
-def _format_check(definition: str) -> str:
-    """Return a CHECK as each release sends it to its peer. To compare it, see :mod:`..scope.expressions`."""
-    return _RESTORED.sub(_normalize_constraint, definition)
-
-
-def _normalize_constraint(array: re.Match[str]) -> str:
-    return f"(ARRAY[{', '.join(_ELEMENT.findall(array[0]))}])::text[]"
 
 
 def _force_schema_qualified_names(connection: Connection) -> None:
