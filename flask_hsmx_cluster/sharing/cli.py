@@ -42,7 +42,7 @@ def share(gateway: str, keep_local: bool, names: Sequence[str]) -> Output:
     if tables := tuple(name for name in wanted if name not in asked.values()):
         send(api.DecideTables(names=tables, answer="shared"))  # its refusal has the line
     chosen = send(api.ChooseData(gateway=gateway, names=wanted))
-    if chosen.get("is_copying"):
+    if chosen["is_copying"]:
         retry(lambda: _require_copy(chosen["gateway"]), COPY_TIMEOUT_S, interval_s=1.0)
     text = f"The data of {chosen['gateway']} counts: {_join(chosen['names'])}. The other one's is archived."
     return Output({"shared": [], "chosen": {"gateway": chosen["gateway"], "names": chosen["names"]}}, text)

@@ -33,7 +33,7 @@ def _build_context() -> dict[str, object]:
             "questions": {
                 "active": get_active_gateway(send(GetStatus())) if differences else None,
                 "gateways": gateways,
-                "advice": questions.get("advice", ""),
+                "advice": questions["advice"],
                 "kept_local": [
                     {**each, "label": api.name_data(each), "amounts": [api.format_count(each, of) for of in gateways]}
                     for each in differences
@@ -59,7 +59,7 @@ def choose_data() -> PageResponse:
 
     def choose() -> str:
         chosen = send(choice)
-        if chosen.get("is_copying"):
+        if chosen["is_copying"]:
             return _(
                 "The data of %(name)s is still being copied. Don't shut it down meanwhile.", name=chosen["gateway"]
             )

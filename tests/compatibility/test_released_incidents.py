@@ -1,8 +1,8 @@
 """Each incident that a release has listed is still listed, and its link leads to it.
 
-A simulated pair of that release wrote ``incidents.sql``, and listed ``incidents.jsonl``. It had these, minutes apart:
-a power cut and an outage; a pulled sync cable and a requested failover; a pulled guest cable and a power cut; a
-split-brain; a pulled sync cable.
+A simulated pair of 0.12.0 wrote ``incidents.sql``, and each release listed it as ``incidents.jsonl``. The pair had
+these, minutes apart: a power cut and an outage; a pulled sync cable and a requested failover; a pulled guest cable and
+a power cut; a split-brain; a pulled sync cable.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ from tests.compatibility.releases import get_version, list_files
 from tests.unit.gateways import World, make_memory_directory
 
 
-@pytest.fixture(params=list_files("incidents.sql"), ids=get_version)
+@pytest.fixture(params=list_files("incidents.jsonl"), ids=get_version)
 def release(request: pytest.FixtureRequest) -> Path:
     return request.param.parent
 
 
 @pytest.fixture
-def history(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[HistoryManager]:
-    """An agent's history, which only reads the release's file."""
+def history(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[HistoryManager]:
+    """An agent's history, which only reads the stored file."""
     with closing(sqlite3.connect(tmp_path / "history.sqlite")) as connection:
-        connection.executescript((release / "incidents.sql").read_text())
+        connection.executescript(list_files("incidents.sql")[0].read_text())
         gateways = connection.execute("SELECT node, node FROM gateway").fetchall()
         [[now]] = connection.execute("SELECT max(at) FROM sample")
     monkeypatch.setattr(manager, "time", SimpleNamespace(time=lambda: now))
@@ -65,7 +65,6 @@ def test_each_incident_is_listed_once_with_its_fields_and_its_figure(release: Pa
 def test_each_link_leads_to_its_incident(release: Path, history: HistoryManager) -> None:
     for former in read_incidents(release):
         opened = history.get_incident(api.GetIncident(id=former["id"]))
-        if opened["id"] == former["id"] and opened["kind"].startswith("alarm_") and former["failover"]:
-            assert describe(former) in map(describe, opened["nearby"]), "its first alarm has a line of its own now"
-        else:
-            assert describe(opened) == describe(former)
+        # 0.12.0 gave one link to a group of incidents, of which each has its own line now.
+        nearby = opened["nearby"] if release.name == "0.12.0" else []
+        assert describe(former) in map(describe, [opened, *nearby])

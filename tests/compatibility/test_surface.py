@@ -18,7 +18,8 @@ from .surface import KEY, describe_public_interface, make_example_settings, read
 RELEASED = read_interfaces()
 #: The last release's entries that are gone on purpose, each with the reason why no site misses it.
 WITHDRAWN: dict[str, str] = {
-    "verb answer_before_repair": "Only `verify --repair` sent it, and goes on if it is refused."
+    f"flask_hsmx_cluster.HSMXCluster.agent_config({entry}": "Neither the manual nor the sample firmware shows it."
+    for entry in (") needs", "self)")
 }
 #: Interface entries whose value is English prose. They must exist, but may be reworded.
 PROSE = {"flask_hsmx_cluster.errors.Replaced(message)", "flask_hsmx_cluster.errors.Replaced(remedy)", "webhook.text"}

@@ -14,7 +14,7 @@ from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.privileges import REPOSITORY
 from tests.support.waiting import wait_until
 
-from ..compatibility.installation import Installation, extract_last_release
+from ..compatibility.installation import Installation, extract_last_release, extract_release, read_releases
 from .hotel import alarms, connect, needs_postgres, put, wait_for_ready_pair
 from .stand_ins import service_manager
 
@@ -30,12 +30,19 @@ def released() -> Iterator[Path]:
 
 
 @pytest.fixture
-def lab(released: Path) -> Iterator[Lab]:
-    shutil.copy(FIRMWARE, released)
+def first_version(request: pytest.FixtureRequest, released: Path) -> Path:
+    """The version with which the pair is formed: the last release, unless the test names another."""
+    version = getattr(request, "param", None)
+    return extract_release(read_releases()[version], released.with_name(version)) if version else released
+
+
+@pytest.fixture
+def lab(first_version: Path) -> Iterator[Lab]:
+    shutil.copy(FIRMWARE, first_version)
     lab = Lab(app=f"{FIRMWARE.stem}:create_app", postgres=True)
     for gateway in lab.gateways:
-        gateway.environment |= {"PYTHONPATH": str(released.parent / gateway.name), "RELEASE": "1"}
-        Installation(gateway).begin(released)
+        gateway.environment |= {"PYTHONPATH": str(first_version.parent / gateway.name), "RELEASE": "1"}
+        Installation(gateway).begin(first_version)
     with lab:
         for gateway in lab.gateways:
             gateway.declare_files(portal=[], photos=[])
@@ -104,6 +111,7 @@ def test_local_data_outlasts_an_upgrade_and_the_way_back_until_one_answer(lab: L
     assert "public.plate" in str(lab.a.call("aside"))
 
 
+@pytest.mark.parametrize("first_version", ["0.12.0"], indirect=True)  # it has stored such answers
 @pytest.mark.parametrize("key", ["", pytest.param("minibar", marks=pytest.mark.thorough)], ids=["no key", "key"])
 def test_table_that_an_answer_has_shared_replicates_all_along(lab: Lab, released: Path, key: str) -> None:
     def require_replication() -> None:
@@ -115,6 +123,7 @@ def test_table_that_an_answer_has_shared_replicates_all_along(lab: Lab, released
         assert not {"kept_local", "undecided_tables", "scopes_differ"} & {*alarms(lab.a), *alarms(lab.b)}
 
     wait_for_ready_pair(lab).cli("share", "minibar")
+    install(lab, released, "1")
     require_replication()
     for gateway in lab.gateways:
         gateway.environment["HSMX_CLUSTER_SHARED_TABLES"] = key

@@ -15,6 +15,7 @@ from sqlalchemy import create_engine
 import flask_hsmx_cluster
 from flask_hsmx_cluster import ConfigError, HSMXCluster, RoleChange, settings_saved
 from flask_hsmx_cluster.config import ConfigVars
+from flask_hsmx_cluster.extension import agent_config
 from flask_hsmx_cluster.services.config import ServicesConfig
 
 from .conftest import PREFIX
@@ -94,7 +95,7 @@ def test_an_invalid_config_key_is_named_in_the_error(make_app: Any, key: str, va
 def test_connection_tracking_is_on_unless_it_is_switched_off(make_app: Any, value: object, program: str) -> None:
     app = make_app(**{ConfigVars.CONNTRACK: value})
     with app.app_context():
-        assert HSMXCluster().agent_config().conntrack == program
+        assert agent_config().conntrack == program
 
 
 def test_the_error_does_not_reveal_a_malformed_database_url(make_app: Any) -> None:
@@ -109,7 +110,7 @@ def test_the_error_does_not_reveal_a_malformed_database_url(make_app: Any) -> No
 def test_config_values_may_be_strings_from_the_environment(make_app: Any) -> None:
     app = make_app(HSMX_CLUSTER_HTTP_PORT="8080", HSMX_CLUSTER_ALLOWED_UIDS="33, 1000")
     with app.app_context():
-        config = flask_hsmx_cluster.extension.agent_config()
+        config = agent_config()
     assert (config.http_port, config.allowed_uids) == (8080, (33, 1000))
 
 
@@ -150,10 +151,10 @@ def test_agent_runs_hooks_through_the_same_command_line_that_started_the_agent(m
 def test_firmware_version_may_be_callable(make_app: Any) -> None:
     app = make_app(HSMX_CLUSTER_FIRMWARE_VERSION=lambda: "6.0.1")
     with app.app_context():
-        assert flask_hsmx_cluster.extension.agent_config().firmware_version == "6.0.1"
+        assert agent_config().firmware_version == "6.0.1"
     app = make_app(HSMX_CLUSTER_FIRMWARE_VERSION=None, firmware_version="7.0")
     with app.app_context():
-        assert flask_hsmx_cluster.extension.agent_config().firmware_version == "7.0"
+        assert agent_config().firmware_version == "7.0"
 
 
 def test_init_app_requires_a_permission_callable(make_app: Any) -> None:
@@ -209,7 +210,7 @@ def test_the_url_prefix_is_configurable(make_app: Any, paired: RealAgent) -> Non
     app = make_app(HSMX_CLUSTER_URL_PREFIX="/ha")
     assert app.test_client().get("/ha/").status_code == 200
     with app.app_context():
-        config = flask_hsmx_cluster.extension.agent_config()
+        config = agent_config()
     assert (config.peer_path, config.pair_path) == ("/ha/peer", "/ha/pair")
 
 
@@ -218,12 +219,12 @@ def test_the_host_may_register_the_blueprint_itself(tmp_path: Path, paired: Real
     app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="1")
     cluster = HSMXCluster(app, permission=lambda action: True, register_blueprint=False)
     with app.app_context(), pytest.raises(ConfigError, match="not registered"):
-        cluster.agent_config()
+        agent_config()
     app.register_blueprint(cluster.blueprint, url_prefix="/admin/pair-of-gateways", name="ha")
     page = app.test_client().get("/admin/pair-of-gateways/").text
     assert "/admin/pair-of-gateways/static/cluster.css" in page
     with app.app_context():
-        assert cluster.agent_config().peer_path == "/admin/pair-of-gateways/peer"
+        assert agent_config().peer_path == "/admin/pair-of-gateways/peer"
 
 
 @pytest.fixture
@@ -244,7 +245,7 @@ def test_registering_the_blueprint_sets_the_app_up(bare_app: Flask, key: Any, op
     assert bare_app.test_client().get(f"{prefix}/static/cluster.css").status_code == 403
     assert "cluster" in bare_app.cli.commands
     with bare_app.app_context():
-        assert cluster.agent_config().peer_path == f"{prefix}/peer"
+        assert agent_config().peer_path == f"{prefix}/peer"
 
 
 def test_registering_the_blueprint_asks_for_what_is_missing(bare_app: Flask) -> None:
@@ -280,7 +281,7 @@ URL = "postgresql+psycopg://hsmx:secret@db/hsmx"
 
 def database_url(app: Flask) -> str | None:
     with app.app_context():
-        return flask_hsmx_cluster.extension.agent_config().database_url
+        return agent_config().database_url
 
 
 def test_the_database_url_is_none_without_a_database(make_app: Any) -> None:

@@ -18,7 +18,8 @@ from sqlalchemy.exc import DBAPIError
 
 import flask_hsmx_cluster
 from flask_hsmx_cluster import HSMXCluster, signals
-from flask_hsmx_cluster.control import MAX_MESSAGE, VERBS
+from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
 
 from .calls import HEADERS, is_peer_request_answered, post
 from .conftest import PREFIX

@@ -13,7 +13,7 @@ import pytest
 from flask import Flask
 from markupsafe import escape
 
-from flask_hsmx_cluster.control import error_from_dict
+from flask_hsmx_cluster.core.rpc.client import error_from_dict
 from flask_hsmx_cluster.errors import DataConflict, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication.storage.quarantine_filter import CHANGED_ON_BOTH
 

@@ -6,9 +6,10 @@ import json
 from collections.abc import Hashable
 from typing import Any
 
-from flask_hsmx_cluster.control import MAX_LINE, VERBS
+from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.core.node import control_server
 from flask_hsmx_cluster.core.node.control_server import ControlServer
+from flask_hsmx_cluster.core.rpc.client import MAX_LINE
 from flask_hsmx_cluster.core.store.store import PeerInfo
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.interfaces.manager import InterfaceManager

@@ -7,7 +7,7 @@ import json
 from collections.abc import Hashable
 from typing import Any
 
-from flask_hsmx_cluster.control import MAX_MESSAGE
+from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
 from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import PairingFailed
 from flask_hsmx_cluster.membership import pairing

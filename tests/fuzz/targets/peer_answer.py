@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any
 
-from flask_hsmx_cluster.control import MAX_LINE
+from flask_hsmx_cluster.core.rpc.client import MAX_LINE
 from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.files.manager import FilesManager

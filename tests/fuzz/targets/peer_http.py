@@ -6,8 +6,8 @@ from contextlib import nullcontext
 from itertools import repeat
 from unittest import mock
 
-from flask_hsmx_cluster.control import MAX_MESSAGE
 from flask_hsmx_cluster.core.rpc import http_client
+from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
 from flask_hsmx_cluster.errors import PeerUnavailable
 
 from ..target import InvariantViolated, Target

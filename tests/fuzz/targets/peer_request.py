@@ -6,7 +6,7 @@ import json
 from collections.abc import Hashable
 from typing import Any
 
-from flask_hsmx_cluster.control import MAX_MESSAGE
+from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
 
 from ..pair import EVENTS, FuzzPair, record_conversation
 from ..target import InvariantViolated, Target, line

@@ -11,7 +11,7 @@ from unittest import mock
 from flask import Flask
 
 from flask_hsmx_cluster import HSMXCluster
-from flask_hsmx_cluster.control import MAX_MESSAGE
+from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
 from flask_hsmx_cluster.core.rpc.request import ControlRequest
 from flask_hsmx_cluster.errors import RequestRefused
 

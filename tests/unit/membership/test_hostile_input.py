@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.control import read_json
 from flask_hsmx_cluster.core.heartbeat.worker_clients import DatabaseClient, ServicesClient
+from flask_hsmx_cluster.core.rpc.client import read_json
 from flask_hsmx_cluster.core.rpc.envelope import open_answer, seal_request
 from flask_hsmx_cluster.core.rpc.worker_process import WorkerDown, WorkerProcess
 from flask_hsmx_cluster.core.values import write

@@ -17,19 +17,12 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster import signals
-from flask_hsmx_cluster.control import (
-    MAX_FINDINGS,
-    MAX_LINE,
-    MAX_WORDS,
-    VERBS,
-    ControlClient,
-    error_from_dict,
-    result_from_dict,
-)
+from flask_hsmx_cluster.control import VERBS, ControlClient
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.core.heartbeat.selector import LoopCallTimedOut, LoopEnded
 from flask_hsmx_cluster.core.node import control_server
 from flask_hsmx_cluster.core.node.control_server import ControlServer
+from flask_hsmx_cluster.core.rpc.client import MAX_FINDINGS, MAX_LINE, MAX_WORDS, error_from_dict, result_from_dict
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import ControlRequest
 from flask_hsmx_cluster.core.values import read

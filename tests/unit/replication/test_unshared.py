@@ -9,6 +9,7 @@ from flask import Flask
 from flask_sqlalchemy import SQLAlchemy
 
 from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster.extension import agent_config
 from flask_hsmx_cluster.installation import checks
 from flask_hsmx_cluster.replication.unshared import UnsharedDataMonitor
 
@@ -32,9 +33,9 @@ def test_unreplicated_tables_raise_an_alarm_in_a_cluster(url: str, case: dict[st
     db = SQLAlchemy(app)
     if case.get("has_table", True):
         db.Table("voucher", db.Column("code", db.Text, primary_key=True))
-    cluster = HSMXCluster(app, db if case.get("passed", True) else None, permission=bool, firmware_version="6.0")
+    HSMXCluster(app, db if case.get("passed", True) else None, permission=bool, firmware_version="6.0")
     with app.app_context():
-        config = cluster.agent_config()
+        config = agent_config()
     for role, expected in (("active", bool(cause)), ("standalone", False)):
         monitor = UnsharedDataMonitor(config, lambda role=role: role, lambda: case.get("prepared", True))
         assert [alarm.key for alarm in monitor.alarms()] == ["data_unshared"] * expected

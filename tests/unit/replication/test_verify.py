@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from flask_hsmx_cluster.control import MAX_MESSAGE
+from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
 from flask_hsmx_cluster.replication.checks.verify_task import serialize_result
 from flask_hsmx_cluster.replication.events import derive_events
 from flask_hsmx_cluster.replication.resync.verify import TableResult, VerifyResult

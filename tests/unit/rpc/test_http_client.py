@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from flask_hsmx_cluster.control import MAX_MESSAGE
 from flask_hsmx_cluster.core.rpc import http_client
+from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
 from flask_hsmx_cluster.core.rpc.http_client import PeerRoute, parse_address, post, reachable
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 

@@ -80,7 +80,7 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "--patience", type=float, default=PATIENCE_S, metavar="S", help="for the pair to settle (default: %(default)g)"
     )
-    parser.add_argument("--former", default="", metavar="COMMIT", help="judge this commit instead, from 0.12.0 on")
+    parser.add_argument("--former", default="", metavar="COMMIT", help="judge this commit instead, from 0.13.0 on")
     parser.add_argument("--out", type=Path, metavar="DIR", help="for the logs (default: below .work/bench)")
     return parser.parse_args(arguments)
 

@@ -218,7 +218,7 @@ class Operator:
         hotel.tables[new] = hotel.tables.pop(old)
         self.sight = replace(self.sight, served={**self.sight.served, new: self.sight.served[old]})
         if old in hotel.key:
-            hotel.key = hotel.key - {old} | ({new} if self._site.has_key else set())
+            hotel.key = hotel.key - {old} | {new}
         if needs_release:
             self._install(release, way, migration)
         else:
@@ -236,7 +236,7 @@ class Operator:
             self._change_schema(migration)
 
     def drop(self, name: str) -> None:
-        needs_release = self.hotel.release.mentions(name) or (name in self.hotel.key and self._site.has_key)
+        needs_release = self.hotel.release.mentions(name) or name in self.hotel.key
         release = self._rewrite_releases(lambda each: each.declare(name, "nothing"))
         self.hotel.key.discard(name)
         if needs_release:
@@ -249,18 +249,12 @@ class Operator:
     def share(self, name: str) -> None:
         self.hotel.key.add(name)
         self.hotel.tables[name].is_kept_local = False
-        if self._site.has_key:
-            self._install(self.hotel.release, "restart")
-        else:  # Only for 0.12: it has no key
-            self._command(self._site.find("active"), "share", name)
+        self._install(self.hotel.release, "restart")
 
     def unshare(self, name: str) -> None:
         """Take a table out of the key, and leave the question open."""
         self.hotel.key.discard(name)
-        if self._site.has_key:
-            self._install(self.hotel.release, "restart")
-        else:  # Only for 0.12: it takes only the other answer
-            self.keep_local(name)
+        self._install(self.hotel.release, "restart")
 
     def keep_local(self, name: str) -> None:
         self._command(self._site.find("active"), "share", "--keep-local", name)

@@ -24,7 +24,7 @@ from sample_app.lab.forming import create, ends, join
 from sample_app.lab.gateway import lose_memory
 from sample_app.lab.namespace import run
 from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
-from tests.compatibility.installation import PACKAGE, Installation
+from tests.compatibility.installation import Installation
 
 from .audit import Sight
 from .hotel import LOG, Hotel
@@ -78,7 +78,7 @@ def open_site(hotel: Hotel, source: Path) -> Iterator[Site]:
         directory.chmod(0o755)  # the gateways' users read it
         programs = shutil.copytree(Path(__file__).with_name("programs"), directory / "programs")
         lab = Lab(app="shop:create_app", postgres=True)
-        site = Site(lab, hotel, directory, has_key=KEY in (source / PACKAGE / "config.py").read_text())
+        site = Site(lab, hotel, directory)
         for gateway in lab.gateways:
             package = source if source == REPOSITORY else directory / f"package-{gateway.name}"
             if package != source:
@@ -98,14 +98,10 @@ def open_site(hotel: Hotel, source: Path) -> Iterator[Site]:
 
 
 class Site:
-    """Two gateways. They get their firmware and their tables from what the hotel is at that moment.
+    """Two gateways. They get their firmware and their tables from what the hotel is at that moment."""
 
-    :param has_key: the package shares a table without a model by :data:`KEY`, and not by an answer.
-    """
-
-    def __init__(self, lab: Lab, hotel: Hotel, directory: Path, has_key: bool) -> None:
+    def __init__(self, lab: Lab, hotel: Hotel, directory: Path) -> None:
         self.lab = lab
-        self.has_key = has_key
         self.backups = directory / "backups"
         self._hotel = hotel
         self._directory = directory
@@ -189,9 +185,7 @@ class Site:
     def unpack(self, gateway: Gateway, path: Path | None = None) -> None:
         """Give a gateway the hotel's release and key, or write them to another file."""
         release = self._hotel.release
-        config = {"HSMX_CLUSTER_FIRMWARE_VERSION": f"hotel-{release.number}.0"}
-        if self.has_key:
-            config[KEY] = " ".join(sorted(self._hotel.key))
+        config = {"HSMX_CLUSTER_FIRMWARE_VERSION": f"hotel-{release.number}.0", KEY: " ".join(sorted(self._hotel.key))}
         content = {"config": config, "models": sorted(release.models), "scope": dict(sorted(release.scope.items()))}
         (path or Path(gateway.environment["RELEASE"])).write_text(json.dumps(content))
 

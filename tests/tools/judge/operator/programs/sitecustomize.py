@@ -2,7 +2,6 @@
 
 import importlib
 import sys
-from contextlib import suppress
 
 _SOONER = {
     "flask_hsmx_cluster.sharing": {"UNDECIDED_DELAY_S": 0.5, "INTERVAL_S": 1.0},
@@ -11,8 +10,7 @@ _SOONER = {
 
 if "flask_hsmx_cluster.agent" in sys.orig_argv:
     importlib.import_module("flask_hsmx_cluster.sharing.agent")
-    with suppress(ModuleNotFoundError):  # Only for 0.12: it compares no definitions
-        importlib.import_module("flask_hsmx_cluster.replication.definitions.manager")
+    importlib.import_module("flask_hsmx_cluster.replication.definitions.manager")
     for package, waits in _SOONER.items():  # each version has them in other modules
         for names in [vars(module) for name, module in sys.modules.items() if name.startswith(package)]:
             names.update({name: seconds for name, seconds in waits.items() if name in names})
