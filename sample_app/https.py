@@ -124,7 +124,7 @@ def read_certificate_info(state: Path, name: str) -> CertificateInfo | None:
     """Return the details of a certificate file; None if it cannot be read."""
     try:
         return _describe_certificate((state / name).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

@@ -167,7 +167,7 @@ class Etcd:
                 with connection.getresponse() as answer:
                     content = read_body(answer, MAX_REPLY_BYTES + 1)
                     status = answer.status
-        except (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):
+        except ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError:
             # ConnectionError includes http.client.RemoteDisconnected.
             raise ConnectionError from None
         except http.client.HTTPException:

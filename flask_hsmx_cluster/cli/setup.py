@@ -174,7 +174,7 @@ def _run_step(step: Step, position: str) -> dict[str, object]:
             done.append(line)
             if not wants_json():
                 echo(f"  {line}")
-    except (ClusterError, KeyboardInterrupt):
+    except ClusterError, KeyboardInterrupt:
         echo(f"Setup has stopped at the step {step.title}. The same command continues from there.", err=True)
         raise
     return {"step": step.title, "plan": step.plan, "done": done}

@@ -97,7 +97,7 @@ def host_key(files: Files) -> str:
     """Return the local sshd's public host key, or ""."""
     try:
         return parse_public_key(Path(files.ssh_host_key).read_text())
-    except (OSError, ValueError, RequestRefused):
+    except OSError, ValueError, RequestRefused:
         return ""
 
 

@@ -112,7 +112,7 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
             note = _make_printable(str(rule.get("note") or ""))
             where = join_sentences([Sentence("rule %(number)s", number=number), note and f"(“{note}”)"])
             accept_rules.append(Allowed(protocol, ((port, port),), sources, where, rule.get("for_others") is True))
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             raise ConfigError(
                 Sentence("Rule %(number)s of the firewall cannot be read.", number=number),
                 Sentence(
@@ -159,7 +159,7 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
                 rule,
                 {name: elements for (family, table, name), elements in sets.items() if (family, table) == place[:2]},
             )
-        except (_UnsupportedRule, KeyError, TypeError, ValueError, IndexError, AttributeError, RecursionError):
+        except _UnsupportedRule, KeyError, TypeError, ValueError, IndexError, AttributeError, RecursionError:
             continue
     return accept_rules
 

@@ -87,7 +87,7 @@ def _read_config_file(path: Path) -> list[tuple[str, str]]:
             return []
         with path.open(errors="replace") as file:
             lines = file.read(MAX_CHARACTERS).splitlines()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
     entries = (line.partition("#")[0].partition("=") for line in lines)
     return [(name.strip(), value.strip().strip('"')) for name, _equals, value in entries if name.strip()]

@@ -52,7 +52,7 @@ def journal() -> list[str]:
     ]
     try:
         process = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=5, check=True)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return []
     return tail(process.stdout.decode(errors="replace").splitlines())
 

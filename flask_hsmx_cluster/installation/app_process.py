@@ -71,7 +71,7 @@ class AppProcess:
         try:
             _send(self._connection, [method.__name__, *arguments])
             reply = json.loads(self._replies.readline(_MAX_LINE_BYTES))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise ConfigError("The app's process has ended without an answer.", "See its output above.") from None
         if (error := reply.get("error")) is None:
             return reply["result"]

@@ -424,7 +424,7 @@ class JoiningPairingClient:
         _count, confirmation = _ANSWER_BODY.unpack_from(body)
         try:
             return channel.open_answer(confirmation, body[_ANSWER_BODY.size :])
-        except (_WrongCode, InvalidTag):
+        except _WrongCode, InvalidTag:
             raise PairingFailed(
                 Sentence("The answer did not come from the gateway that showed the code."),
                 Sentence("Another gateway may be using this address. Check the address and the cable."),

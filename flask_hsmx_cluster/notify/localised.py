@@ -30,7 +30,7 @@ class LocalisedLayout(Layout):
     def time(self, iso: str) -> str:
         try:
             return Translator(self.message.language).format_time(datetime.fromisoformat(iso).astimezone(), "seconds")
-        except (ValueError, OverflowError, OSError):  # an invalid time from the peer
+        except ValueError, OverflowError, OSError:  # an invalid time from the peer
             return iso
 
     def paragraph(self, notice: Notice) -> list[str]:

@@ -68,7 +68,7 @@ def format_for_local_syslog(notice: Notice) -> bytes:
     """Format a notice like syslog(3), in local time."""
     try:
         at = datetime.fromisoformat(notice.at).astimezone()
-    except (ValueError, OverflowError):  # an invalid time from the peer
+    except ValueError, OverflowError:  # an invalid time from the peer
         at = datetime.now()
     moment = at.ctime()[4:19]  # such as "Jan  2 03:04:05", in every locale
     return _truncate(

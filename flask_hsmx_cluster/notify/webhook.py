@@ -55,7 +55,7 @@ def send(target: Target, message: Message) -> str:
             connection.sock.settimeout(REPLY_TIMEOUT_S)
             with connection.getresponse() as answer:
                 text = _read_reply_text(answer, secrets)
-    except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):  # a server may hang up on a large body
+    except BrokenPipeError, ConnectionResetError, ssl.SSLEOFError:  # a server may hang up on a large body
         raise ContentRefused(
             Sentence("%(host)s closed the connection without an answer.", host=host), _SEE_LOG, permanent=False
         ) from None
@@ -138,7 +138,7 @@ def _read_reply_text(answer: http.client.HTTPResponse, secrets: set[str]) -> str
     """Return the body, or "" on errors: only the status decides whether delivery succeeded."""
     try:
         return shorten_reply(read_body(answer, MAX_REPLY_BYTES), secrets)
-    except (OSError, http.client.HTTPException, DeliveryFailed):
+    except OSError, http.client.HTTPException, DeliveryFailed:
         # DeliveryFailed is raised here when the sender's total timeout expires.
         return ""
 

@@ -49,7 +49,7 @@ def load_zone(name: str) -> ZoneInfo:
     """
     try:
         return ZoneInfo(name[:MAX_ZONE])
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise RequestRefused(
             Sentence("This gateway does not know the time zone %(zone)s.", zone=name),
             Sentence("Enter a name such as Europe/Brussels, or install the package tzdata."),

@@ -43,6 +43,6 @@ def _migration_connection() -> Connection | None:
         return None
     try:
         connection: Connection | None = sys.modules["alembic.op"].get_bind()
-    except (NameError, AttributeError):  # Alembic raises this if no migration is running
+    except NameError, AttributeError:  # Alembic raises this if no migration is running
         return None
     return connection

@@ -225,7 +225,7 @@ def _dispatch_reply(data: bytes, waiting: dict[int, Future[str]]) -> None:
         answer = json.loads(data)
         future = waiting.pop(answer["id"], None)
         error = str(restore_translatable_texts(answer["error"], answer.get("sentences")))
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         _UNREADABLE.failed("The hook runner's reply cannot be read")
         return
     _UNREADABLE.over()

@@ -139,7 +139,7 @@ class Program:
         try:
             stat = Path(f"/proc/{pid or self._process.pid}/stat").read_bytes()
             return stat.rpartition(b")")[2].split()[0] in (b"R", b"S")
-        except (OSError, IndexError):
+        except OSError, IndexError:
             return False
 
     def wait(self, limit_s: float) -> int:

@@ -127,7 +127,7 @@ class SettingsTrialManager(AgentPart, Manager):
                 )
                 state.left_s()
                 self._states[state.trial.digest] = state
-            except (ClusterError, ValueError, KeyError, TypeError):
+            except ClusterError, ValueError, KeyError, TypeError:
                 log.error("Stored unconfirmed settings cannot be read: this gateway does not revert them")
         sync.is_rollback = lambda revision: any(state.trial.way_back == revision for state in self._states.values())
 

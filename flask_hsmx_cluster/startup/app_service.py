@@ -65,7 +65,7 @@ def accept() -> tuple[bytes, int]:
     try:
         with socket.fromfd(0, socket.AF_UNIX, socket.SOCK_STREAM) as connection:
             task, (descriptor,), *_ = socket.recv_fds(connection, len(REPORT), 1)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         sys.exit("This process is started by the agent.")
     os.set_inheritable(descriptor, False)
     end_with(0)

@@ -63,7 +63,7 @@ def read_saved_config(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = 
             config = AppConfig.from_json(file.read(MAX_FILE_BYTES).decode(errors="replace"))
         if not state_dir.samefile(config.agent.state_dir):
             raise ConfigError("it was saved in another directory")
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return None
     except (OSError, ConfigError, RecursionError) as error:
         log.warning("%s is ignored: %s", path, error.message if isinstance(error, ConfigError) else cause_of(error))

@@ -144,7 +144,7 @@ def _relay_request_body_to_agent(make_request: Callable[[str], ControlRequest[Re
         return response
     except ClusterError as error:
         return _make_empty_response(get_http_status(error))
-    except (KeyError, TypeError, binascii.Error):
+    except KeyError, TypeError, binascii.Error:
         return _make_empty_response(502)
 
 

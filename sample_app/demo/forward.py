@@ -86,7 +86,7 @@ class Forwarder:
     def _forward(self, target: Target, request: Request) -> Response:
         try:
             response = self._fetch(target, request)
-        except (OSError, HTTPException, LabError):
+        except OSError, HTTPException, LabError:
             return build_no_answer_page(target.what)
         return rewrite_links(response, self.locate)
 

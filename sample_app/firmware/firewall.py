@@ -152,7 +152,7 @@ def load_problem(result: Path) -> str | None:
     """Return why the rules are not in force; empty if they are, None if no daemon has taken them."""
     try:
         return str(json.loads(result.read_text())["error"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

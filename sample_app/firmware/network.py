@@ -106,7 +106,7 @@ def read_ports() -> list[Port]:
         listing = subprocess.run(
             ["ip", "-json", "-details", "address", "show"], capture_output=True, check=True, timeout=5
         ).stdout
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return []
     return ports_from_ip(json.loads(listing or b"[]"))
 
@@ -211,7 +211,7 @@ def load_settings(state: Path) -> Settings | None:
     try:
         revision = int(data["revision"])
         ports = {str(name): tuple(str(item) for item in items) for name, items in data["ports"].items()}
-    except (KeyError, TypeError, ValueError, AttributeError):
+    except KeyError, TypeError, ValueError, AttributeError:
         raise NetworkSettingsError("", f"{SETTINGS_FILE} is damaged; save the network settings again.") from None
     return Settings(revision, validate_addresses(ports))
 
@@ -224,7 +224,7 @@ def load_requested(path: Path) -> RequestedAddresses:
             return RequestedAddresses()
         ports = {str(name): tuple(each) for name, each in data["ports"].items()}
         return RequestedAddresses(data["in_cluster"] is True, validate_addresses(ports))
-    except (NetworkSettingsError, KeyError, TypeError, ValueError, AttributeError):
+    except NetworkSettingsError, KeyError, TypeError, ValueError, AttributeError:
         return RequestedAddresses()
 
 
@@ -256,7 +256,7 @@ def load_result(path: Path) -> Result | None:
             tuple(str(error) for error in data["errors"]),
             tuple((str(port), str(address)) for port, address in data["managed"]),
         )
-    except (NetworkSettingsError, KeyError, TypeError, ValueError):
+    except NetworkSettingsError, KeyError, TypeError, ValueError:
         return None
 
 

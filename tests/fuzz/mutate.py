@@ -68,7 +68,7 @@ def mutate_input(data: bytes, words: Sequence[bytes], is_json: bool, longest: in
     if is_json and draw.random() < 0.85:
         try:
             return _mutate_json(data, words, draw, longest)[:longest]
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass
     return _mutate_bytes(data, words, draw)[:longest]
 
@@ -121,7 +121,7 @@ def _mutate_json(data: bytes, words: Sequence[bytes], draw: random.Random, longe
                 holder[key] = deepcopy(draw.choice(_INTERESTING))
     try:
         text = _serialise(tree[0], longest)
-    except (ValueError, RecursionError):  # it was put into itself
+    except ValueError, RecursionError:  # it was put into itself
         return data
     if draw.random() < 0.01:
         at = text.find(b":", draw.randrange(len(text))) + 1

@@ -127,7 +127,7 @@ class Machine:
         """systemd, as this machine sees it."""
         try:
             return int((self.group / "payload/init.scope/cgroup.procs").read_text().split()[0])
-        except (OSError, IndexError):
+        except OSError, IndexError:
             return None
 
     @property

@@ -92,7 +92,7 @@ def write(connection: Connection, random: Random, count: int) -> dict[int, list[
                 if not all(connection.execute(statement).rowcount for statement in statements):
                     raise LookupError
                 xid = connection.execute("SELECT pg_current_xact_id()::text::bigint").fetchone()[0]
-        except (LookupError, psycopg.IntegrityError, psycopg.errors.RaiseException):
+        except LookupError, psycopg.IntegrityError, psycopg.errors.RaiseException:
             continue
         committed[xid] = statements
     return committed

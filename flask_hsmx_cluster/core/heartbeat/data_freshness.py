@@ -87,5 +87,5 @@ def convert_wall_time_to_boot_clock(wall: str, now: float) -> float | None:
     """Convert a wall-clock time to seconds on the boot clock, for display only. Return None without a valid time."""
     try:
         return now - max(0.0, (datetime.now(UTC) - datetime.fromisoformat(wall)).total_seconds())
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None

@@ -59,7 +59,7 @@ class RestartMemory:
         """Give a new core the previous agent's knowledge."""
         try:
             record = values.read(_Record, json.loads(self._path.read_bytes()))
-        except (OSError, ValueError, RecursionError):
+        except OSError, ValueError, RecursionError:
             return
         if (record.boot_id, record.peer) != (self._boot_id, core.plan.peer):
             return

@@ -88,7 +88,7 @@ class ActiveTermFile:
             written = json.loads(self.path.read_bytes())
             term = ActiveTerm(written["term"], written["node"], written["cluster"], written["asked"])
             boot_id = written["boot_id"]
-        except (OSError, ValueError, KeyError, TypeError, RecursionError):
+        except OSError, ValueError, KeyError, TypeError, RecursionError:
             return None
         valid = type(term.term) is int and 0 < term.term <= MAX_TERM and type(term.asked) is bool
         return term if valid and (boot_id, term.node, term.cluster) == (self._boot_id, node, cluster) else None

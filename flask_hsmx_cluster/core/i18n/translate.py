@@ -62,7 +62,7 @@ def format_time(when: When, style: Style = "datetime") -> str:
     """Format a time for the user's locale. An invalid time, which the peer may send, is returned unchanged."""
     try:
         return _get_translator().format_time(local_time(when), style)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return str(when)
 
 
@@ -70,7 +70,7 @@ def moment(when: When, style: Style = "datetime") -> Markup:
     """Return an HTML ``<time>`` element that shows the given time."""
     try:
         exact = local_time(when).isoformat(timespec="milliseconds")
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return escape(when)
     return Markup('<time datetime="{}" data-style="{}">{}</time>').format(exact, style, format_time(when, style))
 

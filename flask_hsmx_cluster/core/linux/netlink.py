@@ -305,7 +305,7 @@ def parse_address(body: memoryview) -> KernelAddress | None:
         local = attrs.get(_IFA_LOCAL) or attrs[_IFA_ADDRESS]
         text = socket.inet_ntop(family, local)
         peer = "" if attrs.get(_IFA_ADDRESS, local) == local else socket.inet_ntop(family, attrs[_IFA_ADDRESS])
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return None
     _preferred, valid = _LIFETIMES.unpack_from(attrs.get(_IFA_CACHEINFO, b"\xff" * 8))
     return KernelAddress(index, text, prefixlen, None if valid == _FOREVER else valid, peer)

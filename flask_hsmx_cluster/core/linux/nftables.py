@@ -170,7 +170,7 @@ def _read_json(*arguments: str) -> Any:
 
     try:  # With a hook in Python, the heartbeats' thread gets its turns during a long listing.
         return json.loads(output or "{}", strict=False, object_hook=omit_excess_rule)
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+    except ValueError, LookupError, TypeError, AttributeError, RecursionError:
         raise ToolFailed(
             Sentence("The firewall rules printed by nft cannot be parsed."), Sentence("Update nft (Debian: nftables).")
         ) from None

@@ -55,7 +55,7 @@ def probe_web_app(address: str, port: int, path: str, pending: Pending | None = 
     connection = HTTPConnection(address, port, TIMEOUT_S)
     try:
         connection.request("HEAD", path)
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         connection.close()
     else:
         probes.append(connection)

@@ -45,7 +45,7 @@ def limit_time(connection: socket.socket, seconds: float) -> Iterator[None]:
     timer.start()
     try:
         yield
-    except (OSError, HTTPException, ClusterError):
+    except OSError, HTTPException, ClusterError:
         if not late.is_set():
             raise
     finally:

@@ -175,7 +175,7 @@ class RevisionOffer:
             same = known is not None and known.to_dict() == data["applied"]
             applied = known if known is not None and same else Revision.from_dict(data["applied"])
             conflict = Revision.from_dict(data["conflict"]) if data["conflict"] is not None else None
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             raise RevisionRefused("malformed", Sentence("The other gateway's revisions cannot be read.")) from None
         if len(lineage) > MAX_LINEAGE or "" in lineage:
             raise RevisionRefused("malformed", Sentence("The other gateway's revision history is invalid."))

@@ -51,7 +51,7 @@ def _get_socket_address() -> Address | None:
     connection = request.environ.get("gunicorn.socket") or request.environ.get("werkzeug.socket")
     try:
         return parse_address(connection.getsockname()[0]) if connection is not None else None
-    except (OSError, AttributeError, IndexError, TypeError):
+    except OSError, AttributeError, IndexError, TypeError:
         return None
 
 

@@ -47,7 +47,7 @@ def restore_parked_files(root: str) -> None:
         try:
             with pin(root, path) as place:
                 rename_without_replacing(parked, place)
-        except (FileExistsError, FileNotFoundError, NotADirectoryError):
+        except FileExistsError, FileNotFoundError, NotADirectoryError:
             with pin(root, os.path.join(HOLDING.encode(), secrets.token_hex(4).encode(), path), create=True) as held:
                 os.rename(parked, held)
         except PermissionError:  # its owner has made it read-only, so it cannot be linked any more

@@ -35,7 +35,7 @@ def read_version(path: bytes) -> str | None:
     """Return a text that changes with each write to a file, but not with a rename; None if there is no such file."""
     try:
         status = os.lstat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     return _format_version(status)
 
@@ -64,7 +64,7 @@ class MergeBase:
         try:
             stored = values.read(dict[str, str], json.loads(file.read_bytes()))
             self.versions = {bytes.fromhex(path): version for path, version in stored.items()}
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self.versions = {path: f"{_DELETED}{saved_ns}" for path, saved_ns in tombstones.items()}
             self.versions |= dict.fromkeys(copies, _OWN)
             for path in list_files_changed_since(tree, 0):

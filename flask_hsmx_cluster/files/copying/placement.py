@@ -98,7 +98,7 @@ class Placement:
         with pin(self._root, os.path.join(self._holding, path), create=True) as held:
             try:
                 yield held
-            except (FileExistsError, FileNotFoundError):
+            except FileExistsError, FileNotFoundError:
                 raise  # the app has changed the path again, which wins
             except OSError as error:
                 is_old_file = os.path.lexists(held) and not _is_fetched(held, saved_ns)

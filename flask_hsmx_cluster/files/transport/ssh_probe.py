@@ -64,5 +64,5 @@ def _succeeds(command: list[str]) -> bool:
     null = subprocess.DEVNULL
     try:
         return not subprocess.run(command, stdin=null, stdout=null, stderr=null, timeout=_TIMEOUT_S).returncode
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False

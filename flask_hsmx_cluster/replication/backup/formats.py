@@ -59,7 +59,7 @@ def open_script(login: Login, path: Path | None) -> Iterator[tuple[IO[bytes], Me
                 yield stack.enter_context(login.run("pg_restore", "--file=-", str(path.absolute()))), None
             else:
                 yield _open_file(login, stack.enter_context(path.open("rb")) if path else sys.stdin.buffer, stack)
-    except (EOFError, gzip.BadGzipFile, zlib.error):
+    except EOFError, gzip.BadGzipFile, zlib.error:
         raise RequestRefused("The dump is cut off or damaged.", "Nothing was changed. Use another backup.") from None
 
 

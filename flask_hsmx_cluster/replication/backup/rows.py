@@ -122,7 +122,7 @@ class Difference:
             try:
                 with self._owners.connection.transaction():
                     self._execute(_UPDATE)
-            except (errors.UniqueViolation, errors.ExclusionViolation, errors.GeneratedAlways):
+            except errors.UniqueViolation, errors.ExclusionViolation, errors.GeneratedAlways:
                 self._execute(_REINSERT)  # rows have exchanged unique values, or a column cannot be updated
         self._execute(_INSERT)
 

@@ -196,7 +196,7 @@ class Decoder:
             raise MalformedMessage(Sentence("an unknown kind of message, %(data)s", data=f"{data[0]:#04x}"))
         try:
             return decoder(data)
-        except (struct.error, IndexError):
+        except struct.error, IndexError:
             raise MalformedMessage(
                 Sentence("a message of kind %(data)s that ends too early", data=chr(data[0]))
             ) from None

@@ -114,7 +114,7 @@ def _list_candidate_locations(connection: Connection) -> list[CertificateFiles]:
 def _is_cluster_certificate(connection: Connection, files: CertificateFiles) -> bool:
     try:
         return x509.load_pem_x509_certificate(read_file(connection, files.certificate) or b"").subject == _SUBJECT
-    except (ClusterError, ValueError):
+    except ClusterError, ValueError:
         return False
 
 
@@ -153,5 +153,5 @@ def key_matches_certificate(certificate: bytes, key: bytes) -> bool:
     try:
         public = load_pem_private_key(key, None).public_key()
         return bool(x509.load_pem_x509_certificate(certificate).public_key() == public)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return False

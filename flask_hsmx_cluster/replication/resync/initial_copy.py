@@ -130,7 +130,7 @@ class InitialCopy:
                 own.execute("SET synchronous_commit = off")
                 while not self._stopped.is_set():
                     self._copy(own, peer, self._ranges.get_nowait())
-        except (queue.Empty, _CopyStopped):
+        except queue.Empty, _CopyStopped:
             pass
         except BaseException:
             self._stopped.set()

@@ -41,7 +41,7 @@ def has_own_values(
 def has_own_values_in_parts(own: Connection, peer: Connection, table: SharedTable, parts: Sequence[LocalPart]) -> bool:
     try:
         return any(has_own_values(own, peer, table, *selection) for selection in _select_parts(table, parts))
-    except (errors.UndefinedColumn, errors.UndefinedFunction):  # a migration has changed a former filter's column
+    except errors.UndefinedColumn, errors.UndefinedFunction:  # a migration has changed a former filter's column
         return True
 
 

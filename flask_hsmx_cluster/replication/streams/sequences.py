@@ -159,7 +159,7 @@ class SharedSequences:
                 if read_catalog_version(connection, "pg_inherits") != self._inheritance:  # rows in a new partition
                     return SharedSequences(connection, self._scope)._advance_sequences(connection)
                 return self._advance_sequences(connection)
-        except (LockNotAvailable, OutOfMemory):  # the latter: PostgreSQL has no room for more locks
+        except LockNotAvailable, OutOfMemory:  # the latter: PostgreSQL has no room for more locks
             with connection.transaction():
                 return self._advance_sequences(connection, leap=True)
 

@@ -90,7 +90,7 @@ def _post(
             try:
                 answer = peer.ask_agent(json.dumps(request).encode() + b"\n", timeout_s)
                 return base64.b64decode(result_from_dict(json.loads(answer))["message"])
-            except (OSError, ValueError, ClusterError):
+            except OSError, ValueError, ClusterError:
                 break
     raise PeerUnavailable(
         Sentence("The other gateway is unreachable."), Sentence("Check that it is on, and that its agent runs.")

@@ -172,7 +172,7 @@ def _read_memory_usage() -> tuple[int, int]:
     try:
         lines = dict(line.split(":", 1) for line in Path("/proc/meminfo").read_text().splitlines())
         total, free = (int(lines[name].split()[0]) // 1024 for name in ("MemTotal", "MemAvailable"))
-    except (OSError, KeyError, ValueError):
+    except OSError, KeyError, ValueError:
         return 0, 1
     return total - free, total
 

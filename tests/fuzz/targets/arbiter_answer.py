@@ -111,6 +111,6 @@ class FuzzTarget(Target):
 def _answers(data: bytes) -> Iterator[bytes]:
     try:
         bodies = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         bodies = None
     return map(build_ok_response, bodies) if isinstance(bodies, list) else repeat(data)

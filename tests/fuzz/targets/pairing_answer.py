@@ -59,7 +59,7 @@ class FuzzTarget(Target):
             fuzz_input = json.loads(data)
             self._step = int(fuzz_input["step"]) % 6
             self._answer = json.dumps(fuzz_input["answer"]).encode()
-        except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
+        except ValueError, KeyError, TypeError, OverflowError, RecursionError:
             self._answer = data
         before = self._system.stored(*_MUTABLE_TABLES, gateway="B")
         try:

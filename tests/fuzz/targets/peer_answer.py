@@ -99,7 +99,7 @@ class FuzzTarget(Target):
             fuzz_input = json.loads(data)
             number = int(fuzz_input["call"])
             self._answer = self._system.signed(json.dumps(fuzz_input["answer"]).encode())
-        except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
+        except ValueError, KeyError, TypeError, OverflowError, RecursionError:
             self._answer = data
         try:
             result = self._calls[number % len(self._calls)]()

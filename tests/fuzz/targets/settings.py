@@ -58,7 +58,7 @@ class FuzzTarget(Target):
     def take(self, data: bytes) -> bool:
         try:
             document = json.loads(data)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return False
         if not isinstance(document, dict):
             return False

@@ -85,7 +85,7 @@ def _add_shop(app: Flask) -> Flask:
         try:
             numbers = _write(*environ["PATH_INFO"].split("/")[2:])
             start_response("200 OK", [])
-        except (OSError, psycopg.Error):
+        except OSError, psycopg.Error:
             start_response("503 Service Unavailable", [])
         return [" ".join([Path.cwd().name, *numbers]).encode()]
 
