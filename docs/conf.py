@@ -1,7 +1,5 @@
 """Sphinx's configuration for ``docs/build``. The pages are plain Markdown, so that they also read on a git host."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from base64 import b64encode

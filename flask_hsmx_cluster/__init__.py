@@ -4,8 +4,6 @@ The names below are loaded when they are first used, so that the agent, which sh
 does not carry Flask in its memory.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING
 

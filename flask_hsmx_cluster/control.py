@@ -1,7 +1,5 @@
 """The client of the control socket, for programs that call this gateway's agent by the names of its verbs."""
 
-from __future__ import annotations
-
 from . import features
 from .core.rpc.client import ControlClient
 from .core.rpc.request import VERBS

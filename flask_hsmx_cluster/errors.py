@@ -1,7 +1,5 @@
 """Every error that the extension raises. Each says what is wrong and what to do about it."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterable, Sequence

@@ -12,8 +12,6 @@ Each process loads one file of each feature that has it:
 A command loads only the module that ``cli/catalog.py`` names for it.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from importlib.util import find_spec
 from types import ModuleType

@@ -1,7 +1,5 @@
 """The host's Python hooks and health checks: their registration, and the process that calls them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

@@ -5,8 +5,6 @@ CLI). Automatic changes are recorded as the agent's events; ``flask cluster watc
 :meth:`.HSMXCluster.send_events` called by the host, sends a signal for each. An exception in a receiver is only logged.
 """
 
-from __future__ import annotations
-
 import inspect
 import logging
 from collections.abc import Mapping

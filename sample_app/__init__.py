@@ -3,8 +3,6 @@
 ``flask --app sample_app run`` shows the firmware on a simulated pair instead, which needs no root.
 """
 
-from __future__ import annotations
-
 import signal
 import threading
 from typing import TYPE_CHECKING

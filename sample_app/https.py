@@ -4,8 +4,6 @@
 The certificate is read once, at the start: one that is installed meanwhile is in force after a reboot.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress

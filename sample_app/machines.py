@@ -1,7 +1,5 @@
 """The sample firmware on the lab's gateways: its environment, and its network daemon beside the lab's processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

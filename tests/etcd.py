@@ -1,7 +1,5 @@
 """An etcd as the lab starts it, with certificates of its own, for tests of the arbiter."""
 
-from __future__ import annotations
-
 import datetime
 import subprocess
 from collections.abc import Sequence

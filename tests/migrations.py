@@ -1,7 +1,5 @@
 """A host's migrations with Alembic, as its developer would write them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

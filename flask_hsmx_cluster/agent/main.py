@@ -3,8 +3,6 @@
 The heartbeat loop and the managers' jobs run under one APScheduler.
 """
 
-from __future__ import annotations
-
 import fcntl
 import logging
 import math

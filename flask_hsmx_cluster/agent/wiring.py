@@ -1,7 +1,5 @@
 """Puts the features into the agent."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from .. import features

@@ -1,7 +1,5 @@
 """Registers the arbiter in the agent."""
 
-from __future__ import annotations
-
 from ..core.heartbeat.worker_clients import ArbiterClient
 from ..core.node.agent import Agent
 from .config import ArbiterConfig

@@ -1,7 +1,5 @@
 """The arbiter's section of the status, and the request that configures its worker."""
 
-from __future__ import annotations
-
 from typing import TypedDict
 
 from ..core.health.alarm_kinds import (

@@ -1,7 +1,5 @@
 """Configuration of the arbiter."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from ipaddress import ip_address
 from urllib.parse import urlsplit

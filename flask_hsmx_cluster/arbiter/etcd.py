@@ -3,8 +3,6 @@
 It uses no redirects or proxies. Replies are limited in size and in total time.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

@@ -1,7 +1,5 @@
 """The arbiter in the agent: runs its worker and reports whether it answers."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 

@@ -1,7 +1,5 @@
 """Texts about the arbiter, for the pages and the command line."""
 
-from __future__ import annotations
-
 from ..core.health.status import Status
 from ..core.health.text import Row, get_peer_name
 from ..core.i18n.formats import format_duration

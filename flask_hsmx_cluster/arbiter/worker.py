@@ -4,8 +4,6 @@ The heartbeat loop's requests arrive on the fast socket, and replies include the
 configuration arrives on the slow one.
 """
 
-from __future__ import annotations
-
 import os
 import queue
 import threading

@@ -1,7 +1,5 @@
 """The requests about archived files. Those about archived tables are in :mod:`..replication.quarantine.api`."""
 
-from __future__ import annotations
-
 from typing import Annotated, NotRequired, TypedDict
 
 from ..core.rpc.request import ControlRequest

@@ -1,7 +1,5 @@
 """The requests about archived files that one gateway's agent passes on to the other's."""
 
-from __future__ import annotations
-
 from ..core.rpc.request import PeerRequest
 from .api import ArchiveName, FileArchive, FileArchiveList
 

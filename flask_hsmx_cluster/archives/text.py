@@ -1,7 +1,5 @@
 """The texts about an archive of either kind, for the page and the command."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import cast
 

@@ -1,7 +1,5 @@
 """The page *Archived data*, which lists a gateway's archived tables and files, and deletes one archive on request."""
 
-from __future__ import annotations
-
 from flask import Blueprint, Response, jsonify, redirect, request, url_for
 from wtforms import BooleanField
 

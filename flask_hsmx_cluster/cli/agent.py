@@ -1,7 +1,5 @@
 """``flask cluster agent`` and ``flask cluster hooks``: the commands that run long-lived processes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """The group ``flask cluster agent``, and its commands that ask the running agent."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import click

@@ -1,7 +1,5 @@
 """The group ``flask cluster``, whose commands run in an app."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The list of commands. A run imports only the module of its own command, and ``--help`` imports none."""
 
-from __future__ import annotations
-
 import os
 from typing import NamedTuple
 

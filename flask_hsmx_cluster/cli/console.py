@@ -3,8 +3,6 @@
 Most commands only ask the agent. They start without Flask and SQLAlchemy, which would take most of their time.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

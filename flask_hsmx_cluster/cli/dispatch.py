@@ -1,7 +1,5 @@
 """Loads the app for ``flask cluster``, and chooses the command that gets the arguments."""
 
-from __future__ import annotations
-
 import sys
 
 import click

@@ -1,7 +1,5 @@
 """What the groups ``flask cluster`` and ``hsmx-cluster`` have in common."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

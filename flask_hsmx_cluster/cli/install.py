@@ -1,7 +1,5 @@
 """``flask cluster agent install`` and ``uninstall``, and ``flask cluster check``."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import click

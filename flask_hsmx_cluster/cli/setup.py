@@ -1,7 +1,5 @@
 """``flask cluster setup``: its options, its questions and its output."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The agent's start-up configuration. It comes from the host's app, which the agent never loads."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from contextlib import suppress

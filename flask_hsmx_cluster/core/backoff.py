@@ -1,7 +1,5 @@
 """The back-off of copies, logins, streams and restarts. Heartbeats, probes and lease renewals never back off."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -1,7 +1,5 @@
 """Reads the configuration keys that lead to the agent. A command needs them without the rest of ``config.py``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds the host's PostgreSQL from its SQLAlchemy URL."""
 
-from __future__ import annotations
-
 import os
 from typing import Final, NamedTuple
 

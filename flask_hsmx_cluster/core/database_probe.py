@@ -1,7 +1,5 @@
 """Probes a PostgreSQL server without a driver or a login."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from typing import Final

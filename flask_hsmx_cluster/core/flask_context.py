@@ -1,7 +1,5 @@
 """Finds Flask's current app and request without importing Flask. A process that has not imported it has neither."""
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING
 

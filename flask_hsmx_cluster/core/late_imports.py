@@ -4,8 +4,6 @@ A request would be too late. Other threads may be using the library by then, and
 a listener meanwhile. During the import, Python makes them wait.
 """
 
-from __future__ import annotations
-
 import importlib
 import sys
 from collections.abc import Callable, Sequence

@@ -6,8 +6,6 @@ adds the time. Elsewhere a line has time, level and logger.
 ``WARNING`` and above need an operator's attention. Retried operations log a failure once: see :class:`FailureLog`.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

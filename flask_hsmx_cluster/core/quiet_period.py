@@ -1,7 +1,5 @@
 """The moment in which the addresses move. Guests are offline then, so background work leaves the processors free."""
 
-from __future__ import annotations
-
 import threading
 import time
 

@@ -1,7 +1,5 @@
 """Finds the secrets in settings and configuration, and removes them and rows' values from texts that quote them."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Registers the DHCP uplink in the agent."""
 
-from __future__ import annotations
-
 from ..core.node.agent import Agent
 from .manager import LeaseManager
 

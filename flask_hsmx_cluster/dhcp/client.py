@@ -4,8 +4,6 @@ ISC's dhclient is preferred, because it can begin with a known lease (INIT-REBOO
 begins with a DISCOVER, which the provider may answer with another address.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import shlex

@@ -1,7 +1,5 @@
 """The DHCP client as a service of the active gateway."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ..services.config import Service

@@ -1,7 +1,5 @@
 """What the DHCP uplink asks of the kernel. The heartbeat loop sets and renews the address."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import closing
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """A provider's lease, and the rules for using it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from ipaddress import ip_interface
 from typing import Annotated

@@ -3,8 +3,6 @@
 The heartbeat loop then treats it like any other: a takeover sets it at once, and it survives the agent's reload.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import threading

@@ -1,7 +1,5 @@
 """The requests with which the gateways share the lease."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The DHCP uplink's line of the status, for the page and the command line."""
 
-from __future__ import annotations
-
 from ..core.health.status import Status
 from ..core.health.text import Row
 from ..core.i18n.translate import gettext as _

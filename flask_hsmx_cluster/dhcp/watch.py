@@ -1,7 +1,5 @@
 """Notices that the modem may have been restarted or replaced, so that the client asks for its lease again."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The commands ``flask cluster files ...`` that send a request of :mod:`.api` to the agent."""
 
-from __future__ import annotations
-
 import click
 
 from ..core.cli.base import (

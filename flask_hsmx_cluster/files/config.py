@@ -3,8 +3,6 @@
 The web app, the agent and the files worker all use it to validate paths, exclude names.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ This runs in the services worker, which calls its *participants* in order at eac
 passes the steps on to the files worker (:mod:`.worker`), which does the work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ..core.linux.clock import boot_time_s

@@ -3,8 +3,6 @@
 :mod:`.alarms` repeats the check of the ssh login while the cluster runs.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

@@ -5,8 +5,6 @@ again. So this code runs in the web app, and the agent needs no right to change 
 relays a request of the peer to the agent, the agent's reply lists the paths that are closed to it.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterable, Mapping

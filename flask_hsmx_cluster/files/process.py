@@ -1,7 +1,5 @@
 """The agent's handle on its child process, the files worker (:mod:`.worker`)."""
 
-from __future__ import annotations
-
 from ..core.i18n.sentence import Sentence
 from ..core.rpc.worker_process import RESTARTS, WorkerDown, WorkerProcess
 

@@ -3,8 +3,6 @@
 The agent and :mod:`.participant` call this. The steps have their own socket, so that no slow request delays a failover.
 """
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 

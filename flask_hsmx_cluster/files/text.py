@@ -1,7 +1,5 @@
 """Turns the agent's status of file replication into translated texts, for :mod:`.web` and :mod:`.cli`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

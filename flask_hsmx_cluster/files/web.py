@@ -1,7 +1,5 @@
 """The web app's page *Files*, which shows the status of file replication and the deletions that await approval."""
 
-from __future__ import annotations
-
 from flask import Blueprint, redirect, request, url_for
 
 from ..core.health.status import Status

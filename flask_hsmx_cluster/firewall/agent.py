@@ -1,7 +1,5 @@
 """Registers the firewall in the agent."""
 
-from __future__ import annotations
-
 from ..core.node.agent import Agent
 from ..replication.manager import ReplicationManager
 from .manager import FirewallManager

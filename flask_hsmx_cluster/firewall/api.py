@@ -1,7 +1,5 @@
 """The requests about the firewall rules and the ports between the gateways."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, TypedDict
 
 from ..core.health.alarm_kinds import (

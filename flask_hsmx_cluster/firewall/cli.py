@@ -1,7 +1,5 @@
 """``flask cluster firewall ...``: print the rules that the peer needs, and find rules that allow more."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 

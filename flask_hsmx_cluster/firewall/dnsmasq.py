@@ -1,7 +1,5 @@
 """Reads the options of the running dnsmasq processes. Their sockets do not show which ports they serve."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The firewall report of the web app: the agent's report, and findings about the rules that the host declares."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ It reads them over netlink, because even ``nft --terse`` lists each address of a
 The numbers are from linux/netfilter/nf_tables.h.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 import sys

@@ -1,7 +1,5 @@
 """An nftables table of the agent that exists only while it is needed, and that is restored after a flush."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ..core.linux import nftables

@@ -1,7 +1,5 @@
 """The firewall in the agent: lists the required rules and probes the ports between the gateways."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from ipaddress import ip_address
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Finds the firmware's firewall rules, routing rules and services that depend on the name of a port."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -4,8 +4,6 @@ It is set before new settings apply, restored after a flush, and removed on leav
 may still drop the packets that it accepts.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The request with which a gateway has its ports probed by the other one."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

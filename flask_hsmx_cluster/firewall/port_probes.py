@@ -1,7 +1,5 @@
 """Probes the ports between the gateways, and reports each closed one with its direction and remedy."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 

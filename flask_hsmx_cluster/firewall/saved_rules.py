@@ -3,8 +3,6 @@
 A ``netdev`` chain must name its interface. If that is missing at boot, the kernel refuses the whole file.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

@@ -1,7 +1,5 @@
 """Texts about the firewall, for the pages and the command line."""
 
-from __future__ import annotations
-
 from ..core.i18n.translate import gettext as _
 from .api import FirewallReport
 from .rules import RuleJson, ServiceJson

@@ -1,7 +1,5 @@
 """The page *Firewall rules for the other gateway*, and the same as REST."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from flask import Blueprint, Response, jsonify, request

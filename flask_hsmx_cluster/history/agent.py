@@ -1,7 +1,5 @@
 """Registers the history and the support file in the agent."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ..core.node.agent import Agent

@@ -1,7 +1,5 @@
 """The requests about incidents, graphs and the support file."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ..core.health.events import EventJson, ProbedOutage

@@ -1,7 +1,5 @@
 """``flask cluster events``, ``history``, ``incident`` and ``graphs``."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from typing import Literal

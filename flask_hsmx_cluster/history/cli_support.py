@@ -1,7 +1,5 @@
 """``flask cluster support``."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

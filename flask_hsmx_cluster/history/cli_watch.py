@@ -1,7 +1,5 @@
 """``flask cluster watch``."""
 
-from __future__ import annotations
-
 import time
 
 import click

@@ -1,7 +1,5 @@
 """The time spans of the history, and the parts of the support file."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -1,7 +1,5 @@
 """The geometry of the strip and the graphs. Horizontal positions are in percent, so text keeps its size on a phone."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 from math import ceil, floor, log10
 from typing import Literal, NamedTuple

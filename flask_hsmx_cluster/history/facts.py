@@ -1,7 +1,5 @@
 """The facts of an event. Versions before 0.5 stored only sentences, so their wording is repeated here."""
 
-from __future__ import annotations
-
 import re
 
 from ..core.decision import reasons

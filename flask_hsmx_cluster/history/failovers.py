@@ -1,7 +1,5 @@
 """Finds the failovers and the split-brains in both gateways' events. Pure functions."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Finds the faults in both gateways' events: what each began with, what it caused, and when it ended. Pure."""
 
-from __future__ import annotations
-
 import math
 import re
 from bisect import bisect_left, bisect_right

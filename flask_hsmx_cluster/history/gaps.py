@@ -1,7 +1,5 @@
 """Finds the times without any active gateway in the gateways' lanes. Pure functions."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The parts of the support file that any process on a gateway can read: versions and the agent's journal."""
 
-from __future__ import annotations
-
 import json
 import platform
 import subprocess

@@ -1,7 +1,5 @@
 """Records when guests were offline, with or without a failover."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

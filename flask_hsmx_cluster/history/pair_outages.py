@@ -1,7 +1,5 @@
 """Joins both gateways' records of outages, so that each outage counts once. Pure functions."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The requests for the other gateway's history and its parts of the support file."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 from ..core.health.events import MAX_TIME

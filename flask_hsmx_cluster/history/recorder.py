@@ -1,7 +1,5 @@
 """Fills the history file: a sample a minute, this gateway's events, and a copy of the other gateway's rows."""
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -1,7 +1,5 @@
 """The agent's parts of the support file. Every part passes the redaction before it leaves its gateway."""
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

@@ -1,7 +1,5 @@
 """Texts about the history: titles of events, incidents, lanes and graphs."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from ..core.health.alarm_kinds import LINK_KINDS, identify

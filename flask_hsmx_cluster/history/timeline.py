@@ -1,7 +1,5 @@
 """Turns both gateways' events and samples into lanes of roles. Pure functions."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The pages of the history, the strip of the status page, and the support file."""
 
-from __future__ import annotations
-
 import json
 import re
 from types import SimpleNamespace

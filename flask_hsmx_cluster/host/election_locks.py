@@ -4,8 +4,6 @@ One is written ``lock:PATH``, ``unix:ADDRESS`` or ``tcp:HOST:PORT``. A shared lo
 ``core/node/election.py`` says why the extension watches them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -1,7 +1,5 @@
 """This gateway's role for the host's pages and jobs, which ask often and must not fail with the agent."""
 
-from __future__ import annotations
-
 import logging
 import time
 from pathlib import Path

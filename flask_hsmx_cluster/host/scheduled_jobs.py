@@ -3,8 +3,6 @@
 A command loads the app, and so starts its scheduler a second time. The jobs belong to the web server's copy.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

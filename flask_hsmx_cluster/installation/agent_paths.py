@@ -1,7 +1,5 @@
 """Finds this machine's agent without asking the app."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

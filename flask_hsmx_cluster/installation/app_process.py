@@ -4,8 +4,6 @@ The command keeps root's rights, and runs none of the host's code. It asks the c
 because a pickle would let the child run code in the command.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """What root's commands need from the host's app: the child's answers, and the app that stands for it in the command."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace

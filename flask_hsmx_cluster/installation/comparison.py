@@ -4,8 +4,6 @@ A start script or a server's own settings can change what the unit says. The run
 No value is taken from them, because a process can forge what it shows.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

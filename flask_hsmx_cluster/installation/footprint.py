@@ -1,7 +1,5 @@
 """What loading the app has left in a process. The checks of the installation judge the app by it."""
 
-from __future__ import annotations
-
 import glob
 import os
 import sys

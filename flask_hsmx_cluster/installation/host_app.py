@@ -1,7 +1,5 @@
 """Loads the host's app for a command. Commands that only need the agent get a substitute if it fails or hangs."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

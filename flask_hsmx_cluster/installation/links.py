@@ -1,7 +1,5 @@
 """Gives the links between the gateways their addresses, with ifupdown. It never removes or changes an address."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Installs and removes the agent's systemd unit, its user, and the files that configured features need."""
 
-from __future__ import annotations
-
 import contextlib
 import grp
 import json

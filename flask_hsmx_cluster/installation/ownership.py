@@ -1,7 +1,5 @@
 """Finds the files by which the web app's user could become root: root's commands and the agent run what is in them."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

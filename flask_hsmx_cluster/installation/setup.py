@@ -4,8 +4,6 @@ No step records its progress. Each one looks at the machine and does what is mis
 the first one was interrupted.
 """
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

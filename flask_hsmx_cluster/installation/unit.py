@@ -1,7 +1,5 @@
 """Renders the agent's systemd units for a machine, and compares an installed unit with the shipped one."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ unit that starts as root, and the umask and group of the app's own files, are ta
 process can forge everything else about itself.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence

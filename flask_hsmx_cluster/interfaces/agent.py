@@ -1,7 +1,5 @@
 """Registers the gateways' own addresses in the agent."""
 
-from __future__ import annotations
-
 from ..core.node.agent import Agent
 from .manager import InterfaceManager
 

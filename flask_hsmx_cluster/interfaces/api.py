@@ -1,7 +1,5 @@
 """The request about the gateways' own addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TypedDict

@@ -1,7 +1,5 @@
 """Warns of what else on this machine disturbs the shared ports: other network managers, and disabled forwarding."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from ..core.heartbeat import topology

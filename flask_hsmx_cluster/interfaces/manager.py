@@ -1,7 +1,5 @@
 """Keeps this gateway's own addresses in place, and warns of other programs that configure its ports."""
 
-from __future__ import annotations
-
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import join_sentences
 from ..core.node.cluster import Cluster

@@ -1,7 +1,5 @@
 """Reports the own addresses of both gateways, for the REST API and the command line."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ..core.health.ports import PortJson

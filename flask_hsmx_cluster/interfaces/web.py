@@ -1,7 +1,5 @@
 """The REST endpoint for the gateways' own addresses."""
 
-from __future__ import annotations
-
 from flask import Blueprint, Response, jsonify
 
 from ..core.values import write

@@ -1,7 +1,5 @@
 """Registers creating, joining, leaving and their checks in the agent."""
 
-from __future__ import annotations
-
 from ..arbiter.manager import ArbiterManager
 from ..core.node.agent import Agent
 from ..firewall.manager import FirewallManager

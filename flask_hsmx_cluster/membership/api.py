@@ -1,7 +1,5 @@
 """The requests that change the membership: create, join, leave and replace."""
 
-from __future__ import annotations
-
 from typing import Annotated, NotRequired, TypedDict
 
 from ..core.health.alarm_kinds import (

@@ -1,7 +1,5 @@
 """The commands that form a cluster and dissolve it."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ A joining gateway regenerates the cluster's own secrets (node id, database certi
 Those of the operating system are only reported.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Creates a cluster of one gateway, which the other one then joins."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 from ..core.i18n.sentence import Sentence

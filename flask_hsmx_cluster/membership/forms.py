@@ -1,7 +1,5 @@
 """The form with which a gateway joins a cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from wtforms import Field, FormField, StringField

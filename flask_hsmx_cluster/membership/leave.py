@@ -1,7 +1,5 @@
 """Leaving a cluster, continuing alone when the peer has left, and replacing one that is dead."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import suppress

@@ -3,8 +3,6 @@
 A name can mislead, as ``license_plates`` does. So ``setup`` and the pages show these before a cluster is formed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass

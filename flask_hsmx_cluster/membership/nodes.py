@@ -1,7 +1,5 @@
 """Adds a gateway and its ends of the links to the settings, and removes one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

@@ -21,8 +21,6 @@ request repeated byte by byte gets the same answer again: that is how a lost ans
 No sockets and no clock here: bytes in, bytes out, time is an argument (boot-time clock, s).
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import os

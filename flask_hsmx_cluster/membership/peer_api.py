@@ -1,7 +1,5 @@
 """The requests about the membership and the paths' MTU that one agent sends to the other with the cluster key."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 from ..core.rpc.request import PeerRequest

@@ -1,7 +1,5 @@
 """Suggests a network port for a new cluster: the one through which the page was reached."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

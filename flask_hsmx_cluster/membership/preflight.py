@@ -1,7 +1,5 @@
 """Runs this gateway's local checks in order."""
 
-from __future__ import annotations
-
 from ..arbiter.manager import ArbiterManager
 from ..core.i18n.sentence import Sentence
 from ..core.node.part import AgentCore, AgentPart

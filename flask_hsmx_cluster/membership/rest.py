@@ -1,7 +1,5 @@
 """Says when leaving the cluster disconnects the caller of the REST API."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from ..core.health.status import Status

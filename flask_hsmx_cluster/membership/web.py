@@ -1,7 +1,5 @@
 """The pages that change membership: create, join, leave, and replace the other gateway."""
 
-from __future__ import annotations
-
 from urllib.parse import urlsplit
 
 from flask import Blueprint, make_response, redirect, request, url_for

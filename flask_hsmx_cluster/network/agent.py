@@ -1,7 +1,5 @@
 """Registers the guest networks in the agent."""
 
-from __future__ import annotations
-
 from ..core.node.agent import Agent
 from .manager import NetworksManager
 

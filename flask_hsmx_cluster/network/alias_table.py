@@ -1,7 +1,5 @@
 """Reads IP aliases from a spreadsheet's rows, by the names in its header."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """The requests about guest networks, IP aliases and routes."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, NotRequired
 

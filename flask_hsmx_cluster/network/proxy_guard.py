@@ -5,8 +5,6 @@ addresses. So a gateway always answers for the addresses that it has, and a take
 other addresses needs a permit that expires, like the lease of an address.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Sequence
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """Imports IP aliases through the REST API."""
 
-from __future__ import annotations
-
 from ..core.web import rest
 from ..core.web.page import send
 from . import alias_import

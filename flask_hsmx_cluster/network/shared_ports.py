@@ -1,7 +1,5 @@
 """The ports that carry shared addresses, as the settings describe them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ..core.heartbeat import topology

@@ -4,8 +4,6 @@ Packets for the virtual MAC are steered to the port before the device gets them.
 device alone is left as it is. Packets to networks without an own address still leave through the device.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_interface

@@ -1,7 +1,5 @@
 """Restores the kernel settings without which a shared address is not answered, or is answered on the wrong port."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Router advertisements in words, for the page and the command line."""
 
-from __future__ import annotations
-
 from ..core.health.status import AdvertisementStatus
 from ..core.i18n.formats import format_duration
 from ..core.i18n.sentence import Sentence

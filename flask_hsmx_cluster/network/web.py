@@ -1,7 +1,5 @@
 """The page *IP aliases and networks*, and its forms."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any

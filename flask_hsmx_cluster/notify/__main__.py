@@ -3,8 +3,6 @@
 Reads a :class:`SendRequest` and writes a :class:`.SendResult`, each as a line of JSON.
 """
 
-from __future__ import annotations
-
 import json
 import resource
 import signal

@@ -1,7 +1,5 @@
 """The requests about notifications, and their section of the status."""
 
-from __future__ import annotations
-
 from typing import Annotated, NotRequired, TypedDict
 
 from ..core.health.alarm_kinds import (

@@ -1,7 +1,5 @@
 """The requests that chat and push services accept, each as its service documents it."""
 
-from __future__ import annotations
-
 import base64
 import html
 import json

@@ -1,7 +1,5 @@
 """The layout of e-mails and chat messages. Only the sending process loads it, because it needs the catalogues."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from ..core.i18n.sentence import Sentence

@@ -1,7 +1,5 @@
 """E-mail, by SMTP."""
 
-from __future__ import annotations
-
 import base64
 import fcntl
 import re

@@ -1,7 +1,5 @@
 """Notices and messages. The wording must suit a reader at night, on a phone, who does not know the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated

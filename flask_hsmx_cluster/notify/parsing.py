@@ -3,8 +3,6 @@
 What is not understood is left as it is, for :mod:`..settings.sections.notify` to refuse.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from ipaddress import IPv6Address

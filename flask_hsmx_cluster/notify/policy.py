@@ -3,8 +3,6 @@
 Pure: alarms, events and the time go in, due notices come out. Times are boot time in s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Annotated, NotRequired, TypedDict

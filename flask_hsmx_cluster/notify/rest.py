@@ -1,7 +1,5 @@
 """Reads the notification targets of a REST request as people type them."""
 
-from __future__ import annotations
-
 from ..core.settings.notify import MAX_TARGETS
 from ..core.web import rest
 from .parsing import normalise_target

@@ -1,7 +1,5 @@
 """The agent's handle on the process that sends one notification. That process is :mod:`.__main__`."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -4,8 +4,6 @@ A refused message is halved. A single notice is shortened, then sent without its
 about the refusal. A receiver that refuses even that has another fault, and the notices stay in the queue.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 The file holds no secret. An unreadable file counts as empty, and a failed write does not stop the agent.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from dataclasses import asdict, dataclass, field

@@ -3,8 +3,6 @@
 ``/dev/log`` gets the format of syslog(3), the only one that journald and rsyslog parse there.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

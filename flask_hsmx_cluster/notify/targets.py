@@ -1,7 +1,5 @@
 """What the page and the commands share: the list of targets in the settings, their checks and their states."""
 
-from __future__ import annotations
-
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import ngettext
 from ..core.settings import model

@@ -1,7 +1,5 @@
 """What the command ``status`` says about notifications."""
 
-from __future__ import annotations
-
 from ..core.health.status import Status
 from .api import STATUS
 

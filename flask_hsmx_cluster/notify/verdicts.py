@@ -3,8 +3,6 @@
 Pure, like :mod:`.policy`. Times are boot time in s.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """The page *Notifications* and its forms."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any
 

@@ -1,7 +1,5 @@
 """Webhooks: a signed HTTP POST of JSON or of a chat service's format, without redirects or proxies."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import http.client

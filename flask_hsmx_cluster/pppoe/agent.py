@@ -1,7 +1,5 @@
 """Registers PPPoE in the agent."""
 
-from __future__ import annotations
-
 from ..core.node.agent import Agent
 from ..services.manager import ServicesManager
 from .manager import PPPoEManager

@@ -1,7 +1,5 @@
 """The operator's request about PPPoE connections, and their section of the status."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 from ..core.health.alarm_kinds import (

@@ -1,7 +1,5 @@
 """What the page and the commands share: the list of connections in the settings."""
 
-from __future__ import annotations
-
 from ..core.i18n.translate import gettext as _
 from ..core.settings import pppoe as config
 from ..core.settings.json_form import (

@@ -9,8 +9,6 @@ of both gateways. The provider ignores that for a session that has ended already
 One thread starts every ``pppd`` and reads its log. The participant's methods only set the wanted state.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

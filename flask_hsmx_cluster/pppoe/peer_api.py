@@ -1,7 +1,5 @@
 """The requests between the gateways about PPPoE connections and their sessions."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The page *PPPoE connections* and its form."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from flask import Blueprint

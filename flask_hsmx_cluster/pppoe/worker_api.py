@@ -1,7 +1,5 @@
 """What the agent exchanges with the PPPoE participant in the services worker."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """Registers rehearsals in the agent."""
 
-from __future__ import annotations
-
 from ..core.node.agent import Agent
 from ..replication.quarantine.comparison import ComparisonManager
 from .local_gateway import LocalGateway

@@ -1,7 +1,5 @@
 """The requests about rehearsals."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

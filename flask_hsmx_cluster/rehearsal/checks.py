@@ -1,7 +1,5 @@
 """Reads a gateway's status: what forbids a rehearsal, and how its services are after a failover."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal
 

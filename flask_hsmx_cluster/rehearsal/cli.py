@@ -1,7 +1,5 @@
 """``flask cluster rehearsal ...``"""
 
-from __future__ import annotations
-
 import re
 import time
 

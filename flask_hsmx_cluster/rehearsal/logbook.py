@@ -4,8 +4,6 @@ It is a file of its own, because older versions must verify the signed settings 
 merge to the same result in any order, so either gateway may be away for a while, or be replaced.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import math

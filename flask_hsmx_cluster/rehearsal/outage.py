@@ -4,8 +4,6 @@ Only the passive gateway can ping the virtual IP through the guest network. So o
 answer before a failover, and the other gateway's begins with the first answer after it. Each is in its own boot time.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, replace
 from itertools import pairwise

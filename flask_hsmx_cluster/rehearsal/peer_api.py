@@ -1,7 +1,5 @@
 """The requests about rehearsals between the gateways."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, TypedDict
 

@@ -5,8 +5,6 @@ when it hears the other gateway's announcement. Both gateways also send each oth
 which take a hundredth of the time of a request through the web app.
 """
 
-from __future__ import annotations
-
 import secrets
 import select
 import socket

@@ -1,7 +1,5 @@
 """Reads the weekly window of a REST request as people type it."""
 
-from __future__ import annotations
-
 from ..core.web import rest
 from . import window
 

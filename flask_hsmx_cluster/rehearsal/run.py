@@ -1,7 +1,5 @@
 """The steps of one rehearsal. The gateway that is active at the beginning conducts all of them."""
 
-from __future__ import annotations
-
 import logging
 import secrets
 import threading

@@ -1,7 +1,5 @@
 """The sheet of a rehearsal, as it is stored, sent to the other gateway and shown. The hints bound every field."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Texts about rehearsals, for the pages and the command line."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The page *Rehearsal*, and the sheet of each rehearsal. Both gateways serve the same pages."""
 
-from __future__ import annotations
-
 import re
 from types import SimpleNamespace
 from zoneinfo import available_timezones

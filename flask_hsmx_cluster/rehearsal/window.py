@@ -1,7 +1,5 @@
 """The weekly window in which a rehearsal may begin automatically."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from datetime import UTC, datetime, time, timedelta

@@ -3,8 +3,6 @@
 Reads a line of JSON (``host``, ``port``) and writes one (``certificate`` or ``problem``).
 """
 
-from __future__ import annotations
-
 import json
 import resource
 import signal

@@ -1,7 +1,5 @@
 """Registers certificates and renewals in the agent."""
 
-from __future__ import annotations
-
 from ..core.node.agent import Agent
 from .manager import RenewalManager
 

@@ -1,7 +1,5 @@
 """The requests about certificates and rolling renewals, and their section of the status."""
 
-from __future__ import annotations
-
 from typing import Literal, NotRequired, TypedDict
 
 from ..core.health.alarm_kinds import (

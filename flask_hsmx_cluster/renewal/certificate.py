@@ -1,7 +1,5 @@
 """A certificate's names and validity. :mod:`.probe` reads it from a server."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, Literal, TypedDict
 

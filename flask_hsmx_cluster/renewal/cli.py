@@ -1,7 +1,5 @@
 """``flask cluster renewal ...``: certificates of both gateways, and the guide through a renewal or an upgrade."""
 
-from __future__ import annotations
-
 import click
 
 from ..core.cli.base import (

@@ -1,7 +1,5 @@
 """The request with which both gateways exchange their reports and their latest renewal."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 from ..core.rpc.request import PeerRequest, SentenceArguments

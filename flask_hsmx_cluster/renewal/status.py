@@ -1,7 +1,5 @@
 """Builds the status of certificates, versions and a renewal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from ..core.linux.clock import boot_time_s

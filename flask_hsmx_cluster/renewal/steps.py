@@ -4,8 +4,6 @@ Only the start is stored. Progress is derived from the gateways' current state, 
 between two steps, and no step needs a confirmation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Literal, get_args

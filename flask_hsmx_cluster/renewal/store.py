@@ -1,7 +1,5 @@
 """The latest renewal as rows of the node store."""
 
-from __future__ import annotations
-
 from sqlalchemy import delete
 
 from .. import models

@@ -1,7 +1,5 @@
 """Texts about certificates and the renewal guide, for the pages and the command line."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Literal

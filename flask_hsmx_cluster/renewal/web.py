@@ -1,7 +1,5 @@
 """The page *Certificates and upgrades*: both gateways side by side, and the guide through a renewal."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from flask import Blueprint, redirect, render_template, request, url_for

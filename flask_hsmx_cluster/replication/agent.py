@@ -1,7 +1,5 @@
 """Adds the managers of database replication to the agent, when it starts."""
 
-from __future__ import annotations
-
 from ..core.node.agent import Agent
 from ..settings.sync import SettingsSync
 from .local_tables import LocalTables

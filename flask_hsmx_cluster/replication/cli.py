@@ -1,7 +1,5 @@
 """The group ``flask cluster database``, and its command ``status``."""
 
-from __future__ import annotations
-
 from ..core.cli.base import (
     Output,
     echo,

@@ -1,7 +1,5 @@
 """``flask cluster coverage``."""
 
-from __future__ import annotations
-
 from ..core.cli.app_use import needs_app
 from ..core.cli.base import (
     Output,

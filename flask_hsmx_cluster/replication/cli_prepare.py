@@ -1,7 +1,5 @@
 """``flask cluster database prepare`` and ``unprepare``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Implements ``flask cluster database prepare``, ``unprepare`` and ``check``, as PostgreSQL's superuser."""
 
-from __future__ import annotations
-
 import os
 import pwd
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 The replicator is the agent's child process for PostgreSQL. All its request handlers share one :class:`Databases`.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from dataclasses import replace

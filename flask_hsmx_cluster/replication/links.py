@@ -1,7 +1,5 @@
 """Chooses the network link that carries replication: the sync link, or the backup link while that is down."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from ..core.settings.model import Settings

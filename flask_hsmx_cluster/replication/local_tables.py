@@ -5,8 +5,6 @@ keeps that table read-only. The active gateway has no such problem. So once that
 passive gateway assumes the same declaration and lifts the fence, until its own app confirms or contradicts it.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 

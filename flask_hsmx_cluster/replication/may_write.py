@@ -1,7 +1,5 @@
 """Lets the host app ask whether it may write shared tables, which the write fence refuses on a passive gateway."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The requests that the two agents send each other about their databases, and the types that validate the replies."""
 
-from __future__ import annotations
-
 from typing import Annotated, NotRequired, TypedDict
 
 from ..core.i18n.sentence import replace_unprintable

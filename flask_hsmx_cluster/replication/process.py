@@ -1,7 +1,5 @@
 """The agent's handle on the replicator, its child process for PostgreSQL. The child's side is :mod:`.worker`."""
 
-from __future__ import annotations
-
 from ..core.i18n.sentence import Sentence
 from ..core.rpc.worker_process import WorkerDown, WorkerProcess
 

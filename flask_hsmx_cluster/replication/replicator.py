@@ -3,8 +3,6 @@
 :mod:`.worker` runs the process, and routes the agent's requests to the parts that are built here.
 """
 
-from __future__ import annotations
-
 from .checks.audit import ServerAudit
 from .checks.checks import CheckTask
 from .databases import Databases

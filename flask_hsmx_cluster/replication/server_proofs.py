@@ -4,8 +4,6 @@ The agent derives them from the last report on the database, which has the resul
 test commits of :mod:`.failover.commit_control`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ..core.health.proofs import Proof

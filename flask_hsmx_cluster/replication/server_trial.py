@@ -3,8 +3,6 @@
 It runs the cluster's own SQL with a temporary slot and in a transaction that is rolled back, so nothing stays behind.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Texts about the replication and the shared tables, for the pages and the command line."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Raises an alarm for as long as the app has tables and nothing replicates them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from ..core.agent_config import AgentConfig

@@ -1,7 +1,5 @@
 """The coverage page, and the read-only REST endpoints for the state and coverage of the shared data."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from flask import Blueprint, Response, jsonify

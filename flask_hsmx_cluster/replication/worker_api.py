@@ -4,8 +4,6 @@ The time-critical requests of a failover are in :mod:`..core.rpc.worker_api`. Th
 released versions, so some differ from the class names.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NotRequired, TypedDict
 
 from ..core.rpc.request import Arguments, WorkerRequest

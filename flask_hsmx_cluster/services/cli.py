@@ -1,7 +1,5 @@
 """``flask cluster services``: the status of services, hooks and checks."""
 
-from __future__ import annotations
-
 from ..core.cli.base import (
     Output,
     command,

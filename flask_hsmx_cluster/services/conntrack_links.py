@@ -1,7 +1,5 @@
 """Tells on which links the other gateway's conntrackd is heard."""
 
-from __future__ import annotations
-
 import socket
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ A guest who keeps sending keeps such an entry alive, and never gets an answer. W
 packet is translated to this gateway's address. The kernel does this by itself only for entries that it has masqueraded.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Collection, Mapping
 from contextlib import closing

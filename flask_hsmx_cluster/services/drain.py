@@ -7,8 +7,6 @@ The new gateway hides its virtual MACs until it announces them, or asks for a ne
 reports as soon as it is up, which would draw the traffic before the routes are set.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

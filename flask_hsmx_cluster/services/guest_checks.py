@@ -5,8 +5,6 @@ network. ``standby`` is the self-test, which both roles run alike: the check's c
 own server if that runs on both.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

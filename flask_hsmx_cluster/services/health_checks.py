@@ -1,7 +1,5 @@
 """The host's health checks: commands and callables that run periodically on both gateways."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import threading

@@ -1,7 +1,5 @@
 """Runs the host's hooks at a change of role: commands, and callables in a process that has the app."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -10,8 +10,6 @@ Each participant has one thread, on which all its methods are called but two: :m
 a child with ``PR_SET_PDEATHSIG`` that it starts ends with the process, and no sooner.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum

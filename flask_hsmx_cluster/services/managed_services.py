@@ -1,7 +1,5 @@
 """Starts and stops the firmware's services. Each runs either on the active gateway only or on both."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Iterable, Mapping, Sequence

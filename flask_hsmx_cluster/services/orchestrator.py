@@ -1,7 +1,5 @@
 """Moves the participants from stage to stage, in their order, each step limited in time."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The participants that this feature adds to the services worker."""
 
-from __future__ import annotations
-
 from .conntrack import ConnectionTracking
 from .drain import Drain
 from .guest_checks import GuestChecks

@@ -4,8 +4,6 @@ If the WAN address is shared, the passive gateway has none. It gets a default ro
 link. The active gateway masquerades only the peer's link address. No guest's packet crosses the link.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 import threading

@@ -3,8 +3,6 @@
 A connection to the daemon's Unix socket is the request. The daemon answers with one line: ``ok``, or why it failed.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import time

@@ -1,7 +1,5 @@
 """Finds out whether a program or a systemd unit could be started, without starting it."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -4,8 +4,6 @@ Each :class:`Program` has its own session. A *tied* one dies with the thread tha
 mark that identifies their leftover processes, even after this process was killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -1,7 +1,5 @@
 """Texts about services, hooks, guests' connections and the passive gateway's internet access."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Shows the services on the status page."""
 
-from __future__ import annotations
-
 from flask import Blueprint
 
 from ..core.health.status import Status

@@ -4,8 +4,6 @@ The agent sends its stage on the fast socket at each change and each renewal of 
 ``bound_s``, which is shorter than the lease, the peer may soon be active.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

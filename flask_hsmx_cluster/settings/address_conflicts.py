@@ -1,7 +1,5 @@
 """Duplicate address detection for the addresses that new settings bring."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Registers the settings in the agent."""
 
-from __future__ import annotations
-
 from ..core.node.agent import Agent
 from .manager import SettingsManager
 from .sync import SettingsSync

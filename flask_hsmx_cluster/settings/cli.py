@@ -1,7 +1,5 @@
 """``flask cluster settings``: shows, changes and restores the settings."""
 
-from __future__ import annotations
-
 import copy
 from functools import partial
 from typing import IO, Literal, get_args

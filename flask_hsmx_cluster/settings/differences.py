@@ -1,7 +1,5 @@
 """Settings as labelled lines, and the differences between two settings. No line holds a password or a token."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from ipaddress import ip_interface
 from typing import NamedTuple

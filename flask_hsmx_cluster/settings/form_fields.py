@@ -1,7 +1,5 @@
 """The form fields for numbers, times, secrets and network ports."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from flask import request

@@ -5,8 +5,6 @@ checks single fields. :mod:`.rules` checks the settings as a whole, and its find
 Labels and hints are in the template ``_settings_fields.html``. A *port* is a network interface.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

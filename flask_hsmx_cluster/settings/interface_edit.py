@@ -4,8 +4,6 @@ The functions work on settings in dict form, and do not change their arguments.
 The peer's list of ports is untrusted: it may have any names and any length.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 

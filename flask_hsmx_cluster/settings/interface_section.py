@@ -1,7 +1,5 @@
 """The section *Network interface* of the settings page."""
 
-from __future__ import annotations
-
 from ..core.i18n.translate import gettext as _
 from ..core.settings import interfaces
 from ..core.settings.json_form import (

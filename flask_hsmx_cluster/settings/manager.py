@@ -1,7 +1,5 @@
 """Saves settings, delivers them to the other gateway, lists former revisions, and goes back to one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import islice

@@ -5,8 +5,6 @@
 Only the syntax is checked here. Every :class:`ValueError` has a message for the user.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Reads the network interfaces that the other gateway reports."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

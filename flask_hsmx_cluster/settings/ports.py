@@ -1,7 +1,5 @@
 """The gateways' network interfaces, as the rules of the settings see them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_interface

@@ -1,7 +1,5 @@
 """Settings in the REST API: how they are read, and when saving them disconnects the caller."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import partial
 

@@ -4,8 +4,6 @@
 Values that it accepts are not changed here, and values of the wrong shape are left for it to refuse.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Validates the settings as a whole."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_interface

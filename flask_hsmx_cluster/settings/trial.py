@@ -8,8 +8,6 @@ A gateway asks its peer before it reverts, because the confirmation may have bee
 the trial: its author has evidently reached the gateway.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import math

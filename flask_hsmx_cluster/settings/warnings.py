@@ -1,7 +1,5 @@
 """The warnings that pages and commands fetch from the agents when they save settings."""
 
-from __future__ import annotations
-
 from ..core.settings.json_form import (
     SettingsJson,
 )

@@ -1,7 +1,5 @@
 """Adds the record of what is shared to the agent, and puts it between the host's declarations and replication."""
 
-from __future__ import annotations
-
 from ..core.node.agent import Agent
 from ..files.manager import FilesManager
 from ..replication.manager import ReplicationManager

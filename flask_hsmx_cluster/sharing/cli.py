@@ -1,7 +1,5 @@
 """``hsmx-cluster share``, which answers both questions about what is shared."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final
 

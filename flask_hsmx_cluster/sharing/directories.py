@@ -1,7 +1,5 @@
 """The rules that say which declared directories and files were local, and how many of those a gateway has."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Iterable, Iterator, Mapping

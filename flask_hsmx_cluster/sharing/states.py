@@ -3,8 +3,6 @@
 The copy always comes from the active gateway. So the question is whether the passive one has anything to lose.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Adds the open questions and their buttons to the page *What is shared*."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from flask import Blueprint, redirect, request, url_for

@@ -4,8 +4,6 @@ systemd starts one service for each connection. The agent names a task, and pass
 service lives as long as the connection, so ending the agent's process ends the app's too.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import socket

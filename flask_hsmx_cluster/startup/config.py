@@ -1,7 +1,5 @@
 """What the app tells the agent, and the copies of it in the state directory."""
 
-from __future__ import annotations
-
 import logging
 import os
 import stat

@@ -1,7 +1,5 @@
 """Loads the app once more after a join, to find out before the next boot whether it starts on a passive gateway."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from ..core.health.alarms import Alarm

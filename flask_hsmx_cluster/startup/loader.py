@@ -1,7 +1,5 @@
 """The process that loads the app for the agent, and what ``flask cluster agent`` tells the agent about it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

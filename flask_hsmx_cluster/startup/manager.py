@@ -1,7 +1,5 @@
 """Keeps trying to load the app while the agent runs with its last good configuration."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Adds each alarm's root cause, the verdict and the advised next step, to the status."""
 
-from __future__ import annotations
-
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import AlarmStatus, Status
 from ..core.health.verdict import judge

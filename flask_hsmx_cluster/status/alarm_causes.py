@@ -1,7 +1,5 @@
 """Finds the root cause of each alarm. The rules read kinds, roles and ports, never a text."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 

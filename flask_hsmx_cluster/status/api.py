@@ -1,7 +1,5 @@
 """The request for the guarantees, and the topics that lead to the status page."""
 
-from __future__ import annotations
-
 from typing import TypedDict
 
 from ..core.health.topics import Topic

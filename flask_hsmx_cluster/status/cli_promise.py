@@ -1,7 +1,5 @@
 """``flask cluster promise``."""
 
-from __future__ import annotations
-
 from ..core.cli.base import (
     Output,
     command,

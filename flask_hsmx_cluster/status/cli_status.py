@@ -1,7 +1,5 @@
 """``flask cluster status``. Monitors run it often, so each form of its output imports only its own texts."""
 
-from __future__ import annotations
-
 import click
 
 from ..core.cli.base import (

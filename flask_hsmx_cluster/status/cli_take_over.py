@@ -1,7 +1,5 @@
 """``flask cluster take-over``."""
 
-from __future__ import annotations
-
 import click
 
 from ..core.cli.base import (

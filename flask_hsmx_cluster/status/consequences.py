@@ -1,7 +1,5 @@
 """Finds what follows from the headline or from an alarm, so that the status says each thing once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ..core.health.alarm_kinds import DEAD_PORT, NO_CABLE, PEER_PREFIX, identify

@@ -1,7 +1,5 @@
 """Texts about the cluster's guarantees: the worst case of each fault, and the limits."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

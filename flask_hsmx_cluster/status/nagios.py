@@ -1,7 +1,5 @@
 """Judges the status as a Nagios plugin does."""
 
-from __future__ import annotations
-
 from ..core.health import alarms
 from ..core.health.idle_ports import list_proofs_for_guests
 from ..core.health.status import Status

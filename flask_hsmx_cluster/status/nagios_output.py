@@ -1,7 +1,5 @@
 """The output of a Nagios plugin: one line, and an exit status from 0 to 3."""
 
-from __future__ import annotations
-
 import sys
 from enum import IntEnum
 from typing import NoReturn

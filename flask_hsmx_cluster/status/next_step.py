@@ -1,7 +1,5 @@
 """Chooses the next step to advise to the operator: an action or a page."""
 
-from __future__ import annotations
-
 from ..core.health.alarm_kinds import NO_CABLE, identify
 from ..core.health.alarms import PLANNED, select_root_causes
 from ..core.health.status import PeerStatus, Status

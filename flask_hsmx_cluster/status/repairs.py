@@ -1,7 +1,5 @@
 """Step-by-step help with the causes that no page can remove, such as a cable or a dead gateway."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ..core.health.alarm_kinds import identify

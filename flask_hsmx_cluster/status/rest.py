@@ -1,7 +1,5 @@
 """Says when a failover disconnects the caller of the REST API."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from ..core.health.proofs import READY_TIMEOUT_S, advise_after_refusal

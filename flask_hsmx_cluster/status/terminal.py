@@ -1,7 +1,5 @@
 """The text of ``flask cluster status``: the headline, the alarms, and a table of the cluster's parts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ..arbiter import text as arbiter_text

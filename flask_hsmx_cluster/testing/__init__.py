@@ -4,8 +4,6 @@ The real agent runs on simulated machines. That needs no root, no network and no
 :mod:`.fixtures`. The simulation is loaded when it is first used, because Windows cannot load it.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from importlib import import_module

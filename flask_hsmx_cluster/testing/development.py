@@ -1,7 +1,5 @@
 """Shows both gateways of a simulated pair, and the lab page, on one development server."""
 
-from __future__ import annotations
-
 import atexit
 import logging
 import re

@@ -1,7 +1,5 @@
 """The pytest plugin: ``pytest_plugins = ["flask_hsmx_cluster.testing.fixtures"]``. It needs a fixture ``app``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """One gateway of a simulated pair."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar

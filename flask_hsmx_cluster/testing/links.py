@@ -1,7 +1,5 @@
 """Keeps the browser on this computer. On its real network, an address of the pair is somebody else's machine."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from ipaddress import ip_address

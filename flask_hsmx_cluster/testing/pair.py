@@ -1,7 +1,5 @@
 """A simulated pair of gateways under the host's app."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import threading

@@ -1,7 +1,5 @@
 """The simulated hotel: two machines, their cables, and the settings of their cluster."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import Literal, NamedTuple

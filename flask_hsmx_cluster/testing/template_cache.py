@@ -1,7 +1,5 @@
 """Compiles the extension's templates once for all apps of a test run. That saves half a second in each test."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from flask import Flask

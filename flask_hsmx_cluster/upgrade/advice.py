@@ -1,7 +1,5 @@
 """What ``hsmx-cluster upgrade`` tells the operator at its end. The last line says what to run next, and where."""
 
-from __future__ import annotations
-
 import shlex
 import sysconfig
 from collections.abc import Iterable, Sequence

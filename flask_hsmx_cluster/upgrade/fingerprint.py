@@ -4,8 +4,6 @@ Two gateways with one release may differ in their files, for example in a module
 only between one gateway's fingerprints before and after its installer.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

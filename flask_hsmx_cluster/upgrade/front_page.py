@@ -3,8 +3,6 @@
 The web server also answers for a dead app, so only a response with the app's header counts.
 """
 
-from __future__ import annotations
-
 import select
 from contextlib import suppress
 from http.client import HTTPConnection, HTTPException

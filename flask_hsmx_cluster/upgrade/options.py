@@ -1,7 +1,5 @@
 """What the operator has typed."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import dataclass
 

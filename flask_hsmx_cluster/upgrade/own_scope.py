@@ -5,8 +5,6 @@ command starts itself again outside the caller's unit. The first process stays t
 that unit would otherwise hold up its stop. It passes on only Ctrl-C: any other signal may come from a logout.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

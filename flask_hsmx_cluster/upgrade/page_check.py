@@ -1,7 +1,5 @@
 """Judges a release by how its front page answers, beside how the former one did."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """What ``hsmx-cluster upgrade`` keeps on disk: its progress, its log and its lock. Only root can read them."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

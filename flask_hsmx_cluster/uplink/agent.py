@@ -1,7 +1,5 @@
 """Registers the observation of the guests' traffic, and the test of their way to the internet, in the agent."""
 
-from __future__ import annotations
-
 from ..core.node.agent import Agent
 from .manager import UplinkManager
 from .tracer import Tracer

@@ -1,7 +1,5 @@
 """The guests' traffic in the status."""
 
-from __future__ import annotations
-
 from typing import Literal, TypedDict
 
 from ..core.health.alarm_kinds import (

@@ -1,7 +1,5 @@
 """Picks the failed step that a proof or an alarm names, and whom an alarm blames. :mod:`.findings` words the result."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from enum import Enum, auto
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The guests' paths that the settings imply, and the steps of a test packet along one."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Builds test packets, and captures them where they leave the gateway. Addresses and MACs are packed."""
 
-from __future__ import annotations
-
 import secrets
 import select
 import socket

@@ -4,8 +4,6 @@ A request that changes something must be JSON and carry the header ``X-HSMX-Clus
 token in ``X-CSRFToken``: a cross-site page can send neither without a CORS preflight.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """The current app's whole configuration. The core knows only its general part."""
 
-from __future__ import annotations
-
 from ..config import Config
 from ..core.web.state import state
 

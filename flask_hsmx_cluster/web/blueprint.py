@@ -3,8 +3,6 @@
 The views are in each feature's ``web.py``, such as :mod:`..settings.web`, whose ``register`` adds its routes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ It cannot count wrong passwords in a shared row, but a login's answer may still 
 view is known to be a login. So an endpoint whose forms keep meeting refused writes takes none for a while.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from typing import NoReturn
 

@@ -3,8 +3,6 @@
 Later versions may add keys to a reply.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Literal, NotRequired, TypedDict
 

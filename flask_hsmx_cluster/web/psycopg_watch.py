@@ -1,7 +1,5 @@
 """Leaves psycopg alone until a request for the cluster's views meets or causes a read-only gateway."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from typing import Any

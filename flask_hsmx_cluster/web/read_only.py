@@ -1,7 +1,5 @@
 """The response to a write that the write fence refused on a passive gateway: it links to the active gateway."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any

@@ -4,8 +4,6 @@ The web app relays opaque bytes to the agent, which alone has the keys.
 Errors are answered with a status code and an empty body.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Callable

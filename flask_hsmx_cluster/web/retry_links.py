@@ -1,7 +1,5 @@
 """Where a visitor can try a refused write again. These are plain links, so no POST is repeated."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from ipaddress import ip_address, ip_interface
 from typing import NamedTuple

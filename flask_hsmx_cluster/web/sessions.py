@@ -3,8 +3,6 @@
 Changes to a session wait in an encrypted cookie instead. The first gateway that can write stores them.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import time

@@ -1,7 +1,5 @@
 """The names that every template under ``hsmx_cluster/`` can use. Hosts override templates, so these names stay."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from flask import current_app

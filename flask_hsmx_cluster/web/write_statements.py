@@ -1,7 +1,5 @@
 """Reads the text of a host's SQL statement: what it writes, and which rows it would match."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any

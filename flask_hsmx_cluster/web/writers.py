@@ -4,8 +4,6 @@ On a read-only database, :mod:`.dropped_writes` drops the writes of the host's r
 the host's code is running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import wraps

@@ -3,8 +3,6 @@
 ``--tour`` shows it unattended instead, and ends. Without root, the firmware runs on a simulated pair.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

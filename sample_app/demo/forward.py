@@ -4,8 +4,6 @@ The listening socket is this machine's, the connecting one is the lab's: nothing
 machine's network is touched.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

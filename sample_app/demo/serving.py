@@ -1,7 +1,5 @@
 """The demo's web servers. They listen on 127.0.0.1 only."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from typing import TYPE_CHECKING

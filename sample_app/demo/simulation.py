@@ -1,7 +1,5 @@
 """The sample firmware on a simulated pair."""
 
-from __future__ import annotations
-
 import atexit
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """The tour: forms a cluster in the lab, breaks it in a few ways, and tells what a client and a guest saw."""
 
-from __future__ import annotations
-
 import json
 import math
 import sys

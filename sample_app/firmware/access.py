@@ -1,7 +1,5 @@
 """Who may do what: two demo users, kept in the session cookie."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """The application factory of the sample firmware. :func:`create_app` shows how an app adds the cluster."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import secrets

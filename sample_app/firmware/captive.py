@@ -1,7 +1,5 @@
 """The captive portal's page and its table. Only a gateway that has ``FIRMWARE_PORTAL`` loads this module."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import secrets

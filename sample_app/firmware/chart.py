@@ -1,7 +1,5 @@
 """The dashboard's curve: guests online over a day, as an SVG path made on the server."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import pairwise
 

@@ -30,8 +30,6 @@
     handed to the extension as they are.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Mapping

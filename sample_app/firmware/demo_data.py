@@ -1,7 +1,5 @@
 """Demo data: a hotel of 96 rooms. The same date gives the same rows on every gateway."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 import uuid

@@ -6,8 +6,6 @@
 What no rule allows is dropped. The daemon answers in ``firewall-result.json``, beside its report on addresses.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

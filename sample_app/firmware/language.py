@@ -1,7 +1,5 @@
 """The language of the cluster's pages. They must open while the database is down, so a file has a copy of it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -4,8 +4,6 @@
 interfaces, say nothing: the rules that the extension ships know them by name.
 """
 
-from __future__ import annotations
-
 import uuid
 from datetime import datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """The sidebar, as data."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

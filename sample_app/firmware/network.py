@@ -11,8 +11,6 @@ writes it down in ``own-addresses.json`` (``HSMX_CLUSTER_OWN_ADDRESSES = "host"`
 cluster, the later of the two statements counts.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

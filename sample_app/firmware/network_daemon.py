@@ -5,8 +5,6 @@ and removes only addresses that it set before. What the cluster settings state o
 a lifetime is somebody's lease, the cluster agent's, and is never touched. It also loads the rules of :mod:`.firewall`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import logging

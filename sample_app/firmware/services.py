@@ -3,8 +3,6 @@
 Programs that do nothing stand in for them. A gateway with the portal has real ones (:mod:`sample_app.portal.cluster`).
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 _STAND_IN = ["/bin/sleep", "infinity"]

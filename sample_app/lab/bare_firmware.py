@@ -1,7 +1,5 @@
 """The least firmware that can carry the extension: it starts fast, for tests and measurements."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

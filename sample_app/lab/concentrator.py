@@ -1,7 +1,5 @@
 """A provider: a machine with a real access concentrator (Debian's ``pppoe-server``) on one of the lab's switches."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import subprocess

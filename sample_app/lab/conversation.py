@@ -1,7 +1,5 @@
 """A guest's TCP connection through the gateway: both ends send all the time, and notice what comes."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

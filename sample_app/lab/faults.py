@@ -4,8 +4,6 @@ All faults of cables are one state (what is pulled, cut, lossy, without power), 
 kernel as a whole: its packet rules in one atomic transaction, its ports' carriers right after it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

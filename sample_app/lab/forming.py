@@ -1,7 +1,5 @@
 """Forms the lab's cluster through the agents' control sockets. A command would load the app first, for a second."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -1,7 +1,5 @@
 """One gateway of the lab: a machine with its own addresses, files and processes."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

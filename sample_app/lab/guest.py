@@ -1,7 +1,5 @@
 """A hotel guest's device: it meets the portal, logs in with a voucher, and surfs."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import itertools

@@ -1,7 +1,5 @@
 """What lies behind the lab's router: a web site, a DNS server, and a RADIUS server that keeps the accounts."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import threading

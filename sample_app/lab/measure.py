@@ -1,7 +1,5 @@
 """What a client and the kernels saw: outages, holders of an address, answers to ARP. Times are monotonic seconds."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

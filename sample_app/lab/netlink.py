@@ -1,7 +1,5 @@
 """As much of rtnetlink as the lab needs, in a few microseconds a call: a port up or down, address events."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

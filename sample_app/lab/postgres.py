@@ -1,7 +1,5 @@
 """One PostgreSQL server of the lab or of a test: made, started, stopped, killed, frozen, and removed."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import functools

@@ -16,8 +16,6 @@ it gives the address ``LOCAL:REMOTE`` and wants one of the user names and passwo
 ``PPPD_STAND_IN_SECRETS`` names: a line each, separated by a tab.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import select

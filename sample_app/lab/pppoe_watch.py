@@ -1,7 +1,5 @@
 """Watches PPPoE at the provider's port of a switch: which gateway was engaged there, and from when to when."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import select

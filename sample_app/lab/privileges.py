@@ -4,8 +4,6 @@ A checkout or a Python below ``/root`` is closed to every other user. In the pro
 there, such a closed directory is covered by an empty one that holds what the program needs and nothing else.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -5,8 +5,6 @@ of the monotonic clock (which all processes of the machine share), at most 50 ms
 standard input is closed, hence also with the process that started it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import ipaddress

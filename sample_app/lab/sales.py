@@ -5,8 +5,6 @@ commit. Questions are sent at a fixed pace, whether the former ones were answere
 that is reloaded; the login's cookie stays the same all the time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import http.client

@@ -1,7 +1,5 @@
 """The sshd of a gateway's firmware: the system's own program, on port 22 of one gateway, with keys of its own."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

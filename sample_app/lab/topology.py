@@ -19,8 +19,6 @@ too. (A single veth pair would do the same for power, but could not be pulled wi
 port administratively down, which no pulled cable does.)
 """
 
-from __future__ import annotations
-
 import compileall
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """Both ends of a telephone call, for the probe. They send numbered UDP packets to each other at a fixed rate."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -4,8 +4,6 @@ Session id and totals are in the shared row, and are committed before they are r
 with the same session, and no figure ever goes back. It sends no Accounting-On, which would end all sessions.
 """
 
-from __future__ import annotations
-
 import logging
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """The portal's cluster configuration: its services and guest checks."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ The passive gateway follows the logins all the time, so a takeover only asks for
 What is in the kernel stays there when this program ends, or the database is away.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

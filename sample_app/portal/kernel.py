@@ -4,8 +4,6 @@ So a packet costs no more in a full hotel than in an empty one, and a login leav
 drops packets, after a burst of one second. Queues would delay them, but the kernel loads HTB classes in quadratic time.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

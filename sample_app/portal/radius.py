@@ -1,7 +1,5 @@
 """RADIUS accounting requests (RFC 2866, RFC 2869), as far as the portal needs them."""
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 import socket

@@ -1,7 +1,5 @@
 """Asks the gate to let a new login pass. The cluster asks the same way at a takeover."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 

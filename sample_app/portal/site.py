@@ -1,7 +1,5 @@
 """Where the portal is, and whom it talks to: ``FIRMWARE_PORTAL``, as JSON."""
 
-from __future__ import annotations
-
 import json
 import os
 from dataclasses import dataclass

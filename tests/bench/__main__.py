@@ -1,7 +1,5 @@
 """The one place where figures come from: ``./tests/bench/run NAME``."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

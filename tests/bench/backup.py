@@ -7,8 +7,6 @@ no sale within 2 s.
 *In step*: from the command's end until the passive gateway has the rows, and commits wait for it again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import tempfile

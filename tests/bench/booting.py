@@ -5,8 +5,6 @@ there were not one active and one passive gateway in the end. *Seconds*: from th
 until the first answer to a ping.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import subprocess

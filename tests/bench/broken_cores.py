@@ -1,7 +1,5 @@
 """That the simulator's checks can fail: broken cores, and how many runs it took to catch each."""
 
-from __future__ import annotations
-
 from tests.simulation.broken.cores import all_cores
 from tests.simulation.broken.mutation_runner import MutationRunner
 

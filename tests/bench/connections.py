@@ -6,8 +6,6 @@ run is a fail-over on request and a power-off through a switch; ``tcp_survived``
 ``..._without`` is the same without conntrackd.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time

@@ -3,8 +3,6 @@
 What belongs to one gateway is left out by hand, and what is mirrored is read the other way round.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import psycopg

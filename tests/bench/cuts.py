@@ -7,8 +7,6 @@ as synchronised. An operator only repeats a ``create`` or ``join`` that the cut 
 *Torn*: files that the cut met while the app overwrote them in place, and whose synchronised version is archived.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

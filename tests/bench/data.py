@@ -3,8 +3,6 @@
 *Promotion*: from the call until shared data may be written; everything else of a take-over is not in it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import sys

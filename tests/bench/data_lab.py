@@ -11,8 +11,6 @@ again (asynchronous: until it follows and has caught up). After each rejoin both
 ``verify`` and by plain SQL.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

@@ -5,8 +5,6 @@
 :mod:`.data_lab`; a full copy fails it. ``HSMX_BENCH_ROWS`` makes the tables smaller, to try it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

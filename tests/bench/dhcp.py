@@ -4,8 +4,6 @@ The outage is that of a guest's ping to the internet. ``other_client`` counts th
 address, MAC or client id had changed. ``macs_seen`` counts the source MACs of all frames that reached the provider.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ A case with ``_data`` at its end is the same with a PostgreSQL database that bot
 by both; its runs alternate with those without, so that the difference is what the data adds.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

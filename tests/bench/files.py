@@ -7,8 +7,6 @@ connection of its own. For ``torn_files`` 500 files are written anew and the pas
 the middle of their transfer; each file there must then be whole, as it was or as it is to be.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

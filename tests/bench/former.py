@@ -1,7 +1,5 @@
 """Another commit of the project, measured in turn with this one: ``--former COMMIT``."""
 
-from __future__ import annotations
-
 from sample_app.lab import Lab
 from tests.compatibility.installation import Installation, extract_release
 

@@ -5,8 +5,6 @@ Each target runs for ``--seconds`` (300), a run being of one target; what it has
 gone on from. See :mod:`tests.fuzz`.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import os

@@ -5,8 +5,6 @@ logs in, and must meet the portal. The limit is 10 Mbit/s each way, after a burs
 ``unaccounted`` is the time since the login less the time that the RADIUS server was told: below 0 it was counted twice.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time

@@ -6,8 +6,6 @@ and web app together. ``strip`` is the 30-day strip right after a new event, fro
 other gateway's rows, and its own answer to that request.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections.abc import Callable, Sequence

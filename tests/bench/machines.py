@@ -5,8 +5,6 @@
 without a fault. *Stall allowance*: the silence that the passive gateway would tolerate after that minute.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

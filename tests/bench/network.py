@@ -6,8 +6,6 @@ A client pings the virtual IP and four aliases of each port every 4 ms: the firs
 and *last* are the shortest and the longest outage of an alias, as in :mod:`tests.bench.failover`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -6,8 +6,6 @@ makes the full hour. ``cpu_50_pages`` is web app and agent together, including t
 For ``axe_violations``, AXE_JS names ``axe.min.js`` of the npm package axe-core.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import selectors

@@ -1,7 +1,5 @@
 """The contenders, each as a pair of gateways in a lab: ours without and with data, and Debian's keepalived."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

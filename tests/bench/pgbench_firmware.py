@@ -1,7 +1,5 @@
 """A firmware that shares pgbench's tables. Like a hotel's, it also has a bulk table, and so a second stream."""
 
-from __future__ import annotations
-
 import os
 
 import sqlalchemy as sa

@@ -4,8 +4,6 @@ The moment of the fault decides up to a whole interval of the outage. With rando
 contenders differ by a tenth even after 18 runs.
 """
 
-from __future__ import annotations
-
 import itertools
 import socket
 import struct

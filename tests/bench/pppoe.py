@@ -6,8 +6,6 @@ last frame; ``discoveries_at_once`` counts the pairs of engagements of both gate
 the time from the role to the provider's agreement to an address.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 import time

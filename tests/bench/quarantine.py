@@ -4,8 +4,6 @@ Both servers are durable, and commits wait for the passive gateway. The agents' 
 rows.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time

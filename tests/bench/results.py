@@ -1,7 +1,5 @@
 """Collects figures as they come, in a file that survives an interruption, and sums them up."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """A client that keeps trying each gateway's database, so it needs no address to move."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

@@ -1,7 +1,5 @@
 """Two PostgreSQL servers for a bench that needs no network: empty, or with our replication."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import tempfile

@@ -6,8 +6,6 @@ pairs with an arbiter, and as many on a lossy network. And that the checks can f
 (:mod:`tests.simulation.broken`).
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor

@@ -1,7 +1,5 @@
 """What benches are made of that keep something from run to run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ minute, and a monitor reads the status. Disk writes include the file system's jo
 process has allocated, without mapped files and shared buffers. ``events`` is 0 in an undisturbed run.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

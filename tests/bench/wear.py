@@ -5,8 +5,6 @@ cluster. ``pair`` has PostgreSQL's default settings, and ``pair_delayed`` the ``
 recommends for small flash.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Sequence

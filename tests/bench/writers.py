@@ -1,7 +1,5 @@
 """Clients of a database that never pause: over the driver, and ``psql`` fed by a pipe."""
 
-from __future__ import annotations
-
 import subprocess
 import threading
 import time

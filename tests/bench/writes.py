@@ -7,8 +7,6 @@ compares the turns of one run.
 *cpu*: the processor time of all of PostgreSQL's processes on the active or the passive gateway, for each transaction.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

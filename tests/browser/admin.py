@@ -1,7 +1,5 @@
 """What an administrator does in the browser, on the firmware of a lab."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from typing import Any

@@ -1,7 +1,5 @@
 """A real browser, the sample firmware with a simulated gateway behind it, and the lab page with a fake lab."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import threading

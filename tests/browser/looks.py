@@ -1,7 +1,5 @@
 """What is measured on a page as it is shown: overflow, contrast, names of controls, complaints of the browser."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -7,8 +7,6 @@ Each gateway's status page becomes ``STATE.GATEWAY.VIEW.png``, and a table sets 
 ``AXE_JS`` names axe-core's ``axe.min.js``, the table has axe's complaints too.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

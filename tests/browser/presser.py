@@ -1,7 +1,5 @@
 """Presses every link and button that can be reached from a page, and notes each press that ends in an error."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Brings the real demo into one state of failure after the other, while guests browse. It needs root."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import sys
@@ -120,7 +118,7 @@ class Sight:
     look_again: Callable[[], Sight]
 
 
-def every_real_state(states: Collection[str] = STATES) -> Generator[Sight, None, None]:
+def every_real_state(states: Collection[str] = STATES) -> Generator[Sight]:
     """Yield each state while it lasts. One pair goes through all of them, and is whole again in between."""
     logging.getLogger("sample_app.lab.guest").setLevel(logging.ERROR)
     with contextlib.ExitStack() as stack:

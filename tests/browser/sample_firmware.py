@@ -1,7 +1,5 @@
 """The sample firmware's pages, and its login."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from sample_app.firmware.navigation import NAVIGATION

@@ -1,7 +1,5 @@
 """A browser page on the default app, under a strict content security policy."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The real thing in a browser: two gateways in the lab, formed, changed and failed over by their pages alone."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator

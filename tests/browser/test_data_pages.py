@@ -1,7 +1,5 @@
 """The data pages in a browser: light and dark themes, phone width, keyboard use and live progress."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

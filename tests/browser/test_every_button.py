@@ -1,7 +1,5 @@
 """The demo without root has no dead end: each link and button works, or is disabled and says why."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Iterator

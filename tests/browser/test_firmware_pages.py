@@ -1,7 +1,5 @@
 """The firmware's pages, the cluster pages among them, in a browser: light, dark, phone, keyboard."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

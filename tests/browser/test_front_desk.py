@@ -1,7 +1,5 @@
 """What guests and porters see after a fault. ``HSMX_SCREENSHOTS`` names a directory for pictures of it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

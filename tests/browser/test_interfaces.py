@@ -1,7 +1,5 @@
 """The section *Network interface* in a browser, by keyboard, with and without a script."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

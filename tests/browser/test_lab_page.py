@@ -1,7 +1,5 @@
 """The lab page in a browser: the drawing tells the state, cables obey mouse and keyboard."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The pages are legible in any layout of the host, whatever the viewer prefers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

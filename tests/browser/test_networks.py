@@ -1,7 +1,5 @@
 """Networks, IP aliases and PPPoE on a real pair, by the pages alone; the kernels of both gateways are read back."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from types import SimpleNamespace

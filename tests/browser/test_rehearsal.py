@@ -1,7 +1,5 @@
 """A rehearsal, clicked through in a browser that is connected to the virtual IP while it moves."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator

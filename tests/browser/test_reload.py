@@ -1,7 +1,5 @@
 """A page that reloads itself gives way to the user."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

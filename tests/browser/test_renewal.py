@@ -1,7 +1,5 @@
 """The renewal of both certificates, clicked through in a browser: guide, firmware's pages, the lab's reboot button."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """What the script on the page does, in a real browser under a strict content security policy."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

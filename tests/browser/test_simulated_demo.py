@@ -1,7 +1,5 @@
 """The demo without root, clicked through. ``HSMX_SCREENSHOTS`` names a directory for a picture of each step."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

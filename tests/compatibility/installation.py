@@ -1,7 +1,5 @@
 """A gateway's installation in the lab: the package in a directory of its own, replaced as pip replaces it."""
 
-from __future__ import annotations
-
 import compileall
 import configparser
 import re

@@ -4,8 +4,6 @@
 those that the release refuses.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from typing import Any

@@ -3,8 +3,6 @@
 ``python -m tests.compatibility.node_store`` prints its dump. :mod:`.recorder` runs that in a release's tree.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import tempfile
 from contextlib import closing

@@ -7,8 +7,6 @@ are appended to its source. They note its requests, with the peer's replies. One
 run with other tests adds to them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

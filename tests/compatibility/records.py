@@ -4,8 +4,6 @@
 that in a release's tree.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import sys

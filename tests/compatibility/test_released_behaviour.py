@@ -1,7 +1,5 @@
 """The released order of hooks and signals, and what a hook may do at each step. Hosts rely on these as on names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial

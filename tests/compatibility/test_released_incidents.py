@@ -5,8 +5,6 @@ these, minutes apart: a power cut and an outage; a pulled sync cable and a reque
 a power cut; a split-brain; a pulled sync cable.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterator, Mapping

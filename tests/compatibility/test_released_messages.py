@@ -3,8 +3,6 @@
 ``python -m tests.compatibility.recorder`` has recorded them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

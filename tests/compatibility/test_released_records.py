@@ -3,8 +3,6 @@
 A gateway replaces either file if it cannot read it, so only a comparison shows a loss.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The node store that a released version has written opens whole."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

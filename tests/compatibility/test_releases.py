@@ -1,7 +1,5 @@
 """The last release is recorded, and each stored file of any release once."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

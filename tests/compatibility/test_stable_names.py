@@ -1,7 +1,5 @@
 """The manual's table of stable names has exactly the Python names that the manual and the sample firmware show."""
 
-from __future__ import annotations
-
 import inspect
 import pkgutil
 import re

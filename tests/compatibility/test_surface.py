@@ -1,7 +1,5 @@
 """Nothing of the last release is gone or has changed: public names, and bytes that two versions compute alike."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import re

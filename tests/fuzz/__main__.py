@@ -4,8 +4,6 @@ The engine is atheris, which is libFuzzer with Python's own bytecode instrumente
 mutated as a tree beside that. What it has learned stays in ``.work/fuzz``, where the next run goes on.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """The inputs that are kept with the tests: seeds that are worth more than the targets' own, and what was found."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 _HERE = Path(__file__).parent / "corpus"

@@ -4,8 +4,6 @@ Values are chosen for where parsers of JSON in Python break: halves of character
 bits, nesting beyond the stack, a list where an object should be, the right thing ten thousand times.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Iterator, Sequence

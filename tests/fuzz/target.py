@@ -5,8 +5,6 @@ answered with an apology. *What is refused changes nothing.* *Memory is bounded*
 how far. *Time is bounded*: processor time of the thread, so that a busy machine is no finding.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import time

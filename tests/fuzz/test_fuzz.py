@@ -1,7 +1,5 @@
 """Every target for a moment, with the same inputs each time; and that a target can fail at all."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Requests that are generated from the OpenAPI document."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

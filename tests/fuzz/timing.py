@@ -3,8 +3,6 @@
 Under the engine, which counts every branch that is taken, Python takes several times as long.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

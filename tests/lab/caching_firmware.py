@@ -1,7 +1,5 @@
 """An app that caches its price in files and in each worker's memory, with the manual's recipes."""
 
-from __future__ import annotations
-
 import os
 
 from flask import Flask

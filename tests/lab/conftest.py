@@ -1,7 +1,5 @@
 """Everything in this directory needs network namespaces, hence root."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Single fields of the sample firmware's rows, read and changed by plain SQL as its own user does."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

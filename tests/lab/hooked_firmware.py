@@ -1,7 +1,5 @@
 """The least firmware, with hooks of its own that write down when they are called."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

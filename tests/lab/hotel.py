@@ -1,7 +1,5 @@
 """Two gateways with one set of data, and who writes to it: what the lab's tests of the data share."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Runs Debian's ``pg_upgradecluster`` on a gateway of the lab, with this machine's own clusters out of its sight."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """What the tests of the manual page ask of the pair more than once."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Two gateways with the sample firmware, formed into a cluster by their pages as the manual says, and what was seen."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The certificates of a running pair renewed by its pages as the manual orders it, and what was seen at each step."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """A firmware that answers only to its name."""
 
-from __future__ import annotations
-
 from flask import Flask, abort, request
 
 from sample_app.lab import bare_firmware

@@ -1,7 +1,5 @@
 """Pages over HTTP as a person uses them from a machine of the lab: links, tables, and forms filled in by name."""
 
-from __future__ import annotations
-
 import urllib.error
 import urllib.request
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Longer timeouts for a pair, so that a test of what happens in time does not depend on the machine's speed."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A pair behind a provider that grants one DHCP lease, for the lab test and the benchmark."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """What the lab's tests ask a gateway."""
 
-from __future__ import annotations
-
 import subprocess
 
 from sample_app.lab import Gateway, Lab, wait_for_roles

@@ -1,7 +1,5 @@
 """The rules and connections of a gateway that translates its guests' addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """An app whose second release shares a table, a directory and some excluded files that were local."""
 
-from __future__ import annotations
-
 import json
 import os
 

@@ -1,7 +1,5 @@
 """Stand-ins for what surrounds an agent: its store, a monitor and systemd."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import hmac

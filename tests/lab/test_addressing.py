@@ -1,7 +1,5 @@
 """Against a real kernel, without agents: sysctls, proxy ARP, the virtual MAC's rules, and IPv6 sources."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

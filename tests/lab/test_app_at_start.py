@@ -1,7 +1,5 @@
 """The agent starts, and guests are served, whatever the firmware's app does as it starts."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A real etcd as arbiter: exactly one gateway serves where two of them alone cannot tell, and nothing else changes."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """An installer pulls one cable after the other."""
 
-from __future__ import annotations
-
 from sample_app.lab import Lab, Pinger, form, wait_for_roles
 from tests.support.waiting import wait_until
 

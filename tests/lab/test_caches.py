@@ -1,7 +1,5 @@
 """The manual's recipes for caches, on a real pair whose apps have three workers."""
 
-from __future__ import annotations
-
 import json
 import sys
 from functools import partial

@@ -1,7 +1,5 @@
 """The lab's telephone call loses exactly the packets that the network loses."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """A port's carrier comes or goes while settings come into force, which takes its time; against the real kernel."""
 
-from __future__ import annotations
-
 import subprocess
 import threading
 import time

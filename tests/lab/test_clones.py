@@ -1,7 +1,5 @@
 """A copy of a gateway, disk and all, is switched on beside it: a third machine, with the identity of one of the two."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

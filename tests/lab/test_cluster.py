@@ -3,8 +3,6 @@
 Figures of milliseconds are the benchmark's; here count who is active, who holds the address, and for how long two do.
 """
 
-from __future__ import annotations
-
 import hmac
 import random
 import re

@@ -1,7 +1,5 @@
 """Guests' connections through the gateways' address translation, and the passive gateway's own way out."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

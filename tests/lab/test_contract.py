@@ -1,7 +1,5 @@
 """The contract of the simulated pair, on a real one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from http.client import HTTPConnection

@@ -1,7 +1,5 @@
 """Two gateways, two PostgreSQL servers, one set of data: formed, written to, and moved by faults."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Data that differs, or may be outdated, is an alarm until the doubt is gone."""
 
-from __future__ import annotations
-
 import pytest
 
 from sample_app.lab import Gateway, Lab, wait_for_roles

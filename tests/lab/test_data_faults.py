@@ -1,7 +1,5 @@
 """PostgreSQL dies, its disk is full, its link is pulled, its tables change, its past comes back: nothing is lost."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -3,8 +3,6 @@
 And a login: it holds on whichever gateway has the address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import psycopg

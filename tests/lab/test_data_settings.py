@@ -1,7 +1,5 @@
 """A pair under load whose PostgreSQL settings somebody resets."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.replication.server_proofs import assess_server_readiness, assess_synchronous_commits

@@ -1,7 +1,5 @@
 """What administrators do to the change streams of a running pair, and what the agents make of it."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re

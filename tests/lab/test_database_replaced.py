@@ -1,7 +1,5 @@
 """A pair whose databases are upgraded or created anew."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """What the demo promises: the tour ends well and tells so, and the lab page's buttons do what they say."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

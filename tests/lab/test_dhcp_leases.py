@@ -1,7 +1,5 @@
 """DHCP servers, configured as the manual says: after a failover, no guest gets another guest's address."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """One DHCP lease on the WAN follows the active role, and the provider sees one client."""
 
-from __future__ import annotations
-
 import os
 import socket
 import tempfile

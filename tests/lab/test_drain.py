@@ -1,7 +1,5 @@
 """A planned failover loses no packet, and only one gateway ever answers for an address."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -3,8 +3,6 @@
 With ``HSMX_RECORD_FAULTS=1``, a whole run renews the statuses that the web tests replay.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

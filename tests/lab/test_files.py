@@ -1,7 +1,5 @@
 """Files on a running pair: the passive gateway pulls what the active one declares, over a real sshd and rsync."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Real packet rules: what the generated ones let in and what not, and a pair for which nothing else is open."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Iterator

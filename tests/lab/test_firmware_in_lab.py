@@ -1,7 +1,5 @@
 """The whole firmware on the lab's gateways: its network settings are really applied, by a process without root."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

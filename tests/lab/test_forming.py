@@ -1,7 +1,5 @@
 """Forming, settings and leaving over real links: real ARP, real firewalls, real web apps in between."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Two whole gateways with databases that do not fit: forming is refused on the real thing, and nothing is changed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -1,7 +1,5 @@
 """The sample's portal and the guest checks on a real pair. The tour shows the plain case; these are the others."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The history of a running pair after a real power failure."""
 
-from __future__ import annotations
-
 import json
 import time
 

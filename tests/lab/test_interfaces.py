@@ -1,7 +1,5 @@
 """Own addresses of both gateways, set from one of them: the other one's kernel has them, and keeps them over a boot."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A short run of the judge in the lab. Continuous integration has only its simulated stage."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

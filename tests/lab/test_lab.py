@@ -1,7 +1,5 @@
 """The lab proves itself, without the extension's agent: what it measures of the others rests on this."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The installation page's commands remove the packet rules that an agent leaves behind."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

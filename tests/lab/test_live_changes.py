@@ -1,7 +1,5 @@
 """Addresses, ports and names changed on a running pair: no failover, no address on both, the data goes on."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

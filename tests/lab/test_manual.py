@@ -4,8 +4,6 @@ Each test's docstring becomes a row of ``docs/reference/hsmx.md``. The pair begi
 older firmware with closed firewalls, and is formed by its pages alone (``manual_pair.py``).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -2,8 +2,6 @@
 databases are prepared only after it was formed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """A firmware that answers only to its name forms a pair, and is failed over through its virtual IP."""
 
-from __future__ import annotations
-
 import http.client
 import json
 

@@ -1,7 +1,5 @@
 """Hands on Linux, against real kernels: leases, announcements, probes, packet filter, port settings."""
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A gateway that returns with rows or files that the active one lacks gets the role, if that has accepted no writes."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

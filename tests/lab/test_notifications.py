@@ -1,7 +1,5 @@
 """The notifications of a running pair reach servers in the guests' network."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import email

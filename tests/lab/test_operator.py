@@ -1,7 +1,5 @@
 """Fixed episodes of the judge's operator. Each strings together steps that have lost or left behind rows."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """MTU black holes on a real kernel: they are named, and whatever goes between the gateways arrives all the same."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

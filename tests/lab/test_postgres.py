@@ -1,7 +1,5 @@
 """A gateway's own PostgreSQL: on the gateway's addresses, gone with its power, back after its boot."""
 
-from __future__ import annotations
-
 import pytest
 
 from sample_app.lab import Gateway, Lab

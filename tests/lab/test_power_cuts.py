@@ -1,7 +1,5 @@
 """A few of the benchmark's true power cuts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 Where the kernel has no PPP the lab's stand-in for pppd dials (tests/README.md).
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import time

@@ -1,7 +1,5 @@
 """What the guest checks ask, against real servers: from the machine that has them, and through the wire."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

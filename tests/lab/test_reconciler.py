@@ -1,7 +1,5 @@
 """Against a real kernel, without agents: copies of shared addresses, their order, their routes, and who answers."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing

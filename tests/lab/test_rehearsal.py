@@ -1,7 +1,5 @@
 """Rehearsals on a real cluster. The sheet's outages are printed next to what a pinging guest saw (``pytest -s``)."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator

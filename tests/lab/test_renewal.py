@@ -1,7 +1,5 @@
 """The renewal of both certificates on a running pair, as the manual orders it, with real HTTPS and real reboots."""
 
-from __future__ import annotations
-
 import os
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A dead gateway is replaced by another machine, and a gateway with older data waits; with real databases."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

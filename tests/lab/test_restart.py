@@ -1,7 +1,5 @@
 """An agent restarts, as after an upgrade, and nobody notices; a gateway that was off or is damaged comes back."""
 
-from __future__ import annotations
-
 import ctypes
 import signal
 import socket

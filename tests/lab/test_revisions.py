@@ -1,7 +1,5 @@
 """Saving with a way back, and the user's name, on running gateways."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from typing import Any

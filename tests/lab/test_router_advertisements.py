@@ -1,7 +1,5 @@
 """Router advertisements on a running pair: to its guests both gateways are one router, which never goes away."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

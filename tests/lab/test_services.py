@@ -1,7 +1,5 @@
 """Services and hooks of a firmware on a running pair. They write down themselves when they ran and what they saw."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

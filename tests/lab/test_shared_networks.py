@@ -1,7 +1,5 @@
 """Subscriber networks, aliases and routes on a running pair: they live where the role is, and nowhere else."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """What is shared through an upgrade from the last release, and the way back."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """A provider gives one address, and its router is outside that address's network."""
 
-from __future__ import annotations
-
 import pytest
 
 from sample_app.lab import Gateway, Lab, form, wait_for_roles

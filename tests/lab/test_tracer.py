@@ -1,7 +1,5 @@
 """Against a real kernel, without agents: which step of a trace each change to a gateway breaks."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing

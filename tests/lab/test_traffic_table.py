@@ -1,7 +1,5 @@
 """Against a real kernel, without agents: what the table notes of guests' packets."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """VLANs on the same cable, with a real kernel. A raw socket sends the tags, so the kernel needs no VLAN ports."""
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Iterator

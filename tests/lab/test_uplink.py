@@ -1,7 +1,5 @@
 """A pair with NAT: a gateway that would not get guests to the internet hands over, or says so until it is mended."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager

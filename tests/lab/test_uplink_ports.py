@@ -1,7 +1,5 @@
 """Which ports count as uplinks, and when the decision core hears of their carriers; against the real kernel."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

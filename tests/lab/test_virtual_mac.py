@@ -1,7 +1,5 @@
 """The virtual MAC: a device of its own for shared addresses, up only where they are held."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A join finds an app's write at its start, and a local table repairs it."""
 
-from __future__ import annotations
-
 import psycopg
 import pytest
 

@@ -1,7 +1,5 @@
 """The sample firmware, which first runs what a test has put into the gateway's file ``at_start.py``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from flask import Flask

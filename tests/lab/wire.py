@@ -1,7 +1,5 @@
 """Which certificate is shown on the wire: read by a client of the lab, with nothing of ours in between."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """An app that notes each of its starts in a table, before it has set up the extension."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

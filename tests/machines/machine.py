@@ -115,7 +115,7 @@ class Machine:
             for group in sorted(self.group.glob("**/"), reverse=True):
                 group.rmdir()
 
-    def copy_to(self, other: "Machine") -> None:
+    def copy_to(self, other: Machine) -> None:
         """Give another machine a copy of this one's disk; both are off then."""
         self.shut_down()
         other.power_off()

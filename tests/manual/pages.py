@@ -1,7 +1,5 @@
 """The manual's pages, split into code blocks and prose."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

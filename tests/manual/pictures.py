@@ -1,7 +1,5 @@
 """Makes the manual's pictures of the real demo: ``python -m tests.manual.pictures``, as root."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.browser.pictures import every_real_page, show_as

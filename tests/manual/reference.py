@@ -1,7 +1,5 @@
 """Generates the manual's reference from the code: ``python -m tests.manual.reference``."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

@@ -1,7 +1,5 @@
 """Every ``flask cluster`` line is parsed by the real command. Examples that only talk to the agent are run too."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shlex

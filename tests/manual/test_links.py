@@ -1,7 +1,5 @@
 """Every link, anchor and path leads somewhere. Links to other sites are not fetched."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

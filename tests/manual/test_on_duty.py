@@ -1,7 +1,5 @@
 """The page for whoever is on duty quotes the product, because its reader finds a row by the words on the screen."""
 
-from __future__ import annotations
-
 import re
 
 from babel.messages.pofile import read_po

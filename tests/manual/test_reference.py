@@ -1,7 +1,5 @@
 """The generated reference is current, and the names that the manual uses exist."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A server as ``initdb`` leaves it, then prepared; and connections to it from where the other gateway is."""
 
-from __future__ import annotations
-
 import select
 import socket
 import threading

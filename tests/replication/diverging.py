@@ -1,7 +1,5 @@
 """Two gateways whose rows have diverged."""
 
-from __future__ import annotations
-
 import uuid
 
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint

@@ -1,7 +1,5 @@
 """One gateway's database with all that the replicator puts into it, but without its agent."""
 
-from __future__ import annotations
-
 import time
 
 from psycopg.conninfo import make_conninfo

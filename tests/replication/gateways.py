@@ -1,7 +1,5 @@
 """Two gateways with real databases, as the tests of quarantine, rejoin and verify need them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from psycopg.conninfo import make_conninfo

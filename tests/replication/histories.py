@@ -1,7 +1,5 @@
 """Alembic histories drawn from a seed, with the rows that a guest writes at each of their revisions."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from random import Random
 

@@ -1,7 +1,5 @@
 """Tables that run code of the host, which notes the rights that it ran with."""
 
-from __future__ import annotations
-
 import re
 
 from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, PEER_ROLE

@@ -1,7 +1,5 @@
 """Two guarded databases whose tables belong to a plain user, and which reach each other with the cluster's roles."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from psycopg.conninfo import make_conninfo

@@ -1,7 +1,5 @@
 """A formed pair whose host migrates its tables."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

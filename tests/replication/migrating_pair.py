@@ -1,7 +1,5 @@
 """Two real replicators with the agent's part of a migration. The test takes the place of heartbeats and timers."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A replicator on a real server."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope

@@ -1,7 +1,5 @@
 """Schemas and writes made from a seed: odd names, types, keys, indexes, partitions, inheritance and scopes."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import dataclass, field
 from random import Random

@@ -1,7 +1,5 @@
 """The agents' record of what is shared, on two real replicators. The test takes the place of their jobs."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 from pathlib import Path

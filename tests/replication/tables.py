@@ -1,7 +1,5 @@
 """Two sides with the tables that tests of the core write to: every kind of scope."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

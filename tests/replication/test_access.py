@@ -1,7 +1,5 @@
 """Into a prepared PostgreSQL the agent comes and the other gateway, each by its own way; nobody else does."""
 
-from __future__ import annotations
-
 import os
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The block in ``pg_hba.conf``: the operator's lines stay, nothing hostile gets in, what is edited is refused."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import psycopg

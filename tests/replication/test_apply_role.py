@@ -1,7 +1,5 @@
 """Rows of the other gateway are applied with the right to write shared tables, and no other."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

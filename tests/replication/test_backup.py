@@ -1,7 +1,5 @@
 """``flask cluster database backup`` and ``restore``, as the app's own role on a running pair."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

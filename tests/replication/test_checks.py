@@ -1,7 +1,5 @@
 """What is compared before a gateway follows, and what is looked at again and again afterwards."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The command that makes PostgreSQL ready, and where it keeps the agent's password."""
 
-from __future__ import annotations
-
 import json
 import os
 import pwd

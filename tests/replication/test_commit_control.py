@@ -1,7 +1,5 @@
 """The commit mode is what test commits show, whatever happens to PostgreSQL's configuration."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

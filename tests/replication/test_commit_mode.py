@@ -1,7 +1,5 @@
 """A passive gateway that is behind catches up with clients that never pause, on real servers."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

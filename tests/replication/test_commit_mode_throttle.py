@@ -1,7 +1,5 @@
 """Writers are slowed while the other gateway does not catch up, on real servers: as little as is needed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 

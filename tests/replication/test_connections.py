@@ -1,7 +1,5 @@
 """Files that the server writes are whole or unchanged, and its errors quote no value."""
 
-from __future__ import annotations
-
 import stat
 import subprocess
 from hashlib import sha256

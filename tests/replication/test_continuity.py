@@ -1,7 +1,5 @@
 """A database that was upgraded, restored or created anew does not pass for the one that the gateway had."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Which differences between two real databases are named, and that their SQL makes the databases alike."""
 
-from __future__ import annotations
-
 import subprocess
 import threading
 from collections.abc import Iterator

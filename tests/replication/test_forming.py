@@ -1,7 +1,5 @@
 """A gateway that joins with data of its own, on real servers."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value

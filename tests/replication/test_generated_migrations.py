@@ -5,8 +5,6 @@ step. Afterwards the operator does what the refusals say. Both gateways must the
 the same history. A write may be missing only after a power-off of the active gateway, and is then in quarantine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import permutations, product

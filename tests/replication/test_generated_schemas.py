@@ -3,8 +3,6 @@
 ``HSMX_SCHEMAS=100:600`` tries these seeds; all but the first two are marked "thorough".
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from contextlib import closing, suppress

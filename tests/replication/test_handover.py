@@ -1,7 +1,5 @@
 """The peer of a healthy pair confirms the last writes of a handover without a pause."""
 
-from __future__ import annotations
-
 import psycopg
 import pytest
 

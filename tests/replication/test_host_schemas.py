@@ -1,7 +1,5 @@
 """What firmwares have in their databases and do with them, beside what the generated schemas cover."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

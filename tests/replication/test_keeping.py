@@ -1,7 +1,5 @@
 """Whatever only one gateway has is kept before it is replaced, and an event says where."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable

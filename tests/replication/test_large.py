@@ -1,7 +1,5 @@
 """What is large passes, and so does TRUNCATE; on real servers."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """A state that lasts costs nothing: an idle pair writes no WAL, failing workers back off, and slots fill no disk."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

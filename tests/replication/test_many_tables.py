@@ -1,7 +1,5 @@
 """Work grows no faster than the number of tables, and what is remembered of them is never outdated."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import closing

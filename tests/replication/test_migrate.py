@@ -1,7 +1,5 @@
 """Migrations by the command, and those by hand that would lose rows. Each gateway has its real replicator."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 

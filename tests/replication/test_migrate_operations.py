@@ -1,7 +1,5 @@
 """Alembic's operations by the command, and by hand in the order of an app that migrates as it starts."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused

@@ -1,7 +1,5 @@
 """``migrate`` asks for a ready pair only on the gateway that will take over."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from flask_hsmx_cluster.replication.migration.api import FindMigrationObstacle

@@ -1,7 +1,5 @@
 """The host's database is migrated while its rows are shared: in the right order, and in the wrong one."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from functools import partial

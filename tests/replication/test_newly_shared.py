@@ -1,7 +1,5 @@
 """A firmware begins to share a table. Each gateway has its real replicator."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Advancing a replication origin that another session still holds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing

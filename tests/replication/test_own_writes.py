@@ -1,7 +1,5 @@
 """Which of two databases has writes that the other lacks, against real servers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

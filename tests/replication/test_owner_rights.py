@@ -1,7 +1,5 @@
 """The host's code never runs as a superuser, whatever it does to get there."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """Apply again runs none of the host's code as a superuser."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from flask_hsmx_cluster.replication.postgres.connections import connect

@@ -1,7 +1,5 @@
 """Whole replicators run none of the host's code as a superuser: when they form, audit, fail over and migrate."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The passive gateway repeats the active one's changes of partitions, and removes one only on evidence."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import threading

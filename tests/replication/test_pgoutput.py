@@ -1,7 +1,5 @@
 """The parser of PostgreSQL's replication messages: against the protocol, hostile bytes and a real server."""
 
-from __future__ import annotations
-
 import contextlib
 import struct
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """The servers that all other tests here rely on."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

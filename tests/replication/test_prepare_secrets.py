@@ -1,7 +1,5 @@
 """Gateways from one firmware image: what of its database's secrets a gateway makes anew."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Promotion, demotion and the channel between two databases, against real servers."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Quarantine: what it keeps, how it shows and gives it, and what becomes of it on the active gateway."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

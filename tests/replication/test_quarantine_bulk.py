@@ -1,7 +1,5 @@
 """Many quarantined rows at once, and what was put aside; on real servers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

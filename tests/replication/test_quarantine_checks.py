@@ -1,7 +1,5 @@
 """What checks a guest's write also checks a write that is applied again, and guests keep writing meanwhile."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 

@@ -1,7 +1,5 @@
 """Generated transactions, written during a split and applied again, against one database that ran them in order."""
 
-from __future__ import annotations
-
 import os
 from contextlib import closing
 from random import Random

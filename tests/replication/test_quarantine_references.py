@@ -1,7 +1,5 @@
 """A change that is applied again never lands on another row that has got its parent's key."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """After rows are applied again, no sequence gives out their numbers, and none has moved back."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope

@@ -1,7 +1,5 @@
 """A quarantined transaction is applied whole or not at all, and each of its effects happens once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 

@@ -1,7 +1,5 @@
 """What users of the host see when PostgreSQL refuses a write on the passive gateway: through SQLAlchemy and Flask."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Any

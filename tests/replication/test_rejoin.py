@@ -1,7 +1,5 @@
 """A gateway that comes back: nothing hidden, nothing lost, no full copy; on two real servers."""
 
-from __future__ import annotations
-
 import random
 import time
 import uuid

@@ -1,7 +1,5 @@
 """A playbook replaces ``pg_hba.conf`` and restarts the server. The agent restores its block, or names the remedy."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Where PostgreSQL listens, against where the other gateway expects it."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles

@@ -1,7 +1,5 @@
 """A handover that has delivered every write reverses the streams. Any other attempt leaves nothing behind."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 

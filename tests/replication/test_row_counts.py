@@ -1,7 +1,5 @@
 """The rows that an operator compares before a gateway joins."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.replication.postgres.connections import connect

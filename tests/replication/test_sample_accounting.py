@@ -1,7 +1,5 @@
 """The sample's accounting commits in batches. An interrupted report loses no batch, and counts no byte twice."""
 
-from __future__ import annotations
-
 import contextlib
 from unittest.mock import Mock
 

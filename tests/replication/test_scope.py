@@ -1,7 +1,5 @@
 """What the scope promises, kept by PostgreSQL: the sample firmware's tables, published as they are declared."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Seeding on a passive gateway: what changes no row passes, and nothing else is committed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

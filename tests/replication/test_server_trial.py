@@ -1,7 +1,5 @@
 """On a version that no test has seen, the checks before a setup or a join try what the cluster needs."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.replication.postgres.connections import connect

@@ -1,7 +1,5 @@
 """What was local stays local until that is safe or decided, and no new table is local by a guess."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace

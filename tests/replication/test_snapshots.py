@@ -1,7 +1,5 @@
 """The table of restored snapshots: each is noticed and loses no sale, and no ordinary restart is taken for one."""
 
-from __future__ import annotations
-
 import itertools
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """What the database changes in a scope: patterns, tables that a pair shares already, and what it cannot publish."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """A database that went back in time is detected and compared, on real servers (hard case ``back_in_time``)."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Iterator
 

@@ -1,7 +1,5 @@
 """What preparing made of a server is taken back, whatever interrupts that."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

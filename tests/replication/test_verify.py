@@ -1,7 +1,5 @@
 """Verify: equal is said of what is equal, and each row that is not is found, while writes go on."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from itertools import cycle

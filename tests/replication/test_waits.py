@@ -1,7 +1,5 @@
 """However a wait for the peer's data ends, the quarantine holds only writes that the active gateway lacks."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from unittest.mock import Mock

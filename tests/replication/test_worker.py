@@ -1,7 +1,5 @@
 """What the replicator does between fail-overs must not destroy what a rejoin needs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

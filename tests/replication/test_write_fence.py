@@ -1,7 +1,5 @@
 """The guard: who may write what when, whatever a client tries, against real servers."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """``python -m tests.simulation``: runs seeds, minimises failing cases, and replays them."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

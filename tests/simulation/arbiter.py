@@ -1,7 +1,5 @@
 """A simulated world with an arbiter: a key that expires, and each gateway's link to it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The clocks of a simulated machine, and how the shipped code comes to read these instead of the real ones."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The fixture for most scenarios: a formed pair of gateways."""
 
-from __future__ import annotations
-
 import pytest
 
 from .world import World, active

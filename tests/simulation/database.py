@@ -1,7 +1,5 @@
 """A gateway's simulated PostgreSQL and database worker, and the replication between the two gateways."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 

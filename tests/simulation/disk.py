@@ -1,7 +1,5 @@
 """A gateway's disk: the simulated node store, and its background writer."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 from collections import deque

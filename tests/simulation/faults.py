@@ -1,7 +1,5 @@
 """The kinds of faults, how each is injected and repaired, and how a seed's faults are drawn."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace

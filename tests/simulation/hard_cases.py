@@ -3,8 +3,6 @@
 :mod:`tests.tools.guarantees` generates a table from this list, and a test checks that each scenario exists.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 _FAULTS = "simulation/test_faults.py"

@@ -1,7 +1,5 @@
 """Long runs: seeds run in parallel, and each result is stored at once, so that a run can be resumed."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

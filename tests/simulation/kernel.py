@@ -1,7 +1,5 @@
 """An independent model of Linux: late expiry of leases, forwarding, and BPF socket filters."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 

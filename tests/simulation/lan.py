@@ -3,8 +3,6 @@
 The judge's table of sites also puts this file into the simulators of released versions, from 0.8.0 on.
 """
 
-from __future__ import annotations
-
 import socket
 from collections import deque
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The agent's lease of its address, on the simulated kernel."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from flask_hsmx_cluster.core.linux.address_lease import KernelRefusal

@@ -1,7 +1,5 @@
 """One gateway: the real runtime and decision core on a simulated kernel, and all that can happen to it."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Callable

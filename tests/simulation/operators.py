@@ -1,7 +1,5 @@
 """Simulated operator commands, with the same steps and order as in the agent."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from flask_hsmx_cluster.core.decision import events

@@ -1,7 +1,5 @@
 """A world whose agents restart in order."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import MIN_RESTART_S

@@ -1,7 +1,5 @@
 """Derives from the shipped lease's netlink messages whether the kernel has a route to the guests."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from functools import cache

@@ -1,7 +1,5 @@
 """One simulated run: a pair of gateways, a list of faults, and the invariant checks."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

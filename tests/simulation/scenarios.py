@@ -1,7 +1,5 @@
 """Steps that the scenarios of several files share."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.bounds import Fault as Stated
 from flask_hsmx_cluster.core.decision.bounds import Site, bound

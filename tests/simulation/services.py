@@ -1,7 +1,5 @@
 """A gateway's simulated services and hooks, with configurable delays."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """A pair whose guests buy, and the checks of its books."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from flask_hsmx_cluster.core.decision.model import Timing

@@ -1,7 +1,5 @@
 """Reduces a failing seed to the fewest faults that cause the same violation."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

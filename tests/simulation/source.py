@@ -1,7 +1,5 @@
 """A hash of the simulated source. Stored results stay valid while it is unchanged."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 import sys

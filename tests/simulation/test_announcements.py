@@ -1,7 +1,5 @@
 """Guests learn the new MAC soon after frames pass, and no switch is flooded (hard case ``announcements``)."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import events

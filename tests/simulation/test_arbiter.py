@@ -1,7 +1,5 @@
 """The arbiter's decisions, the behaviour while it is unreachable, and its lack of effect otherwise."""
 
-from __future__ import annotations
-
 import math
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """Probe rates: ARP inspection disables a port at 15 packets a second (hard case ``announcements``)."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision.model import Phase, Timing

@@ -1,7 +1,5 @@
 """A gateway that is behind serves guests, but only an up-to-date copy gets the right to write."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import events

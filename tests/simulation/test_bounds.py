@@ -1,7 +1,5 @@
 """The stated bounds hold in the simulation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

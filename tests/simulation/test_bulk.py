@@ -1,7 +1,5 @@
 """Which handovers wait for the bulk tables."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A busy gateway keeps the fast takeover. Its agent waits for a processor, but its kernel answers probes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

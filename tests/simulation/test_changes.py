@@ -1,7 +1,5 @@
 """Changes under a running core: settings, the peer, a kernel that rejects addresses, a restart."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A clone with a gateway's identity blocks claims, but not the active gateway (hard case ``clones``)."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.core import CLONE_TIMEOUT_S
 from flask_hsmx_cluster.core.decision.model import HandoverReason

@@ -1,7 +1,5 @@
 """The order of database and address changes, and the choice of the commit mode."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Detection of a dead or receive-dead LAN port, and how silence on such a port is judged."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import events

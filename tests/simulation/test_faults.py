@@ -1,7 +1,5 @@
 """Basic faults of a simulated pair, and the expected result of each."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A writable gateway hands over to newer data only if it has sold nothing."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision.model import Timing

@@ -1,7 +1,5 @@
 """Scenarios for the hard cases that no other test module covers."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import events

@@ -1,7 +1,5 @@
 """Hard cases that no other module has: see :mod:`tests.simulation.hard_cases`."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import events

@@ -1,7 +1,5 @@
 """Replayed, forged and flooded heartbeats cause no failover, and do not count as a sign of life."""
 
-from __future__ import annotations
-
 import hmac
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Each invariant detects a world that violates it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import replace

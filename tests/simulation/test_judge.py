@@ -1,7 +1,5 @@
 """The judge's simulated stage: the shipped cores keep the limits, and those of earlier versions do not."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from fnmatch import fnmatch
 from pathlib import Path

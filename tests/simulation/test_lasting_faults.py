@@ -1,7 +1,5 @@
 """Permanent faults: guests are served without an operator as long as one gateway is healthy."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The kernel removes a dead agent's address as late as it can: the other gateway waits for that, and no longer."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import bounds, events

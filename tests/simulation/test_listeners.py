@@ -1,7 +1,5 @@
 """Takeovers while the peer is still in its start-up delay."""
 
-from __future__ import annotations
-
 import pytest
 
 from .world import World, active

@@ -1,7 +1,5 @@
 """A gateway without a spare keeps its addresses while its agent is away, and its lease is short again beside one."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision.lease_length import LONE_AFTER_LEASES

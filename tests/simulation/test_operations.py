@@ -1,7 +1,5 @@
 """Maintenance, reference addresses, starved agents, and the resolution of a split-brain."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import events

@@ -1,7 +1,5 @@
 """A port loses its own address, and the kernel's route to the guests with it."""
 
-from __future__ import annotations
-
 import pytest
 
 from .faults import Fault, inject

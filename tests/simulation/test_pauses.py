@@ -1,7 +1,5 @@
 """The active gateway's machine is paused while guests buy, as for a snapshot."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision.model import Timing

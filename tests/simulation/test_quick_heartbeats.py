@@ -1,7 +1,5 @@
 """Heartbeats every 10 ms reveal a dead machine sooner. A busy agent has as much time as at the default 100 ms."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

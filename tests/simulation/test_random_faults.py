@@ -1,7 +1,5 @@
 """Random overlapping faults cause no long split-brain, and end with one active gateway."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.repeats import make_seed_params

@@ -1,7 +1,5 @@
 """Cables are plugged in again, in an awkward order, and no confirmed write goes out of service."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Graceful restarts keep the addresses, and a preferred gateway gets the role back after its delay."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import events

@@ -1,7 +1,5 @@
 """Services start before the addresses are claimed and stop before their release, within timeouts."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import events

@@ -1,7 +1,5 @@
 """When the gateways lose each other on a port that has its carrier, other hosts' answers show whose port is dead."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import events

@@ -1,7 +1,5 @@
 """The simulator is deterministic and shrinks failures, and random runs violate no invariant."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

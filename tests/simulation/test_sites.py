@@ -1,7 +1,5 @@
 """The judge's table of sites: the role ends where the guests are, and no site loses more than with the last release."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The newest data wins after a blackout, and only writes wait for it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

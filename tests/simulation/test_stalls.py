@@ -1,7 +1,5 @@
 """Stalled machines and agents, and when the peer's silence counts as a failure."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import events

@@ -1,7 +1,5 @@
 """Term reservations on a full disk, and the active term in shared memory."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.core.decision.model import Term
 
 from .machine import CLUSTER

@@ -1,7 +1,5 @@
 """Facts, trials and returns, on a pair with an uplink and guests who browse."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision.events import AppChecked, HealthReport, MaintenanceSet

@@ -1,7 +1,5 @@
 """Traffic of other VLANs on a trunk is no evidence about the port's own network."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.linux.packet_socket import _FILTER

@@ -1,7 +1,5 @@
 """Simulated wires, one per path and direction, that can lose, delay, reorder and damage datagrams."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The switches and cables of the guests' network, and which of them pass frames."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import IntEnum
 

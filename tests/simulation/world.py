@@ -4,8 +4,6 @@ Two real runtimes and decision cores, with the shipped codec and order of effect
 disks and databases. Everything random comes from seeded generators, so that a seed reproduces a run to the byte.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Set

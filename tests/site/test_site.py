@@ -1,7 +1,5 @@
 """The manual builds as a site without warnings, and that site needs no network."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Starts Chromium with access to loopback only. It calls out by itself."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import socket

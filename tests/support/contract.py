@@ -1,7 +1,5 @@
 """What a host can rely on in both a real and a simulated pair. The lab and the web stage each run these tests."""
 
-from __future__ import annotations
-
 import json
 from abc import ABC, abstractmethod
 from collections.abc import Callable

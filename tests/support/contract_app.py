@@ -1,7 +1,5 @@
 """The firmware on which the contract runs: one shared table, a hook, and routes that show what a host sees."""
 
-from __future__ import annotations
-
 import os
 
 from flask import Flask

@@ -1,7 +1,5 @@
 """Finds the package's requests and their handlers."""
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 from functools import cache

@@ -7,8 +7,6 @@ The run must still outlive a logout, which sends SIGHUP to its process group. So
 a group of its own. The process that was started stays as it is, and only waits for them.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

@@ -1,7 +1,5 @@
 """The table of what the status page shows for each fault. The lab and the web tests check it."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from fnmatch import fnmatchcase

@@ -4,8 +4,6 @@ What a test has started must end with it. If it uses shared fixtures that run th
 end of those fixtures is early enough. The plugin waits for whatever is ending, so a slow machine fails no test.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import threading

@@ -1,7 +1,5 @@
 """Marks for the cases of a test."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

@@ -4,8 +4,6 @@ That is for code that changes the process's user, and for a worker's parts, whos
 The fixtures stay in pytest's process, so the body can use neither their threads nor their children.
 """
 
-from __future__ import annotations
-
 import inspect
 import os
 import signal

@@ -1,7 +1,5 @@
 """Repetitions of one kind: the default suite runs the first few, and the thorough one all."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 

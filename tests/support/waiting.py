@@ -1,7 +1,5 @@
 """Waiting for something to come true, with a bound."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Real worker processes whose timeouts a busy machine cannot reach."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

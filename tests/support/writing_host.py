@@ -1,7 +1,5 @@
 """A host that writes at every request, in each usual way. The simulated pair and PostgreSQL must treat it alike."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache

@@ -1,7 +1,5 @@
 """``python -m tests.tools.translations`` adds the source's new texts to each catalog, and drops the unused ones."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from functools import cache

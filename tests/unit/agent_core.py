@@ -1,7 +1,5 @@
 """A stand-in for the agent's core, for a test of one manager."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

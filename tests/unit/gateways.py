@@ -1,7 +1,5 @@
 """Two gateways in one process: real stores and services, a fake hot side, and a wire that can be cut."""
 
-from __future__ import annotations
-
 import base64
 import os
 import tempfile

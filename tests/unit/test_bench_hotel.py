@@ -1,7 +1,5 @@
 """The hotel's table tells an outage that never ended from a long one, and from none."""
 
-from __future__ import annotations
-
 from math import inf
 
 from tests.bench.hotel.report import Row, format_shares

@@ -1,7 +1,5 @@
 """Figures survive an interruption, and a run that failed is not forgotten."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

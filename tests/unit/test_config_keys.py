@@ -1,7 +1,5 @@
 """Configuration keys as installers type them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

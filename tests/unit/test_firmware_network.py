@@ -1,7 +1,5 @@
 """What the firmware's network daemon adds and removes, and how it reads the kernel's ports."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Starting the package's own processes."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The judge without a pair: its verdicts on made-up records, its schedule and its results file."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The judge's operator without a pair: its audit of made-up sights, its drawing and its shrinking."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Sequence

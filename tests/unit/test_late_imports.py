@@ -1,7 +1,5 @@
 """A library that the host imports late is adapted during its import, and never by a request."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The log of every process: priorities for the journal, no repetition."""
 
-from __future__ import annotations
-
 import logging
 import os
 import subprocess

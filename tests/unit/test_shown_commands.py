@@ -1,7 +1,5 @@
 """A command in a text can be pasted as a terminal or a page shows it."""
 
-from __future__ import annotations
-
 import re
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The rules of the test suite itself."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

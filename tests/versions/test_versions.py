@@ -1,7 +1,5 @@
 """The oldest and the newest versions of what the package needs, as pip brings them: psycopg is in pure Python then."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

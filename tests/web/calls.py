@@ -1,7 +1,5 @@
 """Calls the app as its clients do."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from click.testing import Result

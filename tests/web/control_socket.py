@@ -1,7 +1,5 @@
 """A control socket for an agent in the test's own process."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import socketserver

@@ -1,7 +1,5 @@
 """The database of the web tests' pair, and the changes in its quarantine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """What the tests type, and what they let the agent reply."""
 
-from __future__ import annotations
-
 from .real_agent import RealAgent
 from .replies import CODE
 

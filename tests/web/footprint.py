@@ -1,7 +1,5 @@
 """Prints what the extension changes in an app and in its libraries. This needs a new process."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

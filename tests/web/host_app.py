@@ -1,7 +1,5 @@
 """A host app with a database and hooks, for a simulated pair."""
 
-from __future__ import annotations
-
 from flask import Flask, request
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import text

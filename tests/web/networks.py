@@ -1,7 +1,5 @@
 """Changes guest networks by page and by command."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from click.testing import Result

@@ -1,7 +1,5 @@
 """Lists pages, and reads their HTML."""
 
-from __future__ import annotations
-
 import ast
 import re
 from html import unescape

@@ -1,7 +1,5 @@
 """The real agent of a simulated gateway, behind a real control socket. A test may dictate single replies."""
 
-from __future__ import annotations
-
 import atexit
 import json
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Writes of the host that the database refuses."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Any
 

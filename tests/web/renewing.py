@@ -1,7 +1,5 @@
 """A renewal's real steps, computed from dictated reports: a simulated gateway has no certificate or firmware."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from typing import Any

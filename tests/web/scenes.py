@@ -1,7 +1,5 @@
 """The states in which every page is tested, and the list of all pages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Two agents without heartbeats, behind the app's control socket."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

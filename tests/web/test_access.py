@@ -1,7 +1,5 @@
 """Permission and CSRF: who gets in, and what another site's page cannot do."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """``flask cluster agent restart`` returns only when no further restart is pending, even if the app loads slowly."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The REST API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

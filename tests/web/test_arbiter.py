@@ -1,7 +1,5 @@
 """What page, command line and metrics say of an arbiter."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

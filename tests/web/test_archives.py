@@ -1,7 +1,5 @@
 """The page about archived data: dates, sizes, commands for inspection, and deletion."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from html import unescape

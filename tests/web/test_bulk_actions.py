@@ -1,7 +1,5 @@
 """Bulk actions on quarantined changes, with confirmation and progress: page, command line and REST."""
 
-from __future__ import annotations
-
 import re
 from html import unescape
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The manual's recipes for caches, and ``cluster.active_term()``. Each app stands for one worker of one gateway."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The layout of ``flask cluster status`` and ``--help``."""
 
-from __future__ import annotations
-
 import click
 import pytest
 from flask import Flask

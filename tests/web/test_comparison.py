@@ -1,7 +1,5 @@
 """The page that compares the data, and the page that replaces a dead gateway."""
 
-from __future__ import annotations
-
 from html import unescape
 from typing import Any
 

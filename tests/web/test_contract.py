@@ -1,7 +1,5 @@
 """The contract, on a simulated pair."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """What is shared: as the page and the command line show it, and as the agent receives it."""
 
-from __future__ import annotations
-
 import json
 import re
 from html import unescape

@@ -1,7 +1,5 @@
 """What the page says of the data, in each state."""
 
-from __future__ import annotations
-
 import re
 from html import unescape
 from typing import Any

@@ -1,7 +1,5 @@
 """The warning about definitions that differ, their page and their commands, with a simulated pair."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The demo never sends the browser to an address of the lab."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

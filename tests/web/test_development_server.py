@@ -1,7 +1,5 @@
 """``simulate(app)`` shows both gateways and the lab page on one server. The sample app is built on it."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

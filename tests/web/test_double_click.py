@@ -1,7 +1,5 @@
 """A form that arrives twice changes things once. The browser shows the second answer, so that must be true."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

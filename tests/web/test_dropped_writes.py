@@ -1,7 +1,5 @@
 """The cluster's views work on the passive gateway of a host that writes at every request."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path

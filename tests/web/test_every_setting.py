@@ -1,7 +1,5 @@
 """Goes over all settings, and names what a new one still lacks. See *Adding a setting* in the package's guide."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, fields, is_dataclass, replace

@@ -1,7 +1,5 @@
 """init_app: configuration, permission, several apps, own prefix, databases."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

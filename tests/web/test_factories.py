@@ -1,7 +1,5 @@
 """Hosts that make a new app for each test, or that roll each test back."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Statuses recorded from the lab's faults produce the page texts that the manual's fault table lists."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

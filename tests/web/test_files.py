@@ -1,7 +1,5 @@
 """What the page and the command line say of files, and what an operator does there."""
 
-from __future__ import annotations
-
 import re
 from html import unescape
 from typing import Any

@@ -1,7 +1,5 @@
 """The page *Firewall rules for the other gateway*, ``flask cluster firewall``, and the same as REST."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

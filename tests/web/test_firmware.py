@@ -1,7 +1,5 @@
 """The sample firmware through Flask's test client: every page, who may do what, and its network settings."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

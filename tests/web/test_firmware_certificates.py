@@ -1,7 +1,5 @@
 """The sample firmware's certificates page: what is installed is checked, private, and in force after a reboot."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterator
 from pathlib import Path

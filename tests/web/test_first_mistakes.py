@@ -1,7 +1,5 @@
 """A newcomer's mistake gets a sentence, and a correct app gets none."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

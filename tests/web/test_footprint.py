@@ -1,7 +1,5 @@
 """The extension adds to an app only what the manual lists, and assumes nothing about the app's other extensions."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

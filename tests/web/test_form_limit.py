@@ -1,7 +1,5 @@
 """The passive gateway refuses an endpoint's forms once five of them have met a refused write."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Forming a cluster from the pages."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Pages, REST and commands of the history, with real agents behind the fake one."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

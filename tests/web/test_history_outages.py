@@ -1,7 +1,5 @@
 """The history has every outage of a simulated pair, and none in which one of the gateways served."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

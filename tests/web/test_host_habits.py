@@ -1,7 +1,5 @@
 """Hosts that read bodies, configure CSRF, catch all errors, or have a command of our name."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A port that never had guests gets a warning, and makes no guest offline. One that both lack bars nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

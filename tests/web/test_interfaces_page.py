@@ -1,7 +1,5 @@
 """The section *Network interface*, with a column for each gateway: page, REST and command line."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The join page and the join command preview the data that a join replaces."""
 
-from __future__ import annotations
-
 import json
 import re
 from types import SimpleNamespace

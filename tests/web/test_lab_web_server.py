@@ -1,7 +1,5 @@
 """The lab's web server: a client that sends half a request does not block other clients for long."""
 
-from __future__ import annotations
-
 import http.client
 import os
 import socket

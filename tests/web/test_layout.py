@@ -1,7 +1,5 @@
 """The host's layout and the cluster pages do not overwrite each other's template variables."""
 
-from __future__ import annotations
-
 import re
 from functools import cache, partial
 from pathlib import Path

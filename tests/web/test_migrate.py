@@ -1,7 +1,5 @@
 """``flask cluster migrate`` runs the host's program between the agent's steps, and never as root."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shlex

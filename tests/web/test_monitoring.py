@@ -1,7 +1,5 @@
 """``/metrics``, ``/health`` and ``/role``: what monitors read, and who may."""
 
-from __future__ import annotations
-
 import re
 import time
 from pathlib import Path

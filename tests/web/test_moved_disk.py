@@ -1,7 +1,5 @@
 """A gateway's disk serves in a new machine only after ``take-over``, and only if no other gateway is heard."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The page *IP aliases and networks*, with valid, invalid and forged input."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

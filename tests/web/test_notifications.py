@@ -1,7 +1,5 @@
 """The page *Notifications* and ``flask cluster notify``: what they show, accept and hide."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """The OpenAPI document lists every route, and every response matches it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

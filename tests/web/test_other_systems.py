@@ -1,7 +1,5 @@
 """The host's app under gevent, and on an imitated macOS or Windows. Each test needs a process of its own."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

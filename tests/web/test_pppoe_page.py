@@ -1,7 +1,5 @@
 """The page *PPPoE connections* and ``flask cluster pppoe``: what they show, accept and hide."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

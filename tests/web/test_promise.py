@@ -1,7 +1,5 @@
 """*What this pair promises*: the page, the command line, and REST."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The page *Quarantine*: changes are listed, reapplied, discarded and exported."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

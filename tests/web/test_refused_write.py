@@ -1,7 +1,5 @@
 """The response to a write that the write fence refused on the passive gateway."""
 
-from __future__ import annotations
-
 import gzip
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Pages, REST and command line of rehearsals, in front of two whole agents."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The weekly window as people type it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

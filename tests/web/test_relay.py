@@ -1,7 +1,5 @@
 """The two public endpoints: opaque bytes in, opaque bytes out, nothing else."""
 
-from __future__ import annotations
-
 import base64
 import io
 from typing import Any

@@ -1,7 +1,5 @@
 """The page *Certificates and upgrades*, its commands and its REST requests, over the real renewal steps."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """REST requests that take away the address to which they were sent."""
 
-from __future__ import annotations
-
 import json
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Review, confirmation and revisions on the pages, by REST and on the command line, with real agents behind them."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """``cluster.role()`` and ``cluster.is_active()``: cheap, and never an exception."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

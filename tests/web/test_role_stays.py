@@ -1,7 +1,5 @@
 """A waiting app and a passing failure of a health check move nothing, and both gateways say what is wrong."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """No card of the status page contradicts or repeats its headline, and an obstacle with another cause stays in sight."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from html import unescape

@@ -1,7 +1,5 @@
 """What the page and the command line say of services and hooks."""
 
-from __future__ import annotations
-
 import json
 import re
 from html import unescape

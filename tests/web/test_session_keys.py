@@ -1,7 +1,5 @@
 """The agents warn of different values of ``SECRET_KEY``, which only the web apps know."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

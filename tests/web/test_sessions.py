@@ -1,7 +1,5 @@
 """Flask-Session in a shared table, on a gateway whose write fence is closed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """``flask cluster settings import``, with real agents behind it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -4,8 +4,6 @@
 ``GOOD`` is the form as a browser would send it.
 """
 
-from __future__ import annotations
-
 import re
 from html import unescape
 from typing import Any

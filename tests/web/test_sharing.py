@@ -1,7 +1,5 @@
 """The questions about what is shared, on the page and on the command line."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """If traffic stops when a link fails, the verdict must not say that guests are online."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulated pair under a host's app. What it shares with a real pair is in ``tests/support/contract.py``."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

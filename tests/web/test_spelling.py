@@ -1,7 +1,5 @@
 """Pages and command line read addresses and times alike, and say beforehand what a list adds."""
 
-from __future__ import annotations
-
 import pytest
 from flask import Flask
 from flask.testing import FlaskClient

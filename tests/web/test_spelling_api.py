@@ -1,7 +1,5 @@
 """REST reads addresses, lists and times as the pages do."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from flask.testing import FlaskClient

@@ -1,7 +1,5 @@
 """A forced takeover is offered only while the gateway waits for its peer, and needs a name and a confirmation."""
 
-from __future__ import annotations
-
 from html import unescape
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A misspelt key is refused by name, and a program's own key is ignored, wherever in the arguments it is."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A single address with a router outside it in the form and by REST, and the DHCP uplink in the status."""
 
-from __future__ import annotations
-
 import pytest
 from flask import Flask
 from flask.testing import FlaskClient

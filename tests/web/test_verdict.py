@@ -1,7 +1,5 @@
 """Both gateways say whether guests are online, why not, and what to do."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext

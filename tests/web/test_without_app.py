@@ -1,7 +1,5 @@
 """The agent's start and the operator's commands while the host's app fails or hangs."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

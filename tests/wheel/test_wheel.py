@@ -1,7 +1,5 @@
 """The built wheel, alone in a new environment. All other stages import the package from the checkout."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Groups that import a command's module only when the command is used, as Click's manual suggests."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, MutableMapping
 from importlib import import_module

@@ -4,8 +4,6 @@ The host's app can print at any time: from a log handler, a thread, a child proc
 descriptor itself is pointed at the standard error, and the command writes to a duplicate.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

@@ -1,7 +1,5 @@
 """Aligned tables and colour for a terminal. In a pipe, a row stays one line without escape codes."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import textwrap

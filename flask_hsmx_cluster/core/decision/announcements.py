@@ -7,8 +7,6 @@ A switch that pauses or restarts can move the role and swallow all of these. Spa
 50 s more. So there are also *follow-ups* for a minute: after a takeover, and after a sign that the switch is back.
 """
 
-from __future__ import annotations
-
 from .events import Announce, Carrier
 from .evidence import PathEvidence
 from .model import NEVER, Heartbeat

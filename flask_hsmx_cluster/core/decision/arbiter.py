@@ -8,8 +8,6 @@ This part only says when to ask and what follows from a reply. A worker process 
 :mod:`.passive` act on the results. ``README.md`` explains why the timing is safe.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ..i18n.sentence import Sentence

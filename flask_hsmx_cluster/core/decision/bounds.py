@@ -8,8 +8,6 @@ ports. Nothing else is broken, no frame is lost by chance, and the machines reac
 are seconds.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import Enum
 

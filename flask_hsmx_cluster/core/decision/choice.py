@@ -6,8 +6,6 @@ answers, which only a trial failover can pin on this gateway. Failed health chec
 In each table, the first row that holds decides. :mod:`.fault_rules` works out the conditions.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

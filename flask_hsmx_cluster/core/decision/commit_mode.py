@@ -7,8 +7,6 @@ again only after a test commit was seen waiting.
 :mod:`.core` passes the replication worker's reports here. :mod:`.newest_data` and :mod:`.takeover` read the result.
 """
 
-from __future__ import annotations
-
 from ..i18n.sentence import Sentence
 from .arbiter import Arbiter
 from .events import FollowerStateReported, SetSynchronous

@@ -5,8 +5,6 @@ becomes a :class:`Loss`, and the gateway with the smaller one is the better. :mo
 use that to decide on a failover.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ This file wires the parts together, and has the two changes of role: ``claim()``
 :mod:`.passive` decide when to call them. ``README.md`` has a map of all parts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ..i18n.sentence import Sentence

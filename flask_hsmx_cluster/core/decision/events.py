@@ -4,8 +4,6 @@ The agent's heartbeat loop turns packets, kernel notices and its worker processe
 effect, and reports the result as another event. Nobody modifies these values; frozen dataclasses would only be slower.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

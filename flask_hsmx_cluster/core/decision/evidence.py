@@ -5,8 +5,6 @@ hangs. But a missing answer proves something only on a port that is known to wor
 apart. :mod:`.port_monitor` and :mod:`.core` fill them in, and :mod:`.passive` reads them before it takes over.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum

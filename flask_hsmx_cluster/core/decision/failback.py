@@ -6,8 +6,6 @@ delay (hard case ``reboots``). An operator's failover suspends failback until th
 changes.
 """
 
-from __future__ import annotations
-
 from ..i18n.sentence import Sentence
 from . import tables
 from .commit_mode import CommitMode

@@ -5,8 +5,6 @@ are rate-limited. A gateway that had to roll a failover back is also marked, whi
 :mod:`.fault_rules` and :mod:`.handback` consult this history before they move the role.
 """
 
-from __future__ import annotations
-
 from .comparison import DEAD_PORT
 from .events import RecordFailedTakeover
 from .guest_ports import GuestPorts

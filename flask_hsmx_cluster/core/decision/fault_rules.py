@@ -4,8 +4,6 @@ The active gateway asks here whenever it has a fault and hears a passive peer. H
 by what they cost guests on each gateway. For suspected faults, the question is whether trying the peer is worthwhile.
 """
 
-from __future__ import annotations
-
 from .choice import Costs, Situation, Stay, TrialConditions, choose
 from .comparison import Comparison
 from .evidence import QUIET_S

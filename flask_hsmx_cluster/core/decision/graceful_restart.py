@@ -10,8 +10,6 @@ The *address lease* is the addresses' lifetime in the kernel. The *write lease* 
 accepts writes without a renewal by the agent. :mod:`.peer_restart` tracks how long a restarting peer may be away.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence

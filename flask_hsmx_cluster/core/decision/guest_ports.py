@@ -4,8 +4,6 @@ A port has guests once either gateway has served one there, so a quiet night cha
 *idle*, such as an office with a printer. Until the first guest is served, every port is assumed to have guests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from .events import RecordPortsWithGuests

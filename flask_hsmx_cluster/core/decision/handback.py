@@ -3,8 +3,6 @@
 It hands the role back if the peer can serve guests. Otherwise it keeps the role, and fetches the missing rows.
 """
 
-from __future__ import annotations
-
 from .comparison import Comparison
 from .evidence import QUIET_S
 from .failover_history import FailoverHistory

@@ -4,8 +4,6 @@
 whether they move the role.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field
 

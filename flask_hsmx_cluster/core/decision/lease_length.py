@@ -5,8 +5,6 @@ that, and a short lease would only cut guests off while its agent restarts. So i
 The write lease always stays short.
 """
 
-from __future__ import annotations
-
 from .model import MAX_RESTART_S, ArbiterUse
 from .state import GatewayState
 

@@ -8,8 +8,6 @@ what it lacks or has handed the role back (:mod:`.handback`). A timeout or an op
 The states and transitions are in :mod:`.data_states`. This file turns events into their triggers, and times the wait.
 """
 
-from __future__ import annotations
-
 from ..i18n.sentence import Sentence
 from .commit_mode import CommitMode
 from .data_states import BEHIND, LEAD, SERVED, STALENESS, Lead, Staleness, Trigger

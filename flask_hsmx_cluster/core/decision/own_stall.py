@@ -6,8 +6,6 @@ answered a message from after the stall. While it is, :mod:`.commit_mode` does n
 the peer lacks, and the usual rules weigh that.
 """
 
-from __future__ import annotations
-
 from .events import HeartbeatReceived
 from .model import NEVER, MessageType, Role
 from .state import GatewayState

@@ -4,8 +4,6 @@ The peer first sends a restart offer, and then a shutdown notice. Both say how l
 :mod:`.graceful_restart` has the whole procedure.
 """
 
-from __future__ import annotations
-
 from .model import MAX_RESTART_S, NEVER, HandoverReason, Heartbeat, MessageType, grace_s
 from .state import GatewayState
 

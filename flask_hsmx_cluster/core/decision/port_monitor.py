@@ -7,8 +7,6 @@ A MAC is *signed* once the peer has named it as its own in a heartbeat, which a 
 tells the network which MAC has the shared addresses.
 """
 
-from __future__ import annotations
-
 from ..i18n.sentence import Sentence
 from .events import AddressSeen, Announce, Carrier, OtherHostSeen
 from .evidence import PortEvidence

@@ -8,8 +8,6 @@ A silence gets one *round* of questions. Its result stands until heartbeats cros
 gets the role renews an old answer.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A planned reason carries a stable code, so that nobody has to match translated t
 event, so they are in the past tense.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ..i18n.sentence import Sentence

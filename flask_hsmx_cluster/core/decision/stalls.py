@@ -4,8 +4,6 @@ A virtual machine may stand still for a moment, as during a snapshot. Once the p
 :mod:`.passive` waits out a silence of that length before it takes over.
 """
 
-from __future__ import annotations
-
 from ..i18n.sentence import Sentence
 from .model import NEVER, Heartbeat, Role
 from .state import GatewayState

@@ -4,8 +4,6 @@ Only :mod:`.core` and the parts that change the role assign these fields. Any pa
 performs afterwards. A name that ends in ``_at``, ``_since`` or ``_until`` is a time in seconds on the boot clock.
 """
 
-from __future__ import annotations
-
 from ..i18n.sentence import Sentence
 from . import tables
 from .events import Effect, Note, Send, Severity

@@ -8,8 +8,6 @@ A served guest proves that its network works. Silence proves nothing, because th
 asleep. So a suspicion leads at most to a trial failover or a rollback, as :mod:`.choice` decides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import Enum, auto
 

@@ -4,8 +4,6 @@
 role, and whether a handover can be accepted. The tables for a fault of a running gateway are in :mod:`.choice`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from enum import Enum

@@ -3,8 +3,6 @@
 :mod:`.failover_history` works this out at the start of each term, from the *grant*: the peer's last handover message.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

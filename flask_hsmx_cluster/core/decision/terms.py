@@ -4,8 +4,6 @@ No term may be used twice, even after a power cut, yet a takeover must not wait 
 reserved on disk in blocks, ahead of their use.
 """
 
-from __future__ import annotations
-
 from . import events
 from .model import MAX_TERM, Term
 from .state import GatewayState

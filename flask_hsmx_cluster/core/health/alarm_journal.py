@@ -1,7 +1,5 @@
 """Writes the start and the end of each alarm to the events and to the log."""
 
-from __future__ import annotations
-
 import logging
 import math
 import threading

@@ -3,8 +3,6 @@
 The comment above a kind is its row in the manual's reference.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 from .. import declarations

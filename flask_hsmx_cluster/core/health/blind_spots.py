@@ -1,7 +1,5 @@
 """Which faults keep an alarm from being checked. An alarm that vanishes behind one of them is not over."""
 
-from __future__ import annotations
-
 from .alarm_kinds import DATABASE_DOWN, LINK_KINDS, PEER_ABSENT, PEER_DATABASE_DOWN, identify
 
 #: Once a check can run again, it finds a lasting fault within this many seconds.

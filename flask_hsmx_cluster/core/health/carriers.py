@@ -1,7 +1,5 @@
 """Which guest ports of a gateway lack a carrier."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from .alarm_kinds import identify

@@ -1,7 +1,5 @@
 """Words a verdict's cause as a technician would. A fault of both gateways points to what they share."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """How fresh this gateway's data is. The heartbeat loop judges it, and the node store keeps it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -1,7 +1,5 @@
 """An event, as the control socket and the REST API carry it."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ..values import between, max_length, named, one_of

@@ -1,7 +1,5 @@
 """Remembers when either gateway last served a guest. The decision core forgets that with each term."""
 
-from __future__ import annotations
-
 import math
 import threading
 

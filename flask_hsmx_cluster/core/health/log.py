@@ -3,8 +3,6 @@
 Events are stored as well; there they keep their severity.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Withholds the alarms of probes that have failed because of an outage, from its end until they have run again."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 

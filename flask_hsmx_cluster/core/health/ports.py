@@ -1,7 +1,5 @@
 """A network interface, as the control socket, the REST API and the peer's messages carry it."""
 
-from __future__ import annotations
-
 from typing import NotRequired, TypedDict
 
 from ..values import named

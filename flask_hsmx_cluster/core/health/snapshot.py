@@ -1,7 +1,5 @@
 """What the heartbeat loop knows at one moment. The agent builds the status from it."""
 
-from __future__ import annotations
-
 from typing import NotRequired, TypedDict
 
 from ..rpc.worker_api import FollowerReport

@@ -1,7 +1,5 @@
 """Topics: each alarm, and each next step, leads to the page that helps with it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from .. import declarations

@@ -4,8 +4,6 @@ Only the peer can say whether it did. Every boot counts as an absence, so nothin
 carries the state across a restart of the agent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Records which gateway wrote last, in case this one later starts alone."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING

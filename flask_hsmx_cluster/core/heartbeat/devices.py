@@ -1,7 +1,5 @@
 """Reads ports, makes virtual MAC devices and probes addresses, outside of the loop and over separate sockets."""
 
-from __future__ import annotations
-
 import select
 import time
 from collections.abc import Mapping, Sequence

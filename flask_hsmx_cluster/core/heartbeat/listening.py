@@ -3,8 +3,6 @@
 It sends no heartbeats, because the others would take them for a clone's. It runs outside of the loop.
 """
 
-from __future__ import annotations
-
 import secrets
 import select
 import time

@@ -1,7 +1,5 @@
 """Readiness checks that follow from the heartbeats. Each gateway computes them without asking its peer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ..decision import tables

@@ -1,7 +1,5 @@
 """What a gateway knows of its guests' ports in either role: carriers, bridges, forwarding and own addresses."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
 from ipaddress import ip_address

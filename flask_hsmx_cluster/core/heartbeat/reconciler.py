@@ -1,7 +1,5 @@
 """Compares the kernel's addresses with those that the role requires, and repairs the difference."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Network

@@ -4,8 +4,6 @@ Without this, a switch that has failed would look like one that has always isola
 so that a site can begin to isolate them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from dataclasses import asdict, dataclass

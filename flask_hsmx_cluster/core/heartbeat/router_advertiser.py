@@ -5,8 +5,6 @@ with lifetime 0, which would remove the default route that the peer now serves. 
 longer advertised, or if this gateway stops and hears no peer.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Connects the decision core to sockets, addresses and workers, on the heartbeat loop's thread."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The active term is kept in shared memory. A full or slow disk could hold an outd
 then continue.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """The heartbeat's part of the status: its state and its alarms."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """A cluster membership, and the paths, keys and addresses that follow from it."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass

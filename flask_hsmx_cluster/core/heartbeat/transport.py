@@ -1,7 +1,5 @@
 """The paths over which heartbeats go: connected UDP sockets, and Ethernet frames on the virtual-IP ports."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import dataclass
 

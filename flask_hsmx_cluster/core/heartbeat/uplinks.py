@@ -1,7 +1,5 @@
 """Tells the decision core by which ports guests' packets leave, and whether these have a carrier."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Address
 

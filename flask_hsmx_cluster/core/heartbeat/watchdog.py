@@ -1,7 +1,5 @@
 """Notifications to systemd (sd_notify(3)): the agent is ready, alive or stopping."""
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

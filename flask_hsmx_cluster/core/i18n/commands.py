@@ -3,8 +3,6 @@
 A text puts a command between backticks. Without them, a command is known by its first word, in any language.
 """
 
-from __future__ import annotations
-
 import re
 
 from markupsafe import Markup, escape

@@ -1,7 +1,5 @@
 """Formats of durations, sizes, lists and untrusted text."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ The key is the English text with ``%(name)s`` placeholders, as in gettext. JSON 
 and the keys beside it under ``sentences``: programs and older gateways read only the text.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """A simulated pair measures nothing real, so its pages leave measured times out. Settings and limits stay."""
 
-from __future__ import annotations
-
 from ..flask_context import find_request, get_app
 from .sentence import Sentence
 

@@ -1,7 +1,5 @@
 """The reader's language and time zone. Pages follow the request; command line and REST are English."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
 from typing import Any

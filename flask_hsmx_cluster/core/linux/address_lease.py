@@ -5,8 +5,6 @@ with a lifetime of 2 s is gone after 2.01 s. Routes through a shared network go 
 names it as its source, and the kernel removes it then; an IPv6 route has a lifetime of its own.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import socket

@@ -1,7 +1,5 @@
 """The agent's clock: boot time, which ignores wall-clock steps and includes suspends."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

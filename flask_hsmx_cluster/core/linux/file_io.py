@@ -1,7 +1,5 @@
 """Files that survive a power cut whole, and anonymous files in memory."""
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Iterator

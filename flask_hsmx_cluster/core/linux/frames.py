@@ -4,8 +4,6 @@ scapy builds the bytes, once, when settings or MACs change. It does so in a proc
 afterwards: its 45 MB and its import time of 0.5 s are of no use to an agent that only sends prebuilt bytes.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

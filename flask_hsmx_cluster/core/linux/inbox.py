@@ -1,7 +1,5 @@
 """Reads the packets that wait on a non-blocking socket."""
 
-from __future__ import annotations
-
 import select
 import socket
 

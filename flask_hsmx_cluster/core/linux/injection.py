@@ -4,8 +4,6 @@ The frame is sent on the loopback device, where a traffic control filter redirec
 The filter exists only while the frame is sent. The empty ``clsact`` queue that carried it stays.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Starts and stops child processes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

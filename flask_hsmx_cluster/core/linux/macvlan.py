@@ -1,7 +1,5 @@
 """Creates, switches and removes the device of a virtual MAC."""
 
-from __future__ import annotations
-
 import errno
 
 from pyroute2.netlink import NLM_F_CREATE, NLM_F_EXCL

@@ -7,8 +7,6 @@ takeover begins with a link's message, and pyroute2 would take 0.2 s for a thous
 This module does not import pyroute2, so that a worker need not load it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

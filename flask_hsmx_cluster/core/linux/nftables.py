@@ -1,7 +1,5 @@
 """Replaces and removes our own nftables tables, and reads the rule set."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

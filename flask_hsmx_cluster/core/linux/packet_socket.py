@@ -1,7 +1,5 @@
 """One packet socket per virtual-IP port, for ARP, neighbour discovery and Ethernet heartbeats."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import struct

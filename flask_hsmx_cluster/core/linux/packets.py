@@ -1,7 +1,5 @@
 """EtherTypes, filtered packet sockets, ARP, neighbour solicitations and pings. Addresses and MACs are packed."""
 
-from __future__ import annotations
-
 import ctypes
 import socket
 import struct

@@ -1,7 +1,5 @@
 """The machine's network interfaces, their addresses and their sysctls."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

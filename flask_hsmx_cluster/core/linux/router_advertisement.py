@@ -4,8 +4,6 @@ Guests identify a router by its link-local address. Both gateways share one per 
 it. The kernel only sends from addresses that it has, so advertisements stop when the lease expires.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import socket

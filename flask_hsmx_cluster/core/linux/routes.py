@@ -1,7 +1,5 @@
 """The kernel's routes. Each function raises ``NetworkError`` if the kernel does not answer."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Iterator, Mapping

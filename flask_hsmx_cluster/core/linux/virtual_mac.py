@@ -4,8 +4,6 @@ For networks whose equipment ignores, suppresses or punishes announcements: a fa
 cache, only the switches' tables, which every frame updates (RFC 5798, section 7.3, does the same).
 """
 
-from __future__ import annotations
-
 import hashlib
 
 from .ports import Port

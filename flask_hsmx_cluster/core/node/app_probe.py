@@ -4,8 +4,6 @@ The status code proves nothing, because the web server also answers for a dead a
 header counts.
 """
 
-from __future__ import annotations
-
 import math
 import select
 import socket

@@ -4,8 +4,6 @@ The settings are kept as numbered revisions in the node store, the agent's SQLit
 the heartbeat loop and the store together, or none of them.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 import threading

@@ -8,8 +8,6 @@ So each copy reports the locks that it has won, and the agent asks the web app w
 cannot look for itself: the app's systemd unit may have a private ``/tmp``, or files that the agent may not see.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 

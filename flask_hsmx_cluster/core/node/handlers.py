@@ -1,7 +1,5 @@
 """Answers the agent's simple requests, which belong to no manager: ports, events, and messages from the peer."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 

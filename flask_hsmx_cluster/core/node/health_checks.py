@@ -3,8 +3,6 @@
 Like keepalived's track scripts, they only report. The decision core decides whether a failure moves the role.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Iterable

@@ -5,8 +5,6 @@ machine, or if another gateway has replaced it. An operator can let a new machin
 Joining and leaving are in the feature ``membership/``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ...errors import ClusterError, Replaced, RequestRefused

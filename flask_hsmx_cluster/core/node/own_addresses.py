@@ -10,8 +10,6 @@ have set it, or the port had it when the settings first named the port. Addresse
 that the settings would refuse as input. A new address is added before an old one is removed.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """The services that the agent gives to its managers and request handlers, and a base class that stores them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ..agent_config import AgentConfig

@@ -3,8 +3,6 @@
 A damaged store is not trusted, so this gateway holds no address and sends no heartbeat.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from pathlib import Path

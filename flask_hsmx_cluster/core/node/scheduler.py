@@ -7,8 +7,6 @@ That next run may be due before APScheduler counts the previous one as ended, an
 So that limit is lifted, and this module itself keeps a job from running twice at once.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import threading

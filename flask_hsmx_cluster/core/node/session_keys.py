@@ -4,8 +4,6 @@ Only the web app knows its ``SECRET_KEY``. When it relays a message from the pee
 hashes of its keys. The agents keep these in memory, and exchange them in their reports (:mod:`.readiness`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ..health.alarms import Alarm

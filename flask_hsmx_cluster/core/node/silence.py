@@ -8,8 +8,6 @@ which nobody is served (gets an answer from the internet) is suspicious only aft
 - A hard fault that cut off all guests, such as a lost carrier on the uplink, has just ended.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 

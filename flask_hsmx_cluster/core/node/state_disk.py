@@ -3,8 +3,6 @@
 After a disk error, Linux remounts the file system read-only and keeps running, so heartbeats don't show the fault.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterator

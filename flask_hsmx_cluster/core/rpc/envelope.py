@@ -11,8 +11,6 @@ current one, and the sender repeats it. A reply is bound to its request. ::
 All fields are authenticated. Each message has its own key, derived from the cluster key, the header and the salt.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import threading

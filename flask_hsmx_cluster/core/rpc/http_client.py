@@ -3,8 +3,6 @@
 The bytes are already encrypted and authenticated, so this module only limits size and time.
 """
 
-from __future__ import annotations
-
 import http.client
 import select
 import socket

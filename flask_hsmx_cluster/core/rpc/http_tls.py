@@ -1,7 +1,5 @@
 """Helpers for HTTP and TLS clients. Avoids importing :mod:`ssl`, which the agent's own code does not use."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

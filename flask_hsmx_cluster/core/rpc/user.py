@@ -7,8 +7,6 @@ a name: pass :func:`current` to it.
 The name is a label for people. It is what the host says, and no permission depends on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

@@ -4,8 +4,6 @@ A worker has two sockets. The *fast* one carries the requests that a failover wa
 carries all others. A closed socket means that the other end has gone. The agent's end is :mod:`.worker_process`.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -3,8 +3,6 @@
 The loop never waits for a reply. Replies and events arrive later, and become events of the decision core.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NotRequired, TypedDict
 
 from .request import WorkerRequest, get_arguments

@@ -1,7 +1,5 @@
 """Checks of addresses and port names, shared by all validation rules."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Interface, IPv6Address, IPv6Interface

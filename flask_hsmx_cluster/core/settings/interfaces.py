@@ -5,8 +5,6 @@ each belongs to one gateway: it is keyed by node id, and only that gateway's age
 here is not managed by the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated

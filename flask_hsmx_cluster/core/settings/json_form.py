@@ -1,7 +1,5 @@
 """The settings in their JSON form, which pages and commands edit. :mod:`.model` has the meaning of each field."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ..values import Json, named, read

@@ -1,7 +1,5 @@
 """The key with which both gateways sign settings, heartbeats and requests."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 

@@ -4,8 +4,6 @@ They are part of the settings (:class:`..settings.model.Settings`), not of the r
 them up while the database is down.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

@@ -4,8 +4,6 @@ Both gateways store the passwords in the settings. Replies never contain them. I
 stored one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Annotated, Final
 

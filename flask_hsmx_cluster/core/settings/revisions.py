@@ -12,8 +12,6 @@ over later. Edits of both since their last common revision are a conflict: the a
 both, the other's is kept beside it until an operator chooses (:func:`draft_revision` with ``overrules``).
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

@@ -1,7 +1,5 @@
 """Finds the user behind an event of the heartbeat loop, which runs in its own thread and knows no users."""
 
-from __future__ import annotations
-
 from ..decision import reasons
 from ..decision.model import HandoverReason
 from ..health.events import EventFacts

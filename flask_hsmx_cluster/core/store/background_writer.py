@@ -4,8 +4,6 @@ An event that cannot be written is lost. State on which a restarted agent bases 
 disk: a full disk may recover, and the old value would be wrong.
 """
 
-from __future__ import annotations
-
 import logging
 import queue
 import threading

@@ -1,7 +1,5 @@
 """The part of the node store that holds the revisions, who made them, and the revisions on trial."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Thread-safe. The heartbeat loop must not call it: an fsync can take 100 ms.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import re

@@ -1,7 +1,5 @@
 """Counts takeovers by gateway. Each gateway counts its own, and keeps the highest count that it hears of any other."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 

@@ -1,7 +1,5 @@
 """The highest term that this gateway may have used, on disk."""
 
-from __future__ import annotations
-
 from sqlalchemy.orm import Session
 
 from ... import models as m

@@ -1,7 +1,5 @@
 """Decides whether a form's post needs a CSRF token."""
 
-from __future__ import annotations
-
 from urllib.parse import urlsplit
 
 from flask import current_app, request

@@ -1,7 +1,5 @@
 """Reads the agent's events from a cursor on, for the host's signals."""
 
-from __future__ import annotations
-
 from ..health.events import EventJson
 from ..node.api import ListEvents
 from ..rpc.client import ControlClient

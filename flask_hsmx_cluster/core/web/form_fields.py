@@ -1,7 +1,5 @@
 """Form fields, filters and validators."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

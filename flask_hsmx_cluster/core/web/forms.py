@@ -3,8 +3,6 @@
 A form validates its fields; findings that span fields are attached afterwards. Invalid input is shown again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Compatibility with the host's other extensions: shares the request body, exempts the peer's endpoints."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from io import BytesIO

@@ -18,8 +18,6 @@ Only those blocks have the page's names, so a page defines its macros inside the
 are ours in every template under ``hsmx_cluster/``. Any other template gets only those that the host has not defined.
 """
 
-from __future__ import annotations
-
 from collections import ChainMap
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial

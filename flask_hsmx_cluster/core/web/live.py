@@ -1,7 +1,5 @@
 """What keeps an open page current: a version of the status to poll for, and times that tick in the browser."""
 
-from __future__ import annotations
-
 import hashlib
 
 from markupsafe import Markup, escape

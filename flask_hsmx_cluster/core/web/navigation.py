@@ -1,7 +1,5 @@
 """The menu of all pages, and the links that lead from an alarm to its page."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The gateway's address to which the present request was sent."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from contextlib import suppress

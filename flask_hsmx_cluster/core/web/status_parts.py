@@ -1,7 +1,5 @@
 """What the features add to the pages that show the status."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from ..health.status import Status

@@ -3,8 +3,6 @@
 Those about file replication as a whole are here. Most of those about a single directory come from :mod:`.tree_alarms`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ...core.health.alarms import Alarm

@@ -3,8 +3,6 @@
 Both ends run in the agent. The changes come from the files worker, which watches the directories (:mod:`.tracker`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from ...core.linux.clock import boot_time_s

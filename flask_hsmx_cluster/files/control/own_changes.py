@@ -5,8 +5,6 @@ restored disk, is overwritten with the active gateway's files. Digests (hashes o
 An argument named ``own`` has this gateway's current digest of each directory.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import threading

@@ -9,8 +9,6 @@ The result is a *proof*, a readiness check that the status shows. It needs two t
 The same evidence decides when the next pass is due.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, auto
 

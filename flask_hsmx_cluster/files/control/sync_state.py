@@ -3,8 +3,6 @@
 The parts of :mod:`.manager` share one :class:`SyncState`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto

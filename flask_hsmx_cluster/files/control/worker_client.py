@@ -1,7 +1,5 @@
 """Configures the files worker and reads its reports, on behalf of the parts of :mod:`.manager` in the agent."""
 
-from __future__ import annotations
-
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
 from ...core.node.part import AgentCore, AgentPart

@@ -1,7 +1,5 @@
 """Gives each copy the readers of its original, by the peer's list: see :mod:`.readers`."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterable, Iterator

@@ -5,8 +5,6 @@ Most of these files go on to the :mod:`.archive`. A *parked* file is on the way 
 cannot move back to its path, stays beside it as a *conflict file*.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import secrets

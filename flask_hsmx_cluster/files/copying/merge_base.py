@@ -5,8 +5,6 @@ has moved away and back quickly, there can also be changes from this gateway's e
 gateway) that never reached the peer. They are marked in the base, and the later of the two gateways' versions wins.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -4,8 +4,6 @@ rsync shows a move as a deletion and a new file. The files worker takes a file a
 another name. Each arrival accounts for one file, so one new empty file does not excuse the deletion of a hundred.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections import defaultdict

@@ -3,8 +3,6 @@
 The old file first moves into a holding directory, and is tested there. If the app has just used it, it moves back.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

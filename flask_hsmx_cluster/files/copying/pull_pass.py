@@ -4,8 +4,6 @@
 moved, and whether so many were deleted that an operator must approve.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -3,8 +3,6 @@
 :mod:`.puller` keeps one for each tree. Most of it serves to tell a mass deletion from moved and short-lived files.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterable

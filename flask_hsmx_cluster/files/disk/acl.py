@@ -3,8 +3,6 @@
 The *mask* limits the rights of the file's group, and of all named users and groups. ``chmod`` sets it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

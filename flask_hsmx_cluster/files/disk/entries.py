@@ -3,8 +3,6 @@
 Another user can rename the entry meanwhile, or put a link in its place. A descriptor stays with what was checked.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

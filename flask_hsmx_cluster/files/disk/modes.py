@@ -4,8 +4,6 @@ A copy belongs to the agent's user, and the web app reaches it through its group
 always read and write a copy. Two things follow the original: whether it is executable, and what other users may do.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

@@ -8,8 +8,6 @@ An original may differ from the usual. A reader to whom it is closed, as by the 
 group that reads it is *added*. rsync cannot carry that: once the agent may read a private file, its mode is 0640.
 """
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

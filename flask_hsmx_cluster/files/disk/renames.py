@@ -5,8 +5,6 @@ its new name as a hard link, which fails if the name is taken. A plain rename wo
 its target is always a name that the app does not know.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

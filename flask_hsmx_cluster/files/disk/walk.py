@@ -1,7 +1,5 @@
 """Lists the entries below a replicated directory. It uses no recursion, so that they may be nested to any depth."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress

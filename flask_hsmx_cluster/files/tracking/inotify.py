@@ -3,8 +3,6 @@
 It calls Linux's inotify through ctypes, because the standard library does not wrap it.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

@@ -3,8 +3,6 @@
 A folder such as ``certificates`` may be the gateway's own. So it is left alone unless it holds an upload.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 A dry run precedes each copy of a whole directory. It reveals a mass deletion before this gateway repeats it.
 """
 
-from __future__ import annotations
-
 import re
 import stat
 from collections.abc import Container, Iterable, Iterator

@@ -4,8 +4,6 @@ With both transports, the sender is an rsync daemon: either ssh's forced command
 listens on 873/tcp. The sender therefore enforces the exclusions, whatever the peer requests.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

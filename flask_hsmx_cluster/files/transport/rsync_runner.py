@@ -1,7 +1,5 @@
 """Runs rsync in the files worker, reads its output and exit status, and kills it when the gateway's role changes."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal
@@ -71,9 +69,7 @@ class RsyncRunner:
         if not self.may_run:
             raise SyncPassAborted("ended")
 
-    def run(
-        self, argv: list[str], input_data: bytes, result: PullResult, is_scoped: bool = False
-    ) -> Generator[str, None, None]:
+    def run(self, argv: list[str], input_data: bytes, result: PullResult, is_scoped: bool = False) -> Generator[str]:
         """Run rsync and yield its output.
 
         :param result: gets rsync's message in ``partly`` if some files could not be copied.

@@ -4,8 +4,6 @@ The agent's user logs in to the other gateway's ordinary sshd. Whatever it asks 
 there: start rsync as a read-only daemon, with the configuration that the sending gateway wrote.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Finds out, in the files worker, whether files could be copied from the peer over ssh."""
 
-from __future__ import annotations
-
 import subprocess
 import threading
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Reads other programs' files. They may be hostile or outdated, so unreadable and malformed content is skipped."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

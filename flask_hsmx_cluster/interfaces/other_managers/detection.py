@@ -1,7 +1,5 @@
 """Finds the other programs, and the ports that they manage. It reads world-readable files, and uses no D-Bus."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import closing
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What NetworkManager does with a port, according to its files."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

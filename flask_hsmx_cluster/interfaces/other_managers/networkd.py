@@ -1,7 +1,5 @@
 """What systemd-networkd does with a port, according to its files."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from ipaddress import ip_address
 from pathlib import Path

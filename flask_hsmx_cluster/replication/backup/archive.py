@@ -8,8 +8,6 @@ A *note* is appended to the header's field for ``pg_dump``'s version: a checksum
 and the shared tables. ``pg_restore`` prints it in a comment, from which :mod:`.script` takes those.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """``flask cluster database backup FILE``, and the part of ``restore`` that takes a file."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Chooses what a backup has: all that the app's role can read, which must include all that is shared."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -5,8 +5,6 @@ have a row without its parent. And a local (unreplicated) row may refer to a row
 in bulk tables are skipped. All others are kept and reported.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Sequence

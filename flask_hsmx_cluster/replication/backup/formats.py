@@ -3,8 +3,6 @@
 The format is recognised by the file's content, not by its name.
 """
 
-from __future__ import annotations
-
 import gzip
 import os
 import re

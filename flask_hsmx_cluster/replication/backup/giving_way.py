@@ -3,8 +3,6 @@
 A replicated TRUNCATE would wait for the dump's locks, and all synchronous commits would wait behind it.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

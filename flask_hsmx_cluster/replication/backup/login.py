@@ -1,7 +1,5 @@
 """Logs in to PostgreSQL as the host app does, for a backup or a restore, and runs ``pg_dump`` and ``pg_restore``."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -9,8 +9,6 @@ The app's schemas are on that function's search path. So a statement must name `
 operator whose argument types don't match exactly. Otherwise the app could supply a better match.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import Callable, Iterator, Sequence

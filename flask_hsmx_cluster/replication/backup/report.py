@@ -1,7 +1,5 @@
 """The result of restoring a backup (:mod:`.restore`), as data for ``--json`` and as lines for the terminal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

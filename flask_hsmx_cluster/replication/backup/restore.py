@@ -6,8 +6,6 @@ rules and foreign keys are suspended meanwhile: the backup has their results alr
 rows. The foreign keys are checked when they are added again.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress

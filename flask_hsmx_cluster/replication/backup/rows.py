@@ -6,8 +6,6 @@ The app waits while the tables are locked. So the rows of a large table that are
 beforehand. PostgreSQL never alters a version of a row, so under the lock it suffices to see that the version remains.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

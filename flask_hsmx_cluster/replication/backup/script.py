@@ -4,8 +4,6 @@ A restore needs only the COPY data, the sequences' values, how tables are partit
 :mod:`.staging` loads them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

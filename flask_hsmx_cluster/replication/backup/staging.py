@@ -1,7 +1,5 @@
 """The first step of :mod:`.restore`: loads a backup into temporary tables, and checks that it fits the database."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ This thread of the replicator process looks at settings, roles, ``pg_hba.conf``,
 become alarms, and one of the passive gateway's readiness checks (:mod:`..server_proofs`).
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Iterator, Sequence

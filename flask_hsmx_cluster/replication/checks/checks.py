@@ -4,8 +4,6 @@ Findings become alarms: a blocking one is critical. If the schemas fit, the pass
 new and changed tables (:mod:`..resync.new_tables`, :mod:`.repair`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext, suppress

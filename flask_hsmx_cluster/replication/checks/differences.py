@@ -4,8 +4,6 @@ This runs in the agent. The passive gateway compares (:mod:`..resync.verify`). B
 file, so that these outlast a restart and a failover. Each reads the other's copy, and the higher revision wins.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import threading

@@ -3,8 +3,6 @@
 This is one of the periodic checks of :mod:`.checks`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ...core.i18n.sentence import Sentence

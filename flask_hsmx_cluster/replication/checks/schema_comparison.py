@@ -4,8 +4,6 @@ Logical replication carries no DDL. So this runs before each copy or rejoin, and
 catalogs, and leaves the comparison to :mod:`..scope.table_schema`.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from ...core.i18n.sentence import Sentence, join_sentences

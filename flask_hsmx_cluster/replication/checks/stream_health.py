@@ -4,8 +4,6 @@ This runs in the agent and does no I/O. :mod:`.stream_monitor` measures each str
 slot, in the replicator process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ the newest sample that the peer's apply worker has confirmed. The worker reports
 only between transactions. So the lag grows if it waits for a lock, fails or is frozen.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -3,8 +3,6 @@
 :mod:`..handlers.follower` polls this, and starts a resync when one is due.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A digest of them is brought up to date every second, and they are inspected when
 inspection finds, the repair is the same: the agent configures the replicator again.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import suppress

@@ -3,8 +3,6 @@
 :mod:`..resync.verify` compares. A repair compares, replaces the differing rows (:mod:`.repair`), and compares again.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time

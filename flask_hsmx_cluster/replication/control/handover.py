@@ -21,8 +21,6 @@ Replication then runs the other way:
 Steps 2 and 3 are sent from here. A failback skips steps 1 and 3. A pair whose writes never wait skips steps 2 and 7.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 

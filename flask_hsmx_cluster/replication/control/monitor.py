@@ -3,8 +3,6 @@
 A periodic job of :mod:`..manager` fills it from the replicator, the agent's child process for PostgreSQL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 

@@ -1,7 +1,5 @@
 """Works out, in the agent, where the peer's database is and how to log in to it. :mod:`.supervisor` passes that on."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import logging

@@ -1,7 +1,5 @@
 """What the two agents tell each other about their databases: ports, shared tables, alarms and the fork point."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ...core.i18n.sentence import Sentence

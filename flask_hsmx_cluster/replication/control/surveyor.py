@@ -3,8 +3,6 @@
 Creating and joining a cluster use them. The replicator process answers in :mod:`..prepare.inspection`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

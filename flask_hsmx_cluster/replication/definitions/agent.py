@@ -1,7 +1,5 @@
 """Adds the comparison of definitions to the agent."""
 
-from __future__ import annotations
-
 from ...core.node.agent import Agent
 from ..manager import ReplicationManager
 from ..process import ReplicatorProcess

@@ -1,7 +1,5 @@
 """The requests about the definitions that differ between the two databases, and their alarms."""
 
-from __future__ import annotations
-
 from typing import Final, TypedDict
 
 from ...core.health.alarm_kinds import AlarmKind, declare_alarms

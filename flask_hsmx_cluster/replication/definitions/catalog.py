@@ -5,8 +5,6 @@ between different ones. NULL stands for the column before it, and an array for p
 constraints are known by what they do, because their names depend on how a database was made.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

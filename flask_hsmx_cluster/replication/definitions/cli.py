@@ -1,7 +1,5 @@
 """``hsmx-cluster definitions``."""
 
-from __future__ import annotations
-
 import click
 
 from ...core.cli.base import Output, command, echo, send

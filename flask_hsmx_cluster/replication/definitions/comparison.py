@@ -1,7 +1,5 @@
 """Compares two gateways' definitions. Nothing here reads a database."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The checks of a join that need both databases' definitions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ...core.i18n.sentence import Sentence

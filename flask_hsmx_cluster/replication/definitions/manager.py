@@ -1,7 +1,5 @@
 """Compares this gateway's definitions with its peer's every few seconds, and raises the alarm. Both agents do."""
 
-from __future__ import annotations
-
 import json
 import logging
 import threading

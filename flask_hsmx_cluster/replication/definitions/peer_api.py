@@ -1,7 +1,5 @@
 """The requests that the two agents send each other about their definitions."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from ...core.rpc.request import PeerRequest

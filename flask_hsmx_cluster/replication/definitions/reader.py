@@ -1,7 +1,5 @@
 """Keeps this database's definitions in the replicator, and reads them again when the catalog has changed."""
 
-from __future__ import annotations
-
 import logging
 import math
 import threading

@@ -1,7 +1,5 @@
 """The words for differing definitions, in alarms and on the command line."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from textwrap import shorten
 from typing import Final

@@ -3,8 +3,6 @@
 The definitions are spread over buckets, each with a digest. So only those of the buckets that differ are sent.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal, TypedDict
 
 from ...core.rpc.request import Arguments, WorkerRequest

@@ -3,8 +3,6 @@
 It does so by switching the subscription's ``synchronous_commit``, from a thread of the replicator process.
 """
 
-from __future__ import annotations
-
 import logging
 import select
 import threading

@@ -4,8 +4,6 @@ The mode is synchronous, where commits wait for the peer, or asynchronous. The d
 of the replicator process enforces it. :mod:`.commit_probe` says why reading the setting is not enough.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

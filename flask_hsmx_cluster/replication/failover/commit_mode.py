@@ -4,8 +4,6 @@ Only the active gateway sets a synchronous standby name, and only while the peer
 commit would wait forever, and PostgreSQL reports a cancelled wait as success.
 """
 
-from __future__ import annotations
-
 from psycopg import sql
 
 from ..postgres.connections import Connection

@@ -4,8 +4,6 @@ The setting ``synchronous_standby_names`` does not show that. Sessions obey a fl
 and it ignores the configuration while it flushes.
 """
 
-from __future__ import annotations
-
 import select
 from collections.abc import Callable
 from contextlib import suppress

@@ -3,8 +3,6 @@
 :mod:`.continuity` finds the condition in the replicator process. The agent counts it in the gateway's health.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from ...core.i18n.sentence import Sentence

@@ -9,8 +9,6 @@ If the peer does not take over, a database that still has its rows continues. On
 The peer then returns to a database that may lack some of its rows, and quarantines them.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from contextlib import suppress

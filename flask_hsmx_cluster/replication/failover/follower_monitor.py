@@ -4,8 +4,6 @@ A thread of the replicator process polls this. The *follower* is the passive gat
 once it has caught up, and :mod:`.throttle` slows writers down until it does.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ It decodes a temporary copy of the peer's slot from the last LSN that the peer h
 without a replication origin. The WAL is durable, so such writes are found even after a power cut.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -5,8 +5,6 @@ subscriptions, records the fork point for the peer's rejoin, and grants the writ
 demotion revokes the lease, and ends the open write transactions.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

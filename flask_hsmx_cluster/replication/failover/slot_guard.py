@@ -4,8 +4,6 @@ A full disk stops PostgreSQL, and it does not start again. A missing slot only c
 ``max_slot_wal_keep_size`` cannot do this: it knows nothing of the free space, and applies only at checkpoints.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable

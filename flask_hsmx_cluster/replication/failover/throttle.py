@@ -4,8 +4,6 @@ Commits become synchronous only once the peer has caught up, which under steady 
 :mod:`.follower_monitor` supplies the WAL positions.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 #: Throttling aims to reduce the peer's replication lag steadily to zero within this many seconds.

@@ -14,8 +14,6 @@ A passive gateway sends no changes, so it records its own LSN in the active gate
 starts before that LSN has lost applied changes, which PostgreSQL would silently skip.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Final, NamedTuple
 

@@ -11,8 +11,6 @@ The trigger also throttles writers while the peer lags (:mod:`.throttle`), and a
 that exist already (:mod:`..storage.seeding`).
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ This runs in the replicator process, at the requests of :mod:`..control.follower
 slot on the peer. It is *stalled* if its apply worker keeps failing, or does not run.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 

@@ -4,8 +4,6 @@ This runs in the replicator process. The demotion here and the promotion of the 
 (:mod:`.role`). :mod:`..control.handover` lists all steps.
 """
 
-from __future__ import annotations
-
 import time
 
 from ...core.rpc import worker_api as failover_api

@@ -3,8 +3,6 @@
 This runs in the replicator process. The agent asks for the report every second, and derives status and alarms from it.
 """
 
-from __future__ import annotations
-
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
 from ...core.rpc.dispatch import handles

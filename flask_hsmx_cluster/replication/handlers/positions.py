@@ -4,8 +4,6 @@ This runs in the replicator process, for :mod:`..row_comparison`. It also gives 
 LSNs of both databases at this one's promotion.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from ...core.i18n.sentence import Sentence

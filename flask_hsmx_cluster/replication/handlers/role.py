@@ -5,8 +5,6 @@ PostgreSQL. Triggers refuse writes to shared tables unless the database has the 
 agent renews it. A *term* numbers one period as the active gateway.
 """
 
-from __future__ import annotations
-
 import threading
 from contextlib import nullcontext
 

@@ -1,7 +1,5 @@
 """The replicator's periodic work on the database, which the agent requests every second according to its role."""
 
-from __future__ import annotations
-
 from ...core.rpc.dispatch import handles
 from .. import worker_api
 from ..databases import Databases

@@ -1,7 +1,5 @@
 """Adds to the agent the managers that coordinate and check the host app's schema migrations."""
 
-from __future__ import annotations
-
 from ...core.node.agent import Agent
 from ...core.node.readiness import ReadinessManager
 from ..manager import ReplicationManager

@@ -1,7 +1,5 @@
 """The requests to the agent about schema migrations: the steps of ``hsmx-cluster migrate``, and the app's models."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, Literal, NotRequired, TypedDict
 

@@ -4,8 +4,6 @@ It tries the caller's directory and the app's with a harmless command, so that a
 writes are paused.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

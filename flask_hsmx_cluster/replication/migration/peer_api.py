@@ -1,7 +1,5 @@
 """The requests between the two agents about a schema migration. :mod:`.manager` and :mod:`.readiness` answer them."""
 
-from __future__ import annotations
-
 from typing import Final, TypedDict
 
 from ...core.rpc.request import PeerRequest

@@ -1,7 +1,5 @@
 """Tells ``hsmx-cluster migrate`` whether the failover at its end would work, before anything is paused or changed."""
 
-from __future__ import annotations
-
 from ...core.i18n.sentence import join_sentences
 from ...core.node.manager import Manager
 from ...core.node.part import AgentCore, AgentPart

@@ -3,8 +3,6 @@
 They run in the agent. :mod:`.web` supplies the app's models, and :mod:`..checks.table_watch` a digest of the tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ The rows are archived and deleted, and the gateway counts as being in its initia
 migration then works, the active gateway's rows are copied. Otherwise the old rows are put back.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from typing import Final

@@ -4,8 +4,6 @@ An event trigger gives each refresh on the active gateway a version, in a replic
 rows that the view was made from. Each gateway records which version its own view has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

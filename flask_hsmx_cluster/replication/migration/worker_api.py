@@ -1,7 +1,5 @@
 """The agent's requests about a schema migration to the replicator process, which answers in :mod:`.migrator`."""
 
-from __future__ import annotations
-
 from typing import Final, TypedDict
 
 from ...core.rpc.request import Arguments, WorkerRequest

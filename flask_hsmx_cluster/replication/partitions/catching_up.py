@@ -1,7 +1,5 @@
 """Takes over the active gateway's partitions in an initial copy or a rejoin."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 

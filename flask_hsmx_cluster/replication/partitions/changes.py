@@ -4,8 +4,6 @@ Each change is a transaction in the replica role, so that no trigger fires. What
 text from the peer's catalog, runs as the table's owner.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Iterator, Sequence

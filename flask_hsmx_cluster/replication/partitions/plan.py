@@ -3,8 +3,6 @@
 *Own* is the passive gateway's entry, and *peer* the active one's.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Why replicated changes cannot be applied: PostgreSQL's errors, as its log has them, and their remedies."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ Publications, initial copy, resync, verification, quarantine and checks all use 
 builds SQL from them.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

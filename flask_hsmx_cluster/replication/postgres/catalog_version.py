@@ -4,8 +4,6 @@ It looks at the rows themselves. So it sees a change as soon as any query would,
 order transactions commit.
 """
 
-from __future__ import annotations
-
 from typing import Final
 from weakref import WeakKeyDictionary
 

@@ -1,7 +1,5 @@
 """Opens the cluster's own sessions with PostgreSQL."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Final

@@ -4,8 +4,6 @@ COPY FROM STDIN cannot run in a function, and so not with :mod:`.owner_rights`. 
 of the host's code is loaded directly. Any other table is filled by its owner from a temporary one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The space on the database's disk. It is read without the database, which stops answering when the disk is full."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from typing import Final

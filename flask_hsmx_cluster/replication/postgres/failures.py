@@ -1,7 +1,5 @@
 """Turns the driver's errors into :class:`DatabaseFailure`, with a cause and a remedy, and without secrets."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

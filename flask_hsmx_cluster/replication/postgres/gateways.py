@@ -1,7 +1,5 @@
 """The connections to both gateways' databases, and a snapshot of the active one."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ The fingerprint is made of the server's system identifier and of oids, and is st
 upgrade copies that row into a database with another fingerprint, so the two no longer match.
 """
 
-from __future__ import annotations
-
 import secrets
 from typing import Final
 

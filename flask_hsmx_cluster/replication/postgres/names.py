@@ -1,7 +1,5 @@
 """Names of the cluster's objects in the host's database."""
 
-from __future__ import annotations
-
 #: The cluster's schema. Its tables are local, except for :data:`PUBLISHED`.
 SCHEMA = "hsmx_cluster"
 #: The cluster's replicated tables.

@@ -20,8 +20,6 @@ of the owner's, in which PostgreSQL refuses every change of role. What the host'
 before the superuser goes on: search path, cursors, prepared statements and deferred triggers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ Ordinary replication does not pass through here. The cluster reads slots itself 
 changed since the two diverged.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Callable, Iterable, Iterator

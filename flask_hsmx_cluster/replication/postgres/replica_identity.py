@@ -3,8 +3,6 @@
 Without a suitable one, both statements fail on the active gateway.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -3,8 +3,6 @@
 Queries and temporary tables alias the host's columns as ``c0``, ``c1`` and so on, to avoid name collisions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from psycopg import sql

@@ -4,8 +4,6 @@ An apply worker has an empty search path, which breaks functions called by const
 The host's path is therefore pinned on these functions until the gateway leaves.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ Only the server's account may write them. They are therefore accessed through a 
 needs no file permissions.
 """
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 from hashlib import sha256

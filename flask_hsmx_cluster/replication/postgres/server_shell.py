@@ -1,7 +1,5 @@
 """Shell tests that PostgreSQL runs as its own user, because the agent may not read the server's directories."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import psycopg

@@ -3,8 +3,6 @@
 It finds the tables that match declared name patterns, and the relations that PostgreSQL cannot publish.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ The cluster manages one block at the top of ``pg_hba.conf``. The first matching 
 override it. It only affects the cluster's roles.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence

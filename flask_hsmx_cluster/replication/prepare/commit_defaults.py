@@ -5,8 +5,6 @@ would wait for ever. So the server's default becomes ``local``, and the host's d
 data wait in any case (see ``guard_commit`` in :mod:`..storage.schema`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from psycopg import sql

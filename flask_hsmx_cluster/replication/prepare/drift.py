@@ -3,8 +3,6 @@
 The settings that the cluster requires are restored. Harmful settings of the host are only reported.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final

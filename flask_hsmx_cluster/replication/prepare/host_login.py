@@ -3,8 +3,6 @@
 The app's pooled connections hide a refused login until it needs a new connection, as after a takeover.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

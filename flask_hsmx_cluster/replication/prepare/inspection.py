@@ -3,8 +3,6 @@
 The replicator is the agent's child process for PostgreSQL. Most of these come from :mod:`..control.surveyor`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace

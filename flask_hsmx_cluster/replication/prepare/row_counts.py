@@ -4,8 +4,6 @@ The counts show what a join would replace, and whether a restored database has l
 :mod:`..postgres.owner_rights` says why even a SELECT can run the host's code.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from typing import Final

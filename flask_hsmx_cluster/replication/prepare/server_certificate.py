@@ -4,8 +4,6 @@ A major upgrade carries the settings over to a new data directory, and the new s
 that they name. ``pg_upgradecluster`` copies only ``server.crt`` and ``server.key``, so those names are preferred.
 """
 
-from __future__ import annotations
-
 import datetime
 import posixpath
 from contextlib import suppress

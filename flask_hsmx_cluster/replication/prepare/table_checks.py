@@ -3,8 +3,6 @@
 It finds their schemas, layouts and sizes, and whatever would keep them from being replicated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """Refuses to form a pair with more tables than it can serve. A running pair is never checked for that."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

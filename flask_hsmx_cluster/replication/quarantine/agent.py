@@ -1,7 +1,5 @@
 """Adds to the agent the managers for quarantined writes, for archived tables, and for comparing both databases."""
 
-from __future__ import annotations
-
 from ...core.node.agent import Agent
 from ..checks.differences import DifferenceMonitor
 from ..manager import ReplicationManager

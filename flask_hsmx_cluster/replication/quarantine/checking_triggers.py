@@ -7,8 +7,6 @@ Only a trigger can call a trigger function. So the function is copied into a tem
 and the ``TG_`` variables as its arguments.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

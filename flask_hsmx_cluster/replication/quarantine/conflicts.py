@@ -3,8 +3,6 @@
 The transaction never reached the active gateway, whose rows may have changed since. :mod:`.plan` finds the conflicts.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from dataclasses import dataclass, replace

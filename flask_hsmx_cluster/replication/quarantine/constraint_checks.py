@@ -5,8 +5,6 @@ queries read the *notes* of :mod:`.replay_mode`, a temporary table with each wri
 PostgreSQL's own checks, they run as the owner of the table that they search.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 

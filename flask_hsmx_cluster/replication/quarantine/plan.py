@@ -4,8 +4,6 @@ A change fits if the row still has the values from which the change started, its
 change's result is a conflict too: if each gateway has added 10 to a balance, the two must not count as one.
 """
 
-from __future__ import annotations
-
 from collections import ChainMap, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace

@@ -7,8 +7,6 @@ This runs in the replicator process. :mod:`.source` reads the changes, :mod:`.pl
 :mod:`.replay_mode` writes them, and :mod:`.receipts` records that in the same commit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property

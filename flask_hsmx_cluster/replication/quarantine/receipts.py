@@ -5,8 +5,6 @@ rows of ``sequence_position``, which every version replicates, so they also surv
 ids: its name ends with the first, and its value is the last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final

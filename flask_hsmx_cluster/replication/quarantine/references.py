@@ -5,8 +5,6 @@ change that gave a parent its key was not applied, the active gateway's row must
 must hold too: two bills for guest 5 look the same, even if each gateway has another guest 5.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Iterator
 from typing import Final, NamedTuple
 

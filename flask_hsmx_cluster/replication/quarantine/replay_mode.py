@@ -13,8 +13,6 @@ those rows:
 statements with the rights of each table's owner (:mod:`..postgres.owner_rights`).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

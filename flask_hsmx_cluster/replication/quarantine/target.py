@@ -3,8 +3,6 @@
 Values are text, as PostgreSQL writes them and the quarantine stores them.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence

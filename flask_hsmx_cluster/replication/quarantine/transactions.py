@@ -4,8 +4,6 @@ The table ``quarantine`` has one row for each change that never reached the peer
 transaction. A change that was found by comparing tables, and not in the WAL, counts as a transaction of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

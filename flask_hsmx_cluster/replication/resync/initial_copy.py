@@ -5,8 +5,6 @@ A large table is split into page ranges that are copied in parallel.
 This is the bulk transfer of the initial copy. :func:`.follow.first_copy` has the steps before and after it.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 import time

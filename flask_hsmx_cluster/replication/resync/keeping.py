@@ -18,8 +18,6 @@ An event says where the rows went. :mod:`..events` derives the quarantine's, and
 the archive's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice

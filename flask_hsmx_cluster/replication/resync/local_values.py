@@ -1,7 +1,5 @@
 """Finds out whether a table has values that the peer lacks, so that :mod:`.keeping` archives nothing needlessly."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import islice

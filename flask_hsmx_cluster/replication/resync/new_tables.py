@@ -3,8 +3,6 @@
 Logical replication carries no DDL, so the periodic checks (:mod:`..checks.checks`) call this once both schemas fit.
 """
 
-from __future__ import annotations
-
 from psycopg import sql
 
 from ...core.i18n.sentence import Sentence

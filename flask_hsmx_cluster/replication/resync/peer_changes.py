@@ -3,8 +3,6 @@
 A resync (:mod:`.stream_resync`) uses this on the returning gateway, to fetch only those rows and to detect conflicts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final

@@ -14,8 +14,6 @@ replace, and rows and replication position change in one commit. A gateway that 
 ``dirty_key``. The peer finds those entries when it returns, and compares all rows.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ That is: where each subscription diverged, which slots are lost, whether a datab
 what unfinished work the table ``dirty_key`` records. ``own`` is the returning gateway, and ``peer`` the active one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ slot or a position cannot be trusted, all rows are compared. "Own" and "here" me
 active one. :mod:`.rejoin_facts` reads the facts, and :mod:`.rejoin` carries out the plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -8,8 +8,6 @@ subscription's origin, so rows and position still match after a crash.
 quarantine the local rows that would be lost, apply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -14,8 +14,6 @@ compared without one.
 After ``hsmx-cluster migrate`` (:mod:`..migration`) the streams no longer fit the tables, so all rows are compared.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, Literal

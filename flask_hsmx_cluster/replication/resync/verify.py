@@ -12,8 +12,6 @@ is therefore read again by its key, in rounds:
 A table without key is divided into buckets by its rows' hashes, and a bucket is treated as a row.
 """
 
-from __future__ import annotations
-
 import struct
 import time
 from collections import defaultdict
@@ -285,7 +283,7 @@ class TableComparison:
         """Return the number of shared rows on the passive gateway, and on the active one."""
         return count_rows(self._passive, self._mirror), count_rows(self._active, self._source)
 
-    def differences(self, report: Callable[[int], None] = lambda _: None) -> Generator[Key, None, None]:
+    def differences(self, report: Callable[[int], None] = lambda _: None) -> Generator[Key]:
         """Yield the key of each differing row, or the number of each differing hash bucket. A key may be yielded twice.
 
         :raises DatabaseFailure: the passive gateway does not catch up.
@@ -294,7 +292,7 @@ class TableComparison:
             while batch := set(islice(suspects, self._chunk)):
                 yield from self._recheck_differing_rows(batch)
 
-    def _find_possibly_differing_keys(self, report: Callable[[int], None]) -> Generator[Key, None, None]:
+    def _find_possibly_differing_keys(self, report: Callable[[int], None]) -> Generator[Key]:
         """Yield the keys of the rows that differ when first read. Replication lag may be the only cause."""
         if not self.table.key:
             self._rows = read_range_digest(self._active, self._source, KeyRange()).rows

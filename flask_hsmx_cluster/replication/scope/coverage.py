@@ -6,8 +6,6 @@ A *scope* lists each table as shared, local or *bulk* (shared, but allowed to la
 knows what has become of it: see :func:`apply_running_scope`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any

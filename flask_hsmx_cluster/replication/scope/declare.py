@@ -4,8 +4,6 @@ It only reads SQLAlchemy's metadata, never a database. A declaration that would 
 :class:`ConfigError` with table and field. Lesser risks become warnings on the coverage page.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -10,8 +10,6 @@ was pasted from the other gateway, may be printed differently:
 Its ``pretty`` printing would only hide the first of these.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Gives pages and commands the host app's database, and its *scope*: the declaration of what is replicated."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

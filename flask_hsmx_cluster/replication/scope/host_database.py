@@ -3,8 +3,6 @@
 It also hides the cluster's own tables from Alembic's autogenerate.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Matches tables against the glob patterns, such as ``kea.*``, by which the host app declares them shared or local."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from fnmatch import fnmatchcase

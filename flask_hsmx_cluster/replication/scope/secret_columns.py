@@ -1,7 +1,5 @@
 """Recognises columns that hold secrets by their names, so that the quarantine's pages and labels can hide them."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

@@ -3,8 +3,6 @@
 A site may share what the firmware leaves to a guess: a table that has no model, or that is local only by its name.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

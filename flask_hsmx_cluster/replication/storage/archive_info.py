@@ -3,8 +3,6 @@
 They are apart from :mod:`.archived_copies`, so that the agent and the web app need not load the database driver.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NotRequired, TypedDict
 
 from ...core.values import keeps_unknown_keys, named

@@ -3,8 +3,6 @@
 A notice is written in the transaction that archives its table, so it survives a power cut with it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ..postgres.connections import Connection, fetch_first_value

@@ -3,8 +3,6 @@
 Each archive (*set* in the API) is a schema. It stays until an operator deletes it. The cluster never reads it again.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable

@@ -10,8 +10,6 @@ sync, so that it is copied again. A *guard* is a trigger of the write fence (:mo
 ``leased()`` is true on the active gateway.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ peer would store NULL. A trigger therefore has those values written again. ``REP
 them, but it rules out local columns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The constants of ``hsmx-cluster migrate`` (:mod:`..migration`) that its processes and its SQL triggers share."""
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 #: ``lead``: the passive gateway migrates every row while the active one pauses its writes, and then takes over.

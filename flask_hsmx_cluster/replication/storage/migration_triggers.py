@@ -9,8 +9,6 @@ writes to shared rows, or would write if ``may_write()`` let it. That must happe
 gateway therefore leaves a replicated *receipt* for each step. ``leased()`` is true on that gateway.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ..postgres.names import PEER_ROLE

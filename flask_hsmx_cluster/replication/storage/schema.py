@@ -8,8 +8,6 @@ The lease is kept in sequences, because they are read without regard to a transa
 ``_cs`` are hundredths of a second on the boot clock.
 """
 
-from __future__ import annotations
-
 from psycopg import InternalError, sql
 
 from ...core.i18n.sentence import Sentence

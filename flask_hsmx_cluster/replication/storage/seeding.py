@@ -9,8 +9,6 @@ Other statements are refused at once, also an UPDATE or DELETE by key, as an ORM
 rows, which would stay locked against the apply worker until the commit.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ..postgres.connections import Connection

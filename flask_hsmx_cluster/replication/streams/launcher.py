@@ -3,8 +3,6 @@
 :mod:`..handlers.follower` polls this on the passive gateway.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager

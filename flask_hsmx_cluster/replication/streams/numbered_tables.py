@@ -1,7 +1,5 @@
 """Reads the last numbers that the tables have taken from their sequences."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Replication origins, in which PostgreSQL records how far each subscription has applied the peer's changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final

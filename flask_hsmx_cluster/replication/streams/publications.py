@@ -4,8 +4,6 @@ Both gateways have all three: one for whole tables, one for tables with a row fi
 the *bulk* tables, which may lag. They are built from the *scope*, the host app's declaration of what is shared.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

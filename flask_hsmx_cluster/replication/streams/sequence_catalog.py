@@ -1,7 +1,5 @@
 """Finds the sequences of shared tables in PostgreSQL's catalog, with the columns that take their numbers."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

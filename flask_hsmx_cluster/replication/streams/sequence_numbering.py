@@ -1,7 +1,5 @@
 """Computes the value to which a sequence moves, so that it gives out no number that the peer may have used."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -3,8 +3,6 @@
 A table needs it only if its rows do not reveal the last number in use.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -6,8 +6,6 @@ inside a text, a trigger records the position in the same transaction as the row
 column were imported, not drawn, so no sequence moves there: the next import would overwrite the rows that it numbers.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ The passive gateway has slots too, and keeps advancing them. Creating one waits 
 left to the promotion.
 """
 
-from __future__ import annotations
-
 import time
 
 from psycopg.errors import ObjectInUse

@@ -4,8 +4,6 @@ Synchronous commits wait for the main subscription. A second one exists if the h
 may lag. A subscription with its slot on the peer is called a *stream*.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, LiteralString
 

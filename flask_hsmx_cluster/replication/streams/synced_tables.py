@@ -7,8 +7,6 @@ The table ``unreplicated`` lists those that were local or partly unlogged for a 
 until a resync is about to replace that table's rows, and has them archived first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from psycopg import sql

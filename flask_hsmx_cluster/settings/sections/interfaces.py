@@ -1,7 +1,5 @@
 """Validation of the gateways' own addresses, called by :mod:`flask_hsmx_cluster.settings.rules`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 

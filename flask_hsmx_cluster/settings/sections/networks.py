@@ -3,8 +3,6 @@
 There may be two thousand entries, so each check makes one pass and reports only its first findings.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Validation of PPPoE connections, called by :mod:`flask_hsmx_cluster.settings.rules`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ...core.i18n.sentence import Sentence

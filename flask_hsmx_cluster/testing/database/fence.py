@@ -1,7 +1,5 @@
 """The write fence, as listeners on the host's engine. It also notes the changes that the peer misses."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """One gateway's quarantine, in memory, with the replicator's requests about it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The replicator of a simulated gateway. It answers the agent's requests from the state of both servers."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Takes a returning gateway's unreplicated changes out of the host's database, and applies them again on request."""
 
-from __future__ import annotations
-
 import uuid
 
 from sqlalchemy import Connection

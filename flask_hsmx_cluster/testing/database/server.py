@@ -1,7 +1,5 @@
 """The state of one gateway's database server. It outlives the agent and a loss of power."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Reads and writes the shared part of the host's tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The lab page's web app."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from flask import Flask, Response, abort, redirect, render_template, request

@@ -1,7 +1,5 @@
 """What can be done to the lab from the page, and the state it is in."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

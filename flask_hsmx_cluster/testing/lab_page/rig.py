@@ -1,7 +1,5 @@
 """What the lab page needs from the pair behind it, whether that is the real lab or a simulation."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Protocol

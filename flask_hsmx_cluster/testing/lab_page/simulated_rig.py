@@ -1,7 +1,5 @@
 """A simulated pair, behind the lab page."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from ..pair import SimulatedPair

@@ -1,7 +1,5 @@
 """An interpreter of classic BPF socket filters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 Program = Sequence[tuple[int, int, int, int]]

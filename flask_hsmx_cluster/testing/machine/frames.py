@@ -1,7 +1,5 @@
 """The Ethernet frames that a kernel answers: ARP, neighbour discovery and pings. Nobody reads their checksums."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Linux's constants that Python lacks on other systems, by module. A simulated machine is Linux everywhere."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 OS = SimpleNamespace(EFD_NONBLOCK=0o4000, O_PATH=0o10000000)

@@ -3,8 +3,6 @@
 Nothing is patched: the host's app keeps the real package, and the real clock, threads and sockets.
 """
 
-from __future__ import annotations
-
 import builtins
 import sys
 from collections.abc import Mapping, Sequence

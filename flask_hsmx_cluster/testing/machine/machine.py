@@ -1,7 +1,5 @@
 """One machine: its power, its disk, its network stack and its processes."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

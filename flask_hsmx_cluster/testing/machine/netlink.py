@@ -1,7 +1,5 @@
 """The kernel's end of the routing netlink."""
 
-from __future__ import annotations
-
 import errno
 import math
 import socket

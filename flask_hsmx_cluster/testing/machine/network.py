@@ -1,7 +1,5 @@
 """Cables, switches, and each machine's network stack: interfaces, addresses with lifetimes, and routes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What the agent uses of ``select``, and event descriptors."""
 
-from __future__ import annotations
-
 import errno
 import select
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A simulated process: its threads, descriptors and signal handlers."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import signal

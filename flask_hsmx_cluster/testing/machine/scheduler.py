@@ -3,8 +3,6 @@
 A busy computer therefore slows the simulation down, but never makes a heartbeat late.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

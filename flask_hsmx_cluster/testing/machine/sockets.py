@@ -1,7 +1,5 @@
 """Simulated sockets, with the methods of :class:`socket.socket` that the agent uses."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

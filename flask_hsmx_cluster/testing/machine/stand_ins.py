@@ -3,8 +3,6 @@
 A function that is not listed here raises ``OSError``, so that new code cannot reach the real machine through it.
 """
 
-from __future__ import annotations
-
 import concurrent.futures
 import datetime
 import errno

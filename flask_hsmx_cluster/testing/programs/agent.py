@@ -1,7 +1,5 @@
 """The agent of a simulated gateway."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable, Sequence

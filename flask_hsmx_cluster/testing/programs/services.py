@@ -1,7 +1,5 @@
 """The services worker of a simulated gateway. It calls the host's functions, and runs none of its commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 

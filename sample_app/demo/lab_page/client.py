@@ -1,7 +1,5 @@
 """What the client sees, live and in bounded memory: answers from the virtual IP, outages, and who holds it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The lab of network namespaces, behind the lab page."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

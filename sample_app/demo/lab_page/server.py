@@ -1,7 +1,5 @@
 """The lab page in front of the real lab."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.testing.lab_page.app import create_app
 from flask_hsmx_cluster.testing.lab_page.bench import Bench
 

@@ -1,7 +1,5 @@
 """The firmware's pages, in one blueprint."""
 
-from __future__ import annotations
-
 from flask import Blueprint, abort, redirect, request, url_for
 from flask.typing import ResponseReturnValue
 

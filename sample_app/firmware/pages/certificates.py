@@ -1,7 +1,5 @@
 """The certificates of this gateway, and the one of its HTTPS, which can be replaced here."""
 
-from __future__ import annotations
-
 from datetime import date, datetime
 from pathlib import Path
 from typing import Any

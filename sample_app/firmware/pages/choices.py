@@ -1,7 +1,5 @@
 """Options of a selection whose titles differ from their values."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import wtforms

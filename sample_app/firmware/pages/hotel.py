@@ -1,7 +1,5 @@
 """The hotel's pages: dashboard, guests, vouchers, portal text, access points."""
 
-from __future__ import annotations
-
 import secrets
 from datetime import datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The plan of addresses on ports, in the database: some rows belong to this gateway, the others to both."""
 
-from __future__ import annotations
-
 from flask import abort, flash, redirect, render_template, url_for
 from flask.typing import ResponseReturnValue
 from flask_wtf import FlaskForm

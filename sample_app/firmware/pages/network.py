@@ -1,7 +1,5 @@
 """Network settings: the ports of this gateway and its own addresses."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from pathlib import Path

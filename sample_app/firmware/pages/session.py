@@ -1,7 +1,5 @@
 """Login and logout."""
 
-from __future__ import annotations
-
 import hmac
 
 from flask import redirect, render_template, request, session, url_for

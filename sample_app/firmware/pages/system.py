@@ -1,7 +1,5 @@
 """What belongs to this gateway alone: firewall, performance, language, licence, backup."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Sequence

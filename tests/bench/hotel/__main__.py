@@ -5,8 +5,6 @@ or left the guests offline. On request and at the spare's port, a lost packet, a
 gateway alone counts too.
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import json

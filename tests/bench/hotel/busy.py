@@ -1,7 +1,5 @@
 """Counts failovers without a fault while all processors are busy."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -1,7 +1,5 @@
 """When sales were committed. The seller may abandon a sale, so its answers cannot tell."""
 
-from __future__ import annotations
-
 import time
 
 from sample_app.lab import Gateway

@@ -1,7 +1,5 @@
 """The contenders, each as a pair of gateways with a crowd behind it."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import re

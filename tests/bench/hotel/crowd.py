@@ -1,7 +1,5 @@
 """The hotel's other guests, and their connections through the active gateway's NAT."""
 
-from __future__ import annotations
-
 import re
 import socket
 import struct

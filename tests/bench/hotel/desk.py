@@ -1,7 +1,5 @@
 """The lab's seller, which also tells of failed requests, and how many gateways have a sale when it is confirmed."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Logins at the portal: how they are made, and what a gateway's kernel has of them."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import math

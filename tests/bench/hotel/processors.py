@@ -1,7 +1,5 @@
 """How busy the processors are. On a saturated machine, a run measures the machine more than the contender."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

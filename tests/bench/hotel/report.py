@@ -1,7 +1,5 @@
 """The benchmark's rows and profiles, as text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import product

@@ -1,7 +1,5 @@
 """Measures hotels in rounds. They recover side by side, but each failover has the machine to itself."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time

@@ -4,8 +4,6 @@ Only the fault and the guests run between the fault and the end of the watch. Co
 away, come afterwards: both gateways share the processors and the kernel's locks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math

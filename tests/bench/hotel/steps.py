@@ -1,7 +1,5 @@
 """Where the milliseconds of a failover go."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Each case gets a new pair at each size. The exit status is 1 if a step of this tree failed.
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import json

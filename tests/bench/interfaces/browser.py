@@ -1,7 +1,5 @@
 """A client for a gateway's pages and REST requests."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from html.parser import HTMLParser

@@ -1,7 +1,5 @@
 """The cases: what grows in each, and which steps that could slow down."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

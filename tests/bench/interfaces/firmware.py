@@ -1,7 +1,5 @@
 """The benchmark's app, which has as many tables as the environment names. Each gateway gets a copy of this file."""
 
-from __future__ import annotations
-
 import os
 
 import click

@@ -1,7 +1,5 @@
 """Measures what a block of code costs the pair, and prints a line for it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

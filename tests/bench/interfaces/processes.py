@@ -1,7 +1,5 @@
 """The processor time and the memory of all processes that this one has started, by kind."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -1,7 +1,5 @@
 """The lines of the benchmark's table."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 HEADING = f"{'':<52}{'wall (s)':>10}{'cpu (s)':>10}{'peak (MB)':>10}{'sale (s)':>10}{'load':>6}  cpu by process"

@@ -1,7 +1,5 @@
 """A real pair of a chosen size, and the ways to use it: commands, SQL and the agents' sockets."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """How much of everything a site has."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass
 
 

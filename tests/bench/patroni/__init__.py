@@ -1,7 +1,5 @@
 """How long database writes pause at a failover, beside Patroni. Both get the same lab, fault and client, in turn."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

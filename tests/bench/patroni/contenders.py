@@ -1,7 +1,5 @@
 """The sample firmware and Patroni, each on the two gateways of a lab."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -3,8 +3,6 @@
 Only the last release has its interfaces and messages. A stored file stands once, under the first release that wrote it.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

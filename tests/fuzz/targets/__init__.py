@@ -1,7 +1,5 @@
 """One module for each fuzzed interface; its class ``FuzzTarget`` is the target."""
 
-from __future__ import annotations
-
 from importlib import import_module
 
 from ..target import Target

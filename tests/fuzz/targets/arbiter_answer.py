@@ -3,8 +3,6 @@
 An input is a list of JSON bodies, one for each question, or else the answer to each as it comes from the wire.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import nullcontext

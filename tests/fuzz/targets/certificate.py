@@ -1,7 +1,5 @@
 """The certificate that a web server shows, whoever that is: what is read of it must be fit for the agent."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 from cryptography import x509

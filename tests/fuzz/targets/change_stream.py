@@ -1,7 +1,5 @@
 """What a PostgreSQL server sends as changes. An input is a course of messages, each after its length."""
 
-from __future__ import annotations
-
 import struct
 import time
 from collections.abc import Iterator

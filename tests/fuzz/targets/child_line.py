@@ -1,7 +1,5 @@
 """What the agent's own children say to the heartbeat loop: should one be broken or taken, addresses must stay kept."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.arbiter.process import ArbiterProcess
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient, DatabaseClient, ServicesClient
 from flask_hsmx_cluster.core.rpc.worker import LONGEST_LINE

@@ -1,7 +1,5 @@
 """Lines on the control socket: of the web app's user, should the web app be taken."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Hashable
 from typing import Any

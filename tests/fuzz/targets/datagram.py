@@ -1,7 +1,5 @@
 """Datagrams as anybody on the link can send them: without the key."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from flask_hsmx_cluster.core.heartbeat.datagram import MAX_SIZE, Codec, EvictionNotice

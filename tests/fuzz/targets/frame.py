@@ -1,7 +1,5 @@
 """Ethernet frames on a virtual-IP port: ARP, neighbour discovery, raw heartbeats."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from ipaddress import ip_address
 

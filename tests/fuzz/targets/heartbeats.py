@@ -1,7 +1,5 @@
 """A session with its real core and codec, on a clock that only the fuzzer moves; shared by what comes from the wire."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """What a mail server or a webhook's answers to a notification."""
 
-from __future__ import annotations
-
 from itertools import repeat
 
 from flask_hsmx_cluster.core.settings.notify import Target as Told

@@ -1,7 +1,5 @@
 """What a gateway answers that showed a pairing code: whoever types it in may have been given another one's."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from unittest import mock

@@ -1,7 +1,5 @@
 """What anybody can post to the pairing endpoint while a code lives."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Hashable
 

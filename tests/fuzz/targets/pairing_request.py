@@ -1,7 +1,5 @@
 """What a gateway asks that knows the pairing code: its owner may be hostile, or the code overheard."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Hashable

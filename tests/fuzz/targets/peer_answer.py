@@ -1,7 +1,5 @@
 """What a taken gateway answers: anything, sealed with the cluster's key, to each thing that this one asks."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The HTTP around an answer of the other gateway: whoever is on the way can write it, and no seal is checked yet."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from itertools import repeat
 from unittest import mock

@@ -1,7 +1,5 @@
 """What anybody can post to the endpoint of the other gateway: sealed, they say."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Hashable
 

@@ -1,7 +1,5 @@
 """What a taken gateway asks: anything, sealed with the cluster's key, from the right address."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Hashable
 from typing import Any

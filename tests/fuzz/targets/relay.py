@@ -1,7 +1,5 @@
 """The two public endpoints of the web app: any request, as far as a server lets it through."""
 
-from __future__ import annotations
-
 import tempfile
 from io import BytesIO
 from types import SimpleNamespace

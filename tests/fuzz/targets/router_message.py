@@ -1,7 +1,5 @@
 """ICMPv6 of guests that ask for routers, and of whoever says that it is one."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Hashable

@@ -1,7 +1,5 @@
 """A server that one of our clients asks, without a network: it sends what the fuzzer says, and then on and on."""
 
-from __future__ import annotations
-
 import io
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Settings, whoever brings them: read, judged, and told again."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

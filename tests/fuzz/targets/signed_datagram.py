@@ -4,8 +4,6 @@ An input is a course of datagrams: each a byte that says how much time passes an
 and so many bytes of what is signed. The core takes them as it takes any; the time is that of the one that took longest.
 """
 
-from __future__ import annotations
-
 import hmac
 import time
 

@@ -3,8 +3,6 @@
 Goes on from where it was interrupted: a verdict counts until the shipped source or the checks change.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

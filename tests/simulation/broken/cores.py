@@ -3,8 +3,6 @@
 Where order and disk are concerned, a patch may break the agent's half of a decision instead.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import tomllib

@@ -1,7 +1,5 @@
 """Draws random mutants of the decision code, using a fixed set of cosmic-ray's operators."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Iterator

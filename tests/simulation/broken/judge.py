@@ -1,7 +1,5 @@
 """Judges a broken core: runs of the simulator one seed after the other, then the named scenarios."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Runs the simulation against many broken cores in parallel, and caches each verdict."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Every broken core applies, and a few are caught here. ``./tests/bench/run simulation`` runs them all."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections import Counter

@@ -1,7 +1,5 @@
 """Write the generated pages and their drawing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Decision cores in a known state, as inputs for the decision tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """``decisions.md``: the decision tables, the hard cases, and the steps of each bound."""
 
-from __future__ import annotations
-
 import re
 
 from flask_hsmx_cluster.core.decision.bounds import Fault, Site, bound

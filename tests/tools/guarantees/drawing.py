@@ -1,7 +1,5 @@
 """The timeline of two takeovers as a drawing, from the timing itself."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from flask_hsmx_cluster.core.decision.bounds import (

@@ -1,7 +1,5 @@
 """``docs/reference/guarantees.md``: the bounds from the decision code."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.core.decision.bounds import Bound, Fault, Site, bound
 from flask_hsmx_cluster.core.decision.model import Timing
 from flask_hsmx_cluster.status import guarantees as words

@@ -1,7 +1,5 @@
 """Decision tables for planned actions: failover, forced takeover, restart and failback."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from flask_hsmx_cluster.core.decision import events

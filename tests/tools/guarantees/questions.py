@@ -1,7 +1,5 @@
 """The list of all decision tables. Each is computed by running a real core."""
 
-from __future__ import annotations
-
 from .on_purpose import FAIL_OVER, OTHER_RESTARTS, RESTART, RETURN, TAKE_OVER
 from .roles import COMMITS, GRANTED, LAST_WRITES, LEASE, LISTENER, MOVES, OFFERED, TWO_ACTIVE, TWO_PASSIVE, WIRE
 from .silence import HOLD, PATIENCE, PORT, RESTARTED, SILENCE, STARTING

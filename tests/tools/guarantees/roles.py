@@ -1,7 +1,5 @@
 """Decision tables for the role, the addresses and the commit mode."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

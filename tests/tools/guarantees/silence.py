@@ -1,7 +1,5 @@
 """Decision tables for a gateway that starts, or whose peer is silent."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Decision tables: every combination of evidence is tried, and what does not matter is left out."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The decision table for a gateway that has an arbiter, and whose peer is silent."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from flask_hsmx_cluster.core.decision import events

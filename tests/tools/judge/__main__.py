@@ -1,7 +1,5 @@
 """Breaks and repairs a pair, and judges what guests got. The exit status is 1 after a violation."""
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import itertools

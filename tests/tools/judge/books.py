@@ -1,7 +1,5 @@
 """Audits the shop's books. As on a single gateway, each confirmed write is in service, and no number is given twice."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter, defaultdict
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Compares a cell of the table with its control: a hotel whose only gateway meets the same event."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TypedDict
 

@@ -1,7 +1,5 @@
 """Judges an earlier commit on its own simulator, which alone fits its internals."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

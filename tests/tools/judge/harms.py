@@ -1,7 +1,5 @@
 """What a fault does to its gateway, and how long guests may suffer from it. These limits are the requirement."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import Flag, auto
 from typing import Literal

@@ -1,7 +1,5 @@
 """Compares what each gateway tells the operator with what guests get."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Literal

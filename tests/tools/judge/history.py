@@ -1,7 +1,5 @@
 """Compares the outages in each gateway's history with those that guests had."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from typing import Any

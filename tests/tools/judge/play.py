@@ -1,7 +1,5 @@
 """Plays an episode on a pair of either stage."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Protocol
 

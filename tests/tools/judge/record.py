@@ -1,7 +1,5 @@
 """What the judge did to a pair, and what guests and the operator saw. Times are seconds on the stage's clock."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Prints the table's results as Markdown, alone or beside those of another run, and what happened in a scenario."""
 
-from __future__ import annotations
-
 from .run import Result
 
 #: A cell is worse if a figure has grown by more than this. Guests try only a few times a second.

@@ -1,7 +1,5 @@
 """Plays episodes side by side, keeps each result at once so that a run can go on, and sums the results up."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 from collections import Counter

@@ -1,7 +1,5 @@
 """Draws the episodes of a seed: sequences of faults and repairs, the same fault again, and faults on both gateways."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """The table: each state that a harmless first event leaves meets each ordinary second event, on either gateway."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Judges the record of an episode."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

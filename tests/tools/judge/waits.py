@@ -1,7 +1,5 @@
 """When writes may wait for the other gateway's data, and when that wait may end without it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from .harms import BOOT_S, CLEAN_STOP_WAIT_S, DEAD_DATABASE, DEATH, DEATH_S, STALE_WAIT_S, Trait

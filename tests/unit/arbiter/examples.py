@@ -1,7 +1,5 @@
 """Answers of etcd."""
 
-from __future__ import annotations
-
 import json
 
 HEADER = {"header": {"revision": "7"}}

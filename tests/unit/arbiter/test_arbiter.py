@@ -1,7 +1,5 @@
 """The etcd client, the arbiter worker and the arbiter's status, with valid and malformed replies."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

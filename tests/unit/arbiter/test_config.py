@@ -1,7 +1,5 @@
 """The arbiter's configuration: what reaches the agent, and what is refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig, parse_endpoint

@@ -1,7 +1,5 @@
 """The agent lists archives of files, deletes only the one that is named, and names them when the disk is full."""
 
-from __future__ import annotations
-
 import shutil
 from datetime import datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each clause of the choice between moving and staying has a situation here that it alone decides."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

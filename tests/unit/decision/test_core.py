@@ -1,7 +1,5 @@
 """Each safeguard of the decision core in isolation, and the completeness of its tables."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 from typing import Any

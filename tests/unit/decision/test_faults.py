@@ -1,7 +1,5 @@
 """When a fault moves the role of a gateway with several networks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Each hard case has existing scenarios, and a reason if the simulator or the judge omits it."""
 
-from __future__ import annotations
-
 import ast
 import re
 from functools import cache

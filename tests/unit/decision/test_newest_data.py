@@ -3,8 +3,6 @@
 A story says how a gateway starts, and then what happens to it. Its end names what holds, and with "-" what does not.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The generated guarantee pages match the decision code, and list every combination of inputs once."""
 
-from __future__ import annotations
-
 import ast
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The questions of a gateway whose ports are VLANs on one cable. The simulation has the pair on one port."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The client's script: which program it runs, and how that is told to ask again. Scripts stand in for both programs."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

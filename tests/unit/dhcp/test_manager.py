@@ -1,7 +1,5 @@
 """The DHCP uplink's manager, fed by the real client script: expiry, refusals, bad leases and the second copy."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What is closed to the agent is listed for the web app. If it stays closed, an alarm says how to open it."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from pathlib import Path

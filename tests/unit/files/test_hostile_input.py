@@ -1,7 +1,5 @@
 """Unusual trees and forbidden requests, with the real rsync and the real configuration."""
 
-from __future__ import annotations
-
 import os
 import queue
 import shutil

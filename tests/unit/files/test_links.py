@@ -1,7 +1,5 @@
 """Links are not copied, so the active gateway names each one that would lead elsewhere after a failover."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

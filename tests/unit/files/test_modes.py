@@ -1,7 +1,5 @@
 """A copy is executable and open to others as its original is, and stays usable for its group."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A file whose content arrives under another name is no deletion. Every other file still is."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

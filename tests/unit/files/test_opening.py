@@ -1,7 +1,5 @@
 """``files open`` opens what is closed to the agent in a shared directory, and nothing else."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Which differences between two gateways' files are this gateway's own changes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

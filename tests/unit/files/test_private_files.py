@@ -1,7 +1,5 @@
 """The web app opens its files and directories in a shared directory to the agent, and nothing else."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import struct

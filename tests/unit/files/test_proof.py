@@ -1,7 +1,5 @@
 """A directory is proven by what was compared and pulled, and by nothing else."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Each way of writing a file is noticed, also while the file stays open."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import shutil

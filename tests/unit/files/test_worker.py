@@ -1,7 +1,5 @@
 """The files worker without the agent."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import threading

@@ -1,7 +1,5 @@
 """The rules for the other gateway, their text forms, and the check for rules that admit more."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The agent lists only the sets that it needs, and takes no failed listing for an empty one."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The agent's own nftables table and the port probes, with two gateways in one process and a fake kernel."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from ipaddress import ip_address

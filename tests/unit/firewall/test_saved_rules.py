@@ -1,7 +1,5 @@
 """A rule set that was saved together with the agent's tables."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from ipaddress import ip_address, ip_interface

@@ -1,7 +1,5 @@
 """A heartbeat runtime without sockets."""
 
-from __future__ import annotations
-
 import struct
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """The status of a heartbeat runtime."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Address announcements: their order, their batches, and the process that builds their frames."""
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A changed MAC of the peer is no address conflict, but a foreign device still is."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

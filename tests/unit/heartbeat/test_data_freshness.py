@@ -1,7 +1,5 @@
 """How a gateway tracks the freshness of its data, and how the status reports it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 from types import SimpleNamespace

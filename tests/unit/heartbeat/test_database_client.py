@@ -1,7 +1,5 @@
 """How the database worker's replies become events of the decision core."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from flask_hsmx_cluster.core.decision import events

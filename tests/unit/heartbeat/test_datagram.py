@@ -1,7 +1,5 @@
 """Heartbeat datagrams: encoding, authentication, replay protection and clone detection."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from typing import cast

@@ -1,7 +1,5 @@
 """The heartbeat loop's dealings with other threads, without sockets or a kernel."""
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

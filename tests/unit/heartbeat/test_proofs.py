@@ -1,7 +1,5 @@
 """The readiness checks that follow from the heartbeats."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

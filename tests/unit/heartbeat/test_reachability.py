@@ -1,7 +1,5 @@
 """What a gateway knows of its guests' ports in either role."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from ipaddress import ip_interface
 

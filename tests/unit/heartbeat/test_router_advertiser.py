@@ -1,7 +1,5 @@
 """Router advertisements: their encoding, their timing, and when the router is withdrawn."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from ipaddress import IPv6Address, IPv6Network, ip_address, ip_interface
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The runtime between the core and the kernel, without sockets: kernel events, references and probes."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 from ipaddress import ip_address, ip_interface

@@ -1,7 +1,5 @@
 """The loop's selector: descriptors, and calls from other threads."""
 
-from __future__ import annotations
-
 import os
 import threading
 from types import SimpleNamespace

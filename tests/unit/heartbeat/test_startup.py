@@ -1,7 +1,5 @@
 """The active term in shared memory. Foreign or malformed content is ignored."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Status and alarms about the data and the virtual IPs."""
 
-from __future__ import annotations
-
 from ipaddress import ip_interface
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """UDP paths: a socket error silences that path, and never stops the loop."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from typing import Any

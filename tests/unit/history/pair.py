@@ -1,7 +1,5 @@
 """Two agents whose clocks and roles a test sets, and a month of records for the benchmark and for pictures."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Times without any active gateway, through the verb ``history``."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

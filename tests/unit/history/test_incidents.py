@@ -1,7 +1,5 @@
 """Each outage, failover, split-brain and fault has a line of its own."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.history import text, timeline

@@ -1,7 +1,5 @@
 """The support file: what it has, what it says is missing, and that no secret is in it."""
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

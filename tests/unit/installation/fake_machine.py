@@ -1,7 +1,5 @@
 """A machine for ``flask cluster setup``: its files are in a directory, its programs and its PostgreSQL are models."""
 
-from __future__ import annotations
-
 import grp
 import json
 import os

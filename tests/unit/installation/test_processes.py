@@ -1,7 +1,5 @@
 """Which running services count as parts of the app."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

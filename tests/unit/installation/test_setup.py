@@ -1,7 +1,5 @@
 """``flask cluster setup`` on a fake machine."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Iterator

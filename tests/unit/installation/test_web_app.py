@@ -1,7 +1,5 @@
 """Seeing the app as its web server does: the unit, the environment files, the owners, and the agent's service."""
 
-from __future__ import annotations
-
 import json
 import os
 import pwd

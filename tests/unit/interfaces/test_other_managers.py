@@ -1,7 +1,5 @@
 """What else configures the network, told from trees of files; whatever stands in them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

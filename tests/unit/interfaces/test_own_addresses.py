@@ -1,7 +1,5 @@
 """What one gateway's agent does to the kernel for its own addresses."""
 
-from __future__ import annotations
-
 import json
 import os
 from ipaddress import ip_interface

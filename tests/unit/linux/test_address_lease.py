@@ -1,7 +1,5 @@
 """The lease of many addresses: what is sent to the kernel when, without a kernel."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 from ipaddress import ip_address, ip_interface, ip_network

@@ -1,7 +1,5 @@
 """Polling, and a moment that outlives a process: by the boot clock, and only after another boot by the wall clock."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """What the agent reads of a real kernel's rules, routes and connections, and what it leaves unread."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import shutil

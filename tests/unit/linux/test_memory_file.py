@@ -1,7 +1,5 @@
 """Files in memory, on builds of Python with and without ``os.memfd_create``."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

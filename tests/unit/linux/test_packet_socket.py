@@ -1,7 +1,5 @@
 """What frames say, told from their bytes alone."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames

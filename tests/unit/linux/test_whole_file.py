@@ -1,7 +1,5 @@
 """A file that is written as a whole."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Regression tests for malformed input that fuzzing has found, from the peer or from a worker."""
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

@@ -1,7 +1,5 @@
 """A gateway leaves its cluster: normally, by force, with a full disk, or with a crash in between."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused

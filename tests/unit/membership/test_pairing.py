@@ -1,7 +1,5 @@
 """The pairing channel: the code opens it, nothing else does, and hostile bytes change nothing."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """When the manager of the shared addresses reads the firmware's rules, and which sysctls it restores."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import Mock

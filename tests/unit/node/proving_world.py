@@ -1,7 +1,5 @@
 """Two agents that prove their readiness."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.node import readiness, state_disk

@@ -1,7 +1,5 @@
 """One registry delays, dates and records the alarms of all managers."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """The verbs of a formed pair: settings in two phases, absence, conflicts, handing over."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from dataclasses import replace

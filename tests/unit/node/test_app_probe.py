@@ -1,7 +1,5 @@
 """What counts as a web app's answer."""
 
-from __future__ import annotations
-
 import select
 import socket
 import threading

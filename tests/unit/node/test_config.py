@@ -1,7 +1,5 @@
 """The agent's configuration, and that the agent's slow half stays small."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The control socket: who may ask, what is accepted, and that nobody can wear it out."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """When a former active gateway with changed files follows, and when it offers them."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Health checks: the disk, and a database that answers, does not, or is none."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The agent's process: how it starts and ends."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The node store: durable, private, bounded, and closed when it cannot be trusted."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import stat

@@ -1,7 +1,5 @@
 """A node store that cannot be read: refused as a whole, told to whoever asks, put aside on request. Terms run out."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 import threading

@@ -1,7 +1,5 @@
 """The agent's jobs: what must not wait for others does not, and each runs again."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from datetime import datetime, timedelta

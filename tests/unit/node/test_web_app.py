@@ -1,7 +1,5 @@
 """When either gateway's web app counts as dead."""
 
-from __future__ import annotations
-
 import math
 from unittest.mock import MagicMock, Mock
 

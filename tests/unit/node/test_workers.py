@@ -1,7 +1,5 @@
 """The agent's end of the replicator: what is too long harms one question, and not all that come after it."""
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Notification targets, as the settings store them."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.core.settings.notify import Target
 
 SECRET = "topsecret"

@@ -1,7 +1,5 @@
 """Two agents whose notifications are recorded."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """Servers on loopback that receive notifications, and what is sent to them."""
 
-from __future__ import annotations
-
 import socketserver
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Delivery to real mail, webhook and syslog servers on loopback, and the sender process."""
 
-from __future__ import annotations
-
 import datetime
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """E-mails are in the configured language, whichever way their notices took. Syslog and webhooks stay English."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Work in maintenance sends nothing, except about threats to guests or data."""
 
-from __future__ import annotations
-
 import pytest
 
 from .pair import Pair, pair

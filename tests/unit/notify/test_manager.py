@@ -1,7 +1,5 @@
 """Which gateway sends which notification: two whole agents, a fake target, and a link that can be cut."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """When a target gets which notice. The time is simulated."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field, replace
 from functools import partial

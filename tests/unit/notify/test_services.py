@@ -1,7 +1,5 @@
 """Alarms arrive at receivers that are as strict as the services document. All of them are stand-ins on loopback."""
 
-from __future__ import annotations
-
 import http.server
 import json
 import socket

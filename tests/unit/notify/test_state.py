@@ -1,7 +1,5 @@
 """State files that earlier versions have written are read without loss."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
 from pathlib import Path

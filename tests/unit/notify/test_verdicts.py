@@ -1,7 +1,5 @@
 """A target's newest message has the present verdict."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.health.verdict import HEADLINES

@@ -1,7 +1,5 @@
 """The participant: when it dials, when it waits, and how it ends. A script stands in for pppd."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """New shared addresses are looked for on the wire before they are saved: how many, how fast, and what is said."""
 
-from __future__ import annotations
-
 import os
 from ipaddress import ip_interface
 

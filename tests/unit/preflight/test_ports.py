@@ -1,7 +1,5 @@
 """Network ports as the kernel tells of them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Two whole agents that rehearse. Only the wire to the guests and the waiting times are replaced."""
 
-from __future__ import annotations
-
 import threading
 from dataclasses import replace
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The logbook: merging, bounds, and the disk."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.i18n.sentence import Sentence

@@ -1,7 +1,5 @@
 """Two records, each in its own clock, make one outage."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.rehearsal.outage import MAX_SPANS, ClockOffsetBounds, ProbeRecord, ProbeRecorder, compute_outage

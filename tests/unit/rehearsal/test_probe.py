@@ -1,7 +1,5 @@
 """Which addresses are asked, and how. The lab shows the packets."""
 
-from __future__ import annotations
-
 from ipaddress import ip_interface
 
 import pytest

@@ -1,7 +1,5 @@
 """The history marks a rehearsal's failovers without importing this feature."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.history.incidents import MAX_REHEARSAL_FAILBACK_S
 from flask_hsmx_cluster.rehearsal.run import FAILBACK_TIMEOUT_S
 

@@ -1,7 +1,5 @@
 """When the weekly window opens."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """What rehearsals add to the web tests that cover every page and route. ``tests/web/scenes.py`` finds this file."""
 
-from __future__ import annotations
-
 from .examples import describe, sheet
 
 _SHEET = describe(sheet())

@@ -1,7 +1,5 @@
 """Certificates."""
 
-from __future__ import annotations
-
 import datetime
 
 from cryptography import x509

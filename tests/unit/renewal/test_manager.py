@@ -1,7 +1,5 @@
 """Certificates and renewals between two whole agents, over a link that can be cut."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from dataclasses import replace

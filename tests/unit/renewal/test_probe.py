@@ -1,7 +1,5 @@
 """Reading a server's certificate, in this process and in the probe process."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The steps of a renewal never require work on the active gateway, or a failover to an unfit one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import Any

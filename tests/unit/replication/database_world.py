@@ -1,7 +1,5 @@
 """Two agents with stand-ins for their databases."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

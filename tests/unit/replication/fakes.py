@@ -1,7 +1,5 @@
 """The base of the fake replicators, which answer by wire name."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A replication manager with a fake replicator."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The condition of a replaced database decides the gateway's health."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Errors of the database driver become translatable sentences."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import psycopg

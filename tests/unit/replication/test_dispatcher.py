@@ -1,7 +1,5 @@
 """How the replicator answers the agent's messages, without a database."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import psycopg

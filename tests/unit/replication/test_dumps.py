@@ -1,7 +1,5 @@
 """Reading a dump, as far as that needs no database."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import lzma

@@ -1,7 +1,5 @@
 """Which texts of PostgreSQL count as one definition. ``tests/replication/test_definitions.py`` has real round trips."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.replication.scope.expressions import normalize_expressions

@@ -1,7 +1,5 @@
 """A passive gateway that cannot replicate retries every second. The event log says so once."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from threading import Semaphore
 from typing import Any

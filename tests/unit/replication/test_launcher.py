@@ -1,7 +1,5 @@
 """When PostgreSQL's launcher is begun anew: nobody tries to follow, although the other gateway's server answers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 from types import SimpleNamespace

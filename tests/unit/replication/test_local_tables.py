@@ -1,7 +1,5 @@
 """A passive gateway that cannot load its app assumes the local tables of the active one."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from flask_hsmx_cluster.errors import PeerUnavailable

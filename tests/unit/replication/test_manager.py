@@ -1,7 +1,5 @@
 """The agent's care for the data, with a replicator that says what a test wants: what people are then shown."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The data leaves a link that carries no heartbeats, and comes back when it is sound."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.replication.links import FORMER_ADDRESS_MAX_AGE_S, LINK_RECOVERY_DELAY_S, DataLinkSelector
 
 SYNC = "10.99.0.2"

@@ -1,7 +1,5 @@
 """Undeclared tables: the default rules, patterns, and what a formed pair keeps."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

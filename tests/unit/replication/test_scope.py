@@ -1,7 +1,5 @@
 """What is shared: rules, declarations, what is refused, and the form that travels."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

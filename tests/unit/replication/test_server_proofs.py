@@ -1,7 +1,5 @@
 """The proofs about the server hold only for what was observed, and carry the time of that."""
 
-from __future__ import annotations
-
 from flask_hsmx_cluster.replication.server_proofs import assess_server_readiness, assess_synchronous_commits
 
 WAITED = {"synchronous": True, "waited": True, "observed_at": 7.0}

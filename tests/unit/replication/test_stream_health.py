@@ -1,7 +1,5 @@
 """Proofs and alarms from the replicator's observations of the change streams."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The proofs that fail after the host's tables were changed."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """What one gateway writes can be stored on the other one, or it is said beforehand why not."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How much writers are slowed while the other gateway does not catch up, in a model of both."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

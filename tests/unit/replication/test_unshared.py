@@ -1,7 +1,5 @@
 """Tables that nothing replicates: what the app tells the agent, and the agent's alarm."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

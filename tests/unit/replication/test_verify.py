@@ -1,7 +1,5 @@
 """What is told of a comparison: it fits into one message between the gateways, whatever the keys hold."""
 
-from __future__ import annotations
-
 import json
 
 from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE

@@ -1,7 +1,5 @@
 """Sealed messages: authentic, addressed, accepted once."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

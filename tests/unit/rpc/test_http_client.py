@@ -1,7 +1,5 @@
 """The HTTP client to the other gateway: own source addresses, next route on failure, bounds. Loopback only."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import socket

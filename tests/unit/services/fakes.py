@@ -1,7 +1,5 @@
 """Stand-ins for the services worker and its participants."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Finds the processes that a test has started."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

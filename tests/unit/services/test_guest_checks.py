@@ -1,7 +1,5 @@
 """Guest checks: their declaration, and when their results cause a failover. Also the refresh of services."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

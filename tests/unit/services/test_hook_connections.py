@@ -1,7 +1,5 @@
 """The forks that call hooks and checks don't share the app's database connections."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

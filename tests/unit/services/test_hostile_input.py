@@ -1,7 +1,5 @@
 """Services, hooks and checks that misbehave affect no others, and nothing grows without bound."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """The services manager runs the worker only while a participant has work."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from ipaddress import ip_address
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The orchestrator runs steps in order. A participant that fails or hangs blocks no other."""
 
-from __future__ import annotations
-
 import threading
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """The passive gateway's internet access: which packets are forwarded, and how it follows the role."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 from typing import Any

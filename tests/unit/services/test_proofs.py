@@ -1,7 +1,5 @@
 """What the passive gateway proves of its services, hooks and checks."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A resident service that is refreshed through its socket, at a takeover and on the passive gateway."""
 
-from __future__ import annotations
-
 import socket
 import socketserver
 import threading

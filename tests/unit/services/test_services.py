@@ -1,7 +1,5 @@
 """Services, hooks and checks with real programs: when they run, how they stop, and what happens if one hangs."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """The texts about conntrackd and the passive gateway's internet access."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Valid settings, and the ports that they need."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address, ip_interface
 
 from flask_hsmx_cluster.core.settings.keys import Key

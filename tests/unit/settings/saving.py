@@ -1,7 +1,5 @@
 """Saves settings on trial."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from flask_hsmx_cluster.core.rpc import user

@@ -1,7 +1,5 @@
 """A setting that has no column is stored, and a version that doesn't know it still lists its revisions."""
 
-from __future__ import annotations
-
 import pytest
 from sqlalchemy import func, update
 

@@ -1,7 +1,5 @@
 """Links change on a pair: how the agents reach each other while only one of them has the new addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which changes can lock somebody out, and confirming those that cannot."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from ipaddress import ip_address, ip_interface, ip_network
 from typing import Any

@@ -1,7 +1,5 @@
 """Addresses, lists and times as people write them: the right value, or a refusal with line and cause."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 

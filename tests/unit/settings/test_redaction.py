@@ -1,7 +1,5 @@
 """Rows and secrets stay out of alarms, events and the support file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Settings revisions: two gateways, edits on both, lost messages, crashes; they always come together again."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Checks of the whole form: one test per rule, IPv4 and IPv6."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from ipaddress import ip_address, ip_interface
 

@@ -1,7 +1,5 @@
 """Events and revisions have the name of the user who caused them, on both gateways."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.core.decision import reasons

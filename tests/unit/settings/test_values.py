@@ -1,7 +1,5 @@
 """Reading and writing typed values."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from ipaddress import ip_address, ip_interface
 from typing import Annotated, Literal, NotRequired, TypedDict

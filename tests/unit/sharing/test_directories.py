@@ -1,7 +1,5 @@
 """Which declared directories and files were local, and how many of them a gateway has."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Each state of a table, from what the gateways declare, publish and have."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

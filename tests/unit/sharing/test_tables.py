@@ -1,7 +1,5 @@
 """What a table has been, and how much of it is shared when its declaration or its name changes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The saved configuration: who may read it, and whose file an agent trusts."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

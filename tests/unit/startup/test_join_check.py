@@ -1,7 +1,5 @@
 """After a join, the agent loads the app once more while it is passive."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """An agent that started without the app: it raises an alarm, retries, and adopts the app's configuration."""
 
-from __future__ import annotations
-
 import os
 import sys
 from dataclasses import dataclass, field, replace

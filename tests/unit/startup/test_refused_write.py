@@ -1,7 +1,5 @@
 """A refused write is recognised as the cause of a failed load, whatever the app makes of the error."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """A gateway for the procedure of ``hsmx-cluster upgrade``: its agent, programs, app and migration are models."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A gateway's fingerprint changes with its code, and with nothing else."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

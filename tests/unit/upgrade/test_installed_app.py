@@ -1,7 +1,5 @@
 """A real app with real Alembic migrations is examined in processes of its own."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import sys

@@ -1,7 +1,5 @@
 """What the agents tell ``hsmx-cluster upgrade``, and how its failover is notified."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Who may end the command once it has left the caller's unit. Scripts stand in for systemd."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -1,7 +1,5 @@
 """The steps of ``hsmx-cluster upgrade`` on each gateway, where it stops, and its last line."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The log of ``hsmx-cluster upgrade`` and its progress."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

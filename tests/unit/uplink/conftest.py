@@ -1,7 +1,5 @@
 """The scripted pair, on a clock of its own."""
 
-from __future__ import annotations
-
 import pytest
 
 from flask_hsmx_cluster.uplink import manager, traffic_manager

@@ -1,7 +1,5 @@
 """Two gateways with scripted traces and traffic."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from ipaddress import ip_interface

@@ -1,7 +1,5 @@
 """Two gateways with scripted traces and traffic: what the decision core, the alarms and the proofs are told."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from ipaddress import ip_interface, ip_network
 from unittest.mock import Mock

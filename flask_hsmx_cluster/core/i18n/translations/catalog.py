@@ -1,7 +1,5 @@
 """Texts, numbers and times in one language. Babel is loaded at its first use: commands and REST never need it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What the extension costs the host's app, and its tests."""
 
-from __future__ import annotations
-
 from ..meter import Meter
 from ..site import FIRMWARE, Site
 

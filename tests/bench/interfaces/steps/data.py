@@ -1,7 +1,5 @@
 """The shared rows: comparing, repairing, backing up, restoring and migrating them."""
 
-from __future__ import annotations
-
 import json
 
 from ..browser import Browser

@@ -1,7 +1,5 @@
 """The shared files. Their first copy is part of forming, as the share of the processes ``files``."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

@@ -1,7 +1,5 @@
 """A long history. A gateway keeps its newest events, and the samples of the last month."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from contextlib import closing

@@ -1,7 +1,5 @@
 """What only reads: the commands and pages of each feature, and the checks."""
 
-from __future__ import annotations
-
 import json
 
 from sample_app.lab.privileges import AGENT_CAPABILITIES

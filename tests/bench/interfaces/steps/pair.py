@@ -1,7 +1,5 @@
 """The pair as a whole: forming, idling, a failover and a power-off."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator

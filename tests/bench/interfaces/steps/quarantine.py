@@ -1,7 +1,5 @@
 """The quarantine: a rejoin fills it, and an operator reads it and decides."""
 
-from __future__ import annotations
-
 from ...data_lab import TIDY_AFTER_S
 from ..browser import Browser
 from ..meter import Meter

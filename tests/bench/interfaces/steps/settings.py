@@ -1,7 +1,5 @@
 """The settings with many aliases, VLANs and revisions."""
 
-from __future__ import annotations
-
 import json
 
 from ..browser import Browser

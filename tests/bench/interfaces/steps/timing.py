@@ -1,7 +1,5 @@
 """The two commonest lines: a command, and a page or a REST request that only reads."""
 
-from __future__ import annotations
-
 import time
 
 from sample_app.lab import Gateway

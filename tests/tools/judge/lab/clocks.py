@@ -7,8 +7,6 @@ monotonic and the boot clock stay true; ``preload/sitecustomize.py`` says what t
 ``FORCE_MONOTONIC_FIX`` waiting threads of Python would spin, and the agent take thirty times its processor time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

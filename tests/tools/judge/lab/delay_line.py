@@ -6,8 +6,6 @@ on to the other port after a random time. Frames overtake each other, as they do
 arrive twice, and some heartbeats with a wrong bit.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import itertools

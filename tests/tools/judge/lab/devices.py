@@ -1,7 +1,5 @@
 """A guest's device, and the attempts that it makes. They must run in the namespace of the lab's client."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """A gateway's disks, which lose what was not flushed when the power is cut."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

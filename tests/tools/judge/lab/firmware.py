@@ -1,7 +1,5 @@
 """The judge's shop, on the bare or the sample firmware. Each gateway gets a copy, so any version can load it."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterable

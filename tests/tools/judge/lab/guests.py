@@ -1,7 +1,5 @@
 """Guests who browse, call, log in and buy, and enter what they got in the record. One thread runs them all."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import threading

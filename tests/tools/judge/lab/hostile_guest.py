@@ -5,8 +5,6 @@ changed, with noise among them. To the gateways, and to them alone, it also says
 guest deceives besides no gateway can help. Its frames have no gateway's MAC: a switch would believe that, too.
 """
 
-from __future__ import annotations
-
 import errno
 import itertools
 import random

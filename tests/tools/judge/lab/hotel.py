@@ -1,7 +1,5 @@
 """Builds and forms a pair after a layout, and switches its gateways off and on."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The kinds of hotel: their uplinks, portals and guest networks."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

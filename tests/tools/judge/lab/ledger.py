@@ -1,7 +1,5 @@
 """Looks for acknowledged writes, by plain SQL and by reading the files."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """The servers that the lab lacks: one for UDP outside, a resolver on each gateway, and the operator's webhook."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import threading

@@ -1,7 +1,5 @@
 """The lab's sites and pairs, as the judge uses them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

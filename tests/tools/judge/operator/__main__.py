@@ -1,7 +1,5 @@
 """Plays an operator's random steps on real pairs, and audits the rows. The exit status is 1 after a violation."""
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Compares what the gateways have and say with what the hotel should have. Pure logic."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """What the operator does, as the manual says, and what that means for the hotel's rows."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

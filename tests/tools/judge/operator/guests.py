@@ -1,7 +1,5 @@
 """The hotel's writes: sales all the time, and rows of the other tables on request."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

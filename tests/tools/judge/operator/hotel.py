@@ -1,7 +1,5 @@
 """What the judge knows from its own steps: the releases, the tables, and the rows that the hotel has."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """Plays an episode on a new pair, and shrinks one that has failed."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """The lab's pair, and what an operator can do at it. The judge stands in for systemd."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -3,8 +3,6 @@
 A step is written as ``release:room:local:command``. A fault after ``+`` strikes before the pair has settled.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The faults that the simulator lacks. Each function causes one, yields, and repairs it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 

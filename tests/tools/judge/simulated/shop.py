@@ -1,7 +1,5 @@
 """The simulator's replication, with a shop that numbers its invoices, and with copies that can be held up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.simulation.database import Database, Replication

@@ -1,7 +1,5 @@
 """The simulator's sites and pairs, as the judge uses them."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """Crosses sites with faults of the guests' network, on the simulated clock. The exit status is 1 if a cell fails."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

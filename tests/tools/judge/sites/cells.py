@@ -3,8 +3,6 @@
 A is the active gateway, and the direct cable works. Every port keeps its carrier, unless its switch restarts.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from enum import StrEnum, auto

@@ -1,7 +1,5 @@
 """A host that uses a gateway. Its ARP entry for the gateway, and the gateway's for it, age as in Linux."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim

@@ -1,7 +1,5 @@
 """A simulated pair whose gateways may have a second VLAN on their cable."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from ipaddress import ip_network

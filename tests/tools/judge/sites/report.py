@@ -1,7 +1,5 @@
 """Judges the table of sites, alone or beside that of another commit."""
 
-from __future__ import annotations
-
 from .run import Table
 from .site import Outcome
 

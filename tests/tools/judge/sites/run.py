@@ -1,7 +1,5 @@
 """Plays cells of the table of sites. Those with the same history run it once, and go on in copies of the process."""
 
-from __future__ import annotations
-
 import gc
 import multiprocessing
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """One site on the simulated clock: its past, a fault, and what its guests lose."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Hashable
 from typing import NotRequired, TypedDict

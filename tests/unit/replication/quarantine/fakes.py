@@ -1,7 +1,5 @@
 """A replicator with a quarantine."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

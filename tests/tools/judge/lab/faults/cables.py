@@ -1,7 +1,5 @@
 """Faults of cables, switches and providers, and guests who mean ill."""
 
-from __future__ import annotations
-
 import random
 import sys
 import time

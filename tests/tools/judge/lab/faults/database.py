@@ -1,7 +1,5 @@
 """Changes to PostgreSQL's settings, files, roles, tables, publications and subscriptions."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Changes to shared files, their modes, links and mounts, and to the state disk."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

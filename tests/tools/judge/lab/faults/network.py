@@ -1,7 +1,5 @@
 """Changes to sysctls, routing rules, routes, interfaces and nftables."""
 
-from __future__ import annotations
-
 from sample_app.lab import Lab
 
 from ...harms import FACT, HARMLESS, IMPAIRMENT, INVISIBLE, MISLEADING, SILENT, Trait

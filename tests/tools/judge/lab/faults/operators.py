@@ -1,7 +1,5 @@
 """What operators do while the pair runs."""
 
-from __future__ import annotations
-
 from sample_app.lab import join
 
 from ...harms import HARMLESS, NUISANCE, REQUEST, Trait

@@ -1,7 +1,5 @@
 """Faults of whole machines: power, standstill, processors and wall clocks."""
 
-from __future__ import annotations
-
 import signal
 import sys
 

@@ -1,7 +1,5 @@
 """Faults of processes: the agent, its workers, the web app, PostgreSQL and the arbiter."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import signal

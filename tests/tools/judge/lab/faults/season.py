@@ -1,7 +1,5 @@
 """The ordinary events of a healthy hotel. Some guests get nothing, and no failover would help them."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import time

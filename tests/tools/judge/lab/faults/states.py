@@ -1,7 +1,5 @@
 """The harmless first events that lead to the table's states."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

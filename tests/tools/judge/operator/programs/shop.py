@@ -1,7 +1,5 @@
 """A firmware whose version, models and declarations are in the file that ``RELEASE`` names."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

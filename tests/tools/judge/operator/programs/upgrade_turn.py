@@ -1,7 +1,5 @@
 """One turn of ``hsmx-cluster upgrade`` on a gateway without systemd. The judge restarts the units that it asks for."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys
