@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 __all__ = ["GATEWAY_KEY", "Gateway", "SimulatedPair", "get_pair", "simulate"]
 
 
-def simulate(app: Flask) -> SimulatedPair | None:
+# The quotes keep inspect.signature() working before the simulation is loaded.
+def simulate(app: Flask) -> "SimulatedPair | None":  # noqa: UP037
     """Run an app on a formed pair in real time until the process ends. This is for a development server.
 
     The holder of the virtual IP answers at ``/``, and each gateway at ``/gateway-a/`` and ``/gateway-b/``. The lab page
@@ -41,7 +42,7 @@ def simulate(app: Flask) -> SimulatedPair | None:
     return serve_pair(app)
 
 
-def get_pair(app: Flask) -> SimulatedPair | None:
+def get_pair(app: Flask) -> "SimulatedPair | None":  # noqa: UP037
     """Return the simulated pair on which an app runs."""
     pair: SimulatedPair | None = app.extensions.get(PAIR_KEY)
     return pair

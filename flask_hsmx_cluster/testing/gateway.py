@@ -42,7 +42,7 @@ class Gateway:
     :ivar name: ``gateway-a`` or ``gateway-b``.
     """
 
-    def __init__(self, pair: SimulatedPair, machine: Machine, app: HostApp, calls_functions: bool) -> None:
+    def __init__(self, pair: "SimulatedPair", machine: Machine, app: HostApp, calls_functions: bool) -> None:  # noqa: UP037
         self.pair = pair
         self.name = machine.name
         self.machine = machine

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from itertools import batched
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
@@ -309,7 +310,7 @@ def _rules(ports: list[str]) -> str:
     Ingress at a port is what the machine sends, egress what it receives. The chains are hooked once, because each hook
     takes milliseconds. A fault only changes the sets, which the kernel updates atomically.
     """
-    batches = (", ".join(ports[at : at + _MAX_HOOKED]) for at in range(0, len(ports), _MAX_HOOKED))
+    batches = map(", ".join, batched(ports, _MAX_HOOKED, strict=False))
     chains = "".join(
         f"""
             chain from{number} {{

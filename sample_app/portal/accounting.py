@@ -9,6 +9,7 @@ import subprocess
 import time
 from collections import Counter
 from ipaddress import IPv4Address
+from itertools import batched
 from typing import Any
 
 import psycopg
@@ -61,8 +62,8 @@ def report_usage(site: Site, connection: psycopg.Connection[Any], upload: Meter,
     download.read()
     open_logins = connection.execute(_LIST_OPEN).fetchall()
     logins = []
-    for start in range(0, len(open_logins), _BATCH_SIZE):
-        logins += _store_batch(connection, dict(open_logins[start : start + _BATCH_SIZE]), upload, download)
+    for batch in batched(open_logins, _BATCH_SIZE, strict=False):
+        logins += _store_batch(connection, dict(batch), upload, download)
     upload.unstored.clear()  # What is left belongs to no login.
     download.unstored.clear()
     for login in logins:

@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from tests.support.waiting import wait_until
 
-_ETH_P_ALL = 3
 #: With a virtual MAC, guests' packets leave through its device.
 _TRANSLATION = 'add rule ip firmware postrouting oifname "vm-wan0" masquerade'
 
@@ -34,7 +33,7 @@ class Provider:
         #: The source of each frame that has reached the router's WAN port.
         self.macs: set[str] = set()
         self._wire = lab.router.socket(socket.AF_PACKET, socket.SOCK_RAW)
-        self._wire.bind(("wan0", _ETH_P_ALL))
+        self._wire.bind(("wan0", socket.ETH_P_ALL))
         self._wire.settimeout(0.2)
         self._closing = threading.Event()
         self._listener = threading.Thread(target=self._listen, daemon=True)

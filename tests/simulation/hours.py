@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from itertools import count
+from multiprocessing import get_context
 from pathlib import Path
 from typing import Any
 
@@ -42,13 +43,15 @@ def run_seeds(
     done = load_results(state)
     finished_seeds = {row["seed"] for row in done}
     seeds: Iterator[int] = (seed for seed in count(1) if seed not in finished_seeds)
-    with ProcessPoolExecutor(jobs or os.cpu_count() or 1) as pool, state.open("a") as file:
+    jobs = jobs or os.process_cpu_count()
+    # The default, a fork server, would outlive the pool.
+    with ProcessPoolExecutor(jobs, get_context("fork")) as pool, state.open("a") as file:
         if state.stat().st_size and not state.read_text().endswith("\n"):
             file.write("\n")  # an interruption has cut the last line short
         running: set[Future[dict[str, Any]]] = set()
         while True:
             left = seconds - sum(row["minutes"] for row in done) * 60
-            while len(running) < (jobs or os.cpu_count() or 1) and len(running) * minutes * 60 < left:
+            while len(running) < jobs and len(running) * minutes * 60 < left:
                 running.add(pool.submit(run_seed, next(seeds), minutes, heartbeat_ms, arbiter))
             if not running:
                 return done

@@ -5,6 +5,7 @@ It finds their schemas, layouts and sizes, and whatever would keep them from bei
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import batched
 from typing import Final
 
 from psycopg import sql
@@ -328,8 +329,7 @@ def _check_kinds(present: Scope, shared: Sequence[SharedTable], declared_as: Map
     for table in shared:
         unlogged = (part for part in table.partitions if not part.logged)
         found += ((f"{part.schema}.{part.name}", (table.schema, table.name)) for part in unlogged)
-    for start in range(0, len(found), MAX_NAMES_SHOWN):
-        some = dict(found[start : start + MAX_NAMES_SHOWN])
+    for some in map(dict, batched(found, MAX_NAMES_SHOWN, strict=False)):
         tables = {".".join(declared_as.get(place, place)) for place in some.values()}
         yield Finding(
             "table_kind",
@@ -353,8 +353,7 @@ def _check_tables_under_views(connection: Connection, declared: Scope, present: 
         for name, view in stored_tables.find_tables_under_views(connection, present).items()
         if name not in known and not is_local(declared, *name)
     ]
-    for start in range(0, len(found), MAX_NAMES_SHOWN):
-        some = dict(found[start : start + MAX_NAMES_SHOWN])
+    for some in map(dict, batched(found, MAX_NAMES_SHOWN, strict=False)):
         yield Finding(
             "table_under_view",
             Sentence(

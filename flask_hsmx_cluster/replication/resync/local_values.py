@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import islice
+from itertools import batched
 
 from psycopg import errors, sql
 
@@ -30,7 +30,7 @@ def has_own_values(
             != read_range_digest(peer, SharedRowsSql(theirs), KeyRange())
         )
     digests = read_paged_digests(own, ours, KeyRange())
-    while page := dict(islice(digests, CHUNK_ROWS)):
+    for page in map(dict, batched(digests, CHUNK_ROWS, strict=False)):
         if read_key_digests(peer, SharedRowsSql(theirs), page) != page:
             return True
     return False

@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection, Generator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
-from itertools import islice
+from itertools import batched
 from typing import Final
 
 from psycopg import sql
@@ -289,8 +289,8 @@ class TableComparison:
         :raises DatabaseFailure: the passive gateway does not catch up.
         """
         with closing(self._find_possibly_differing_keys(report)) as suspects:
-            while batch := set(islice(suspects, self._chunk)):
-                yield from self._recheck_differing_rows(batch)
+            for batch in batched(suspects, self._chunk, strict=False):
+                yield from self._recheck_differing_rows(set(batch))
 
     def _find_possibly_differing_keys(self, report: Callable[[int], None]) -> Generator[Key]:
         """Yield the keys of the rows that differ when first read. Replication lag may be the only cause."""

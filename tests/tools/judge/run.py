@@ -77,7 +77,7 @@ def play_episodes(
     waiting = iter(numbers)
     left_s = hours * 3600
     running: set[Future[Result]] = set()
-    # The default of Python 3.14 and later, a fork server, would outlive the pool.
+    # The default, a fork server, would outlive the pool.
     with ProcessPoolExecutor(jobs, multiprocessing.get_context("fork")) as pool, path.open("a", buffering=1) as file:
         while True:
             if len(running) < jobs and left_s > 0 and (number := next(waiting, None)):

@@ -1,7 +1,7 @@
 """What the agent reads of a real kernel's rules, routes and connections, and what it leaves unread."""
 
-import ctypes
 import errno
+import os
 import shutil
 import struct
 from collections.abc import Iterator
@@ -23,7 +23,6 @@ from tests.support.marks import needs_a_kernel
 from tests.support.waiting import wait_until
 
 pytestmark = needs_a_kernel
-CLONE_NEWNET = 0x40000000
 SETS = """
 set blocked { type ipv4_addr; elements = { 192.0.2.66 }; }
 set lans { type ifname; elements = { "lan0", "lan1" }; }
@@ -38,14 +37,13 @@ counter packets_in { }
 @pytest.fixture(autouse=True)
 def namespace() -> Iterator[None]:
     """Put this thread into a new network namespace, which has the port ``lan0``."""
-    libc = ctypes.CDLL(None)
     with open("/proc/thread-self/ns/net") as home:
-        assert libc.unshare(CLONE_NEWNET) == 0
+        os.unshare(os.CLONE_NEWNET)
         try:
             ip("link set lo up", "link add lan0 up type veth peer name far0", "link set far0 up")
             yield
         finally:
-            assert libc.setns(home.fileno(), CLONE_NEWNET) == 0
+            os.setns(home, os.CLONE_NEWNET)
 
 
 def ip(*lines: str) -> None:

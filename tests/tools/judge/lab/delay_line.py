@@ -19,8 +19,6 @@ from sample_app.lab import Namespace
 
 _SOL_PACKET = 263
 _PACKET_VNET_HDR = 15
-_PACKET_OUTGOING = 4
-_ETH_P_ALL = 3
 #: Longest frame: segments leave a gateway uncut, with their checksums left to be filled in, as their header says.
 _LONGEST = 70_000
 #: Frames that may wait; more are lost, as in any queue.
@@ -37,10 +35,10 @@ _PROTOCOL = 10 + 14 + 9
 
 def _open_port(switch: Namespace, name: str) -> socket.socket:
     with switch.entered():
-        port = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL))
+        port = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(socket.ETH_P_ALL))
         port.setsockopt(_SOL_PACKET, _PACKET_VNET_HDR, 1)
         port.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8 << 20)
-        port.bind((name, _ETH_P_ALL))
+        port.bind((name, socket.ETH_P_ALL))
     port.setblocking(False)
     return port
 
@@ -72,7 +70,7 @@ def main(switch: str, cable: str, least_ms: str, most_ms: str) -> None:
             with contextlib.suppress(BlockingIOError):
                 while True:
                     frame, (_, _, kind, *_) = port.recvfrom(_LONGEST)
-                    if kind == _PACKET_OUTGOING or len(waiting) >= _QUEUE:
+                    if kind == socket.PACKET_OUTGOING or len(waiting) >= _QUEUE:
                         continue
                     for copy in mangle_frame(frame, dice):
                         due = time.monotonic() + dice.uniform(float(least_ms), float(most_ms)) / 1000

@@ -23,7 +23,6 @@ HEARS_S = 2.0
 #: Between two frames, and in all if nobody ends it before, s.
 PAUSE_S = 0.002
 MAX_S = 60.0
-_ETH_P_ALL = 3
 _ETHERNET = b"\x88\xb5"
 _IPV4 = b"\x08\x00"
 _ARP = b"\x08\x06"
@@ -42,7 +41,7 @@ def heartbeats(gateway: Namespace) -> list[bytes]:
     """Return heartbeats that a gateway has just sent: whole frames."""
     frames: list[bytes] = []
     until = time.monotonic() + HEARS_S
-    with open_packet_socket(gateway, _ETH_P_ALL) as port:
+    with open_packet_socket(gateway, socket.ETH_P_ALL) as port:
         while len(frames) < HEARD and time.monotonic() < until:
             try:
                 frame, (_, _, kind, *_) = port.recvfrom(2048)
