@@ -12,6 +12,7 @@ import uuid
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
+from urllib.request import ProxyHandler, build_opener
 
 from flask_hsmx_cluster.control import ControlClient
 from flask_hsmx_cluster.core.linux.file_io import MEMORY_LINK
@@ -358,6 +359,11 @@ class Gateway:
             return json.loads(done.stdout)
         except ValueError:
             raise LabError(f"cluster {' '.join(arguments)} printed no JSON: {done.stdout!r:.500}") from None
+
+    def open_page(self) -> None:
+        """Send the web app a request. A firmware makes its tables at the first one."""
+        with self.namespace.entered():
+            build_opener(ProxyHandler({})).open("http://127.0.0.1/login").close()
 
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
         """Call a verb of the agent's control socket (1 ms, where the CLI takes a new process)."""

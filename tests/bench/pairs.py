@@ -16,7 +16,6 @@ from . import former
 from .data_lab import APP, TIDY_AFTER_S
 from .phases import Phases
 
-_FIRST_REQUEST = "import urllib.request as r; r.urlopen('http://127.0.0.1/login')"
 #: A VRRP backup waits (256 - priority) / 256 of an interval, so the highest priority of a backup is the fastest.
 KEEPALIVED_PRIORITY = 254
 
@@ -74,8 +73,8 @@ class Ours:
         self._phases = Phases(heartbeat_ms)
         lab.start()
         if self.data:
-            for gateway in lab.gateways:  # The firmware makes its tables when it is asked for something first.
-                gateway.namespace.run("python3", "-c", _FIRST_REQUEST)
+            for gateway in lab.gateways:
+                gateway.open_page()
         # A lease lasts at least four heartbeats, and two seconds.
         form(lab, "--lease-s", str(max(2, 4 * heartbeat_ms // 1000)), heartbeat_ms=heartbeat_ms)
 

@@ -45,8 +45,8 @@ def hotel(
         more=more,
     ) as lab:
         lab.start()
-        for gateway in lab.gateways:  # The firmware makes its tables at the first request.
-            gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
+        for gateway in lab.gateways:
+            gateway.open_page()
         form(lab)
         yield lab
 

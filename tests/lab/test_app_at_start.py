@@ -66,8 +66,8 @@ def test_an_agent_starts_without_its_app_and_loads_it_later() -> None:
 def lab() -> Iterator[Lab]:
     with Lab(sync="switch", backup="switch", app=APP, postgres=True) as lab:
         lab.start()
-        for gateway in lab.gateways:  # The firmware makes its tables at the first request.
-            gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
+        for gateway in lab.gateways:
+            gateway.open_page()
         form(lab)
         yield lab
 

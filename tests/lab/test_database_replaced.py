@@ -54,7 +54,7 @@ def recreate_database(gateway: Gateway, *, new_server: bool = False) -> None:
     gateway.stop_web()
     gateway.start_web()
     wait_until(gateway._web_listens)
-    gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
+    gateway.open_page()
 
 
 @pytest.mark.parametrize("new_server", first_and_thorough(False, True), ids=["dropped", "initdb"])

@@ -21,8 +21,8 @@ pytestmark = pytest.mark.skipif(
 def lab() -> Iterator[Lab]:
     with Lab(sync="switch", backup="switch", app="sample_app.firmware.app:create_app", postgres=True) as lab:
         lab.start()
-        for gateway in lab.gateways:  # The firmware makes its tables at the first request.
-            gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
+        for gateway in lab.gateways:
+            gateway.open_page()
         yield lab
 
 

@@ -48,7 +48,7 @@ with tempfile.TemporaryDirectory() as directory:
 def make_tables(lab: Lab) -> None:
     """The firmware makes its tables at the first request."""
     for gateway in lab.gateways:
-        gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
+        gateway.open_page()
 
 
 @pytest.fixture(scope="module")

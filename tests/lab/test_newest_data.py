@@ -26,8 +26,8 @@ def start_gateways() -> Iterator[Lab]:
         for gateway in lab.gateways:
             gateway.declare_files(portal=[])
         lab.start()
-        for gateway in lab.gateways:  # The firmware makes its tables at the first request.
-            gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
+        for gateway in lab.gateways:
+            gateway.open_page()
         yield lab
 
 

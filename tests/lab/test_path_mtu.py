@@ -138,8 +138,8 @@ def test_database_and_file_replication_avoid_a_link_that_drops_large_packets() -
             gateway.declare_files(portal=[])
         jumbo(lab)
         lab.start()
-        for gateway in lab.gateways:  # the firmware makes its tables at the first request
-            gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
+        for gateway in lab.gateways:
+            gateway.open_page()
         with dropping(lab, "meta length > 1500", *BOTH_WAYS):
             form(lab)
             arrive("before forming")
