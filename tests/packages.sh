@@ -7,5 +7,6 @@ quick_needs=(
 lab_needs=(
     "${quick_needs[@]}" keepalived:keepalived pppoe-server:pppoe dnsmasq:dnsmasq-base kea-dhcp4:kea-dhcp4-server
     busybox:busybox dhclient:isc-dhcp-client etcd:etcd-server libfaketime:libfaketime
+    /usr/bin/python3:python3 # for the stand-in for pppd
 )
 machines_needs=(debootstrap:debootstrap systemd-nspawn:systemd-container nft:nftables ip:iproute2 dnsmasq:dnsmasq-base)

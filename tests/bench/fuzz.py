@@ -26,7 +26,7 @@ UNITS = {f"{name}_{figure}": unit for name in NAMES for figure, unit in _FIGURES
 def measure(results: Results, cases: list[str], runs: int, long_runs: int) -> None:
     """Fuzz each target that one of the cases is of, ``long_runs`` times."""
     if importlib.util.find_spec("atheris") is None:
-        results.add_failure("fuzz", "atheris is not installed: it has wheels for x86_64 only")
+        results.add_failure("fuzz", "atheris is not installed: it has wheels only for Python 3.14 on x86_64")
         return
     for name in NAMES:
         if any(f"{name}_{figure}" in cases for figure in _FIGURES):

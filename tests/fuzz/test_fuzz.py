@@ -111,7 +111,7 @@ def test_a_fuzz_input_can_be_timed_on_a_fresh_target() -> None:
 
 @pytest.mark.parametrize("name", first_and_thorough("datagram", "router_message"))
 def test_atheris_fuzzing_engine_runs_on_a_fuzz_target(name: str, tmp_path: Path) -> None:
-    pytest.importorskip("atheris", reason="has wheels for x86_64 only")
+    pytest.importorskip("atheris", reason="has wheels only for Python 3.14 on x86_64")
     report = tmp_path / "report.json"
     done = subprocess.run(
         [sys.executable, "-m", "tests.fuzz", name, "--seconds", "1", "--seed", "1", "--report", report],
