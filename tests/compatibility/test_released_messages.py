@@ -23,7 +23,10 @@ RECORDED = read_messages()
 #: The sender adds this key to a message that has texts, and the receiver turns it into translatable ones.
 TRANSLATION_KEYS = "sentences"
 #: The fields that the last release sends and this version ignores, such as ``"peer uplink": {"reply.fit"}``.
-IGNORED: dict[str, set[str]] = {}
+IGNORED: dict[str, set[str]] = {
+    "peer files_changed": {"arguments.shares_uploads"},
+    "peer files_state": {"arguments.shares_uploads", "reply.shares_uploads"},
+}
 
 
 def list_lost_fields(recorded: Any, written: Any, path: str = "") -> Iterator[str]:
