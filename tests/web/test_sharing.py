@@ -12,7 +12,7 @@ from .real_agent import RealAgent
 from .replies import QUESTIONS
 
 PAGE = f"{PREFIX}/coverage"
-CHOSEN = {"gateway": "gateway-b", "names": ["public.room"]}
+CHOSEN = {"gateway": "gateway-b", "names": ["public.room"], "is_copying": False}
 
 
 def test_page_has_no_questions_for_an_ordinary_pair(client: Any, paired: RealAgent) -> None:
