@@ -14,6 +14,7 @@ from typing import Any
 
 from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
 from ..core.rpc.http_tls import describe_handshake_failure, limit_time, read_body
+from ..core.rpc.tls_context import create_client_context
 from ..errors import ClusterError, cause_of
 from .config import ArbiterConfig, parse_endpoint
 
@@ -50,9 +51,7 @@ class Etcd:
 
         :raises OSError: a file is unreadable or invalid.
         """
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.minimum_version = ssl.TLSVersion.TLSv1_2
-        context.load_verify_locations(self._config.ca)
+        context = create_client_context(self._config.ca)
         # never prompt for the key's password.
         context.load_cert_chain(self._config.certificate, self._config.key, password="")
         return context

@@ -37,6 +37,7 @@ from flask_hsmx_cluster.core.heartbeat.status import alarms, snapshot
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
 from flask_hsmx_cluster.errors import ClusterError
 from tests.etcd import Authority
+from tests.support import own_ca
 from tests.support.waiting import within
 from tests.support.workers import run_first_in_workers
 from tests.unit.heartbeat.statuses import NOW, runtime_of
@@ -429,6 +430,19 @@ def test_tls_fails_with_a_wrong_ca_a_wrong_address_or_no_certificate(
     with client(make_config(other, server.port, ca=authority.ca)) as etcd, pytest.raises(NoAnswer):
         etcd.probe()
     assert server.requested_paths == []
+
+
+@pytest.mark.parametrize("flaw", ["", *own_ca.FLAWS])
+def test_only_a_valid_certificate_from_the_configured_ca_is_accepted(
+    authority: Authority, serve: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flaw: str
+) -> None:
+    server = serve(FakeEtcd())
+    server.context = own_ca.make_server_context(tmp_path, flaw)
+    own_ca.trust(tmp_path / "other.pem", monkeypatch)  # the system's store does not count
+    outcome = pytest.raises(NoAnswer, match=own_ca.FLAWS[flaw]) if flaw else contextlib.nullcontext()
+    with client(make_config(authority, server.port, ca=tmp_path / "ca.pem")) as etcd, outcome:
+        etcd.probe()
+    assert len(server.requested_paths) == (0 if flaw else 1)
 
 
 def test_unusable_certificate_files_are_reported(authority: Authority, tmp_path: Path) -> None:

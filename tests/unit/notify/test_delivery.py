@@ -30,6 +30,7 @@ from flask_hsmx_cluster.notify import delivery, mail, syslog, webhook
 from flask_hsmx_cluster.notify.delivery import DeliveryFailed
 from flask_hsmx_cluster.notify.message import SendResult
 from flask_hsmx_cluster.notify.sender import SenderProcess
+from tests.support import own_ca
 
 from .servers import DEAD, HOOK, MAIL, MESSAGE, FakeMailServer, _Server, run_mail_server, run_server
 
@@ -388,6 +389,40 @@ def test_https_trusts_only_the_pinned_certificate(certificate: Certificate) -> N
         assert received == []
         webhook.send(replace(target, fingerprint=certificate.fingerprint), MESSAGE)
         assert len(received) == 1
+
+
+@pytest.mark.parametrize("place", ["bundle", "directory", "SSL_CERT_FILE", "SSL_CERT_DIR"])
+def test_mail_and_webhooks_reach_a_server_behind_the_sites_own_ca(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str
+) -> None:
+    context = own_ca.make_server_context(tmp_path)
+    own_ca.trust(tmp_path / "ca.pem", monkeypatch, place)
+    box = FakeMailServer(context)
+    with run_mail_server(box) as mailbox, run_webhook_server(reply(200), context) as (hook, received):
+        mail.send(mailbox, MESSAGE)
+        webhook.send(hook, MESSAGE)
+    assert (len(box.mails), len(received)) == (1, 1)
+
+
+@pytest.mark.parametrize("flaw", own_ca.FLAWS)
+def test_mail_and_webhooks_refuse_a_flawed_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flaw: str
+) -> None:
+    context = own_ca.make_server_context(tmp_path, flaw)
+    own_ca.trust(tmp_path / "ca.pem", monkeypatch)
+    box = FakeMailServer(context)
+    with run_mail_server(box) as mailbox, run_webhook_server(reply(200), context) as (hook, received):
+        for send, target in ((mail.send, mailbox), (webhook.send, hook)):
+            with pytest.raises(DeliveryFailed, match=own_ca.FLAWS[flaw]):
+                send(target, MESSAGE)
+    assert (box.mails, received) == ([], [])
+
+
+def test_a_ca_that_only_pythons_own_store_has_is_not_trusted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The site may have removed it from the system's store."""
+    own_ca.make_server_context(tmp_path)
+    own_ca.trust(tmp_path / "ca.pem", monkeypatch)
+    assert [ca["subject"] for ca in delivery.create_tls_context("").get_ca_certs()] == [((("commonName", "ca"),),)]
 
 
 def test_a_refused_connection_is_reported() -> None:
