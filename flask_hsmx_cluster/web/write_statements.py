@@ -46,7 +46,7 @@ def find_table(statement: str) -> str:
 
 def select_deleted_row(statement: str, parameters: Any) -> Query | None:
     """Return a query for one of the rows that a DELETE matches. Return None if the statement is too complex."""
-    if not (match := _DELETE.fullmatch(_strip_comments(statement))):
+    if not (match := _split(_DELETE, statement)):
         return None
     source = f"{match['table']}{',' if match['using'] else ''} {match['rest']}"
     return _bind(f"SELECT {match['columns'] or 1} FROM {source} LIMIT 1", parameters)
@@ -58,14 +58,20 @@ def build_substitute(statement: str, parameters: Any) -> Query:
     It gives the rows that an UPDATE would have changed, as they are, or NULLs for a new row. It invents no match,
     because the host may take that for a valid login.
     """
-    statement = _strip_comments(statement)
-    if match := _INSERT.fullmatch(statement):
-        return (match.expand(r"SELECT \g<columns> FROM (SELECT 1) AS one LEFT JOIN \g<table> ON 1 = 0"),)
-    if match := _UPDATE.fullmatch(statement):
+    if match := _split(_INSERT, statement):
+        return (f"SELECT {match['columns']} FROM (SELECT 1) AS one LEFT JOIN {match['table']} ON 1 = 0",)
+    if match := _split(_UPDATE, statement):
         if isinstance(parameters, Sequence):
             parameters = parameters[len(re.findall(r"\?|%[sbt]", match["values"])) :]
-        return _bind(match.expand(r"SELECT \g<columns> FROM \g<table> \g<where>"), parameters)
+        return _bind(f"SELECT {match['columns']} FROM {match['table']} {match['where']}", parameters)
     return ("SELECT NULL WHERE 1 = 0",)
+
+
+def _split(pattern: re.Pattern[str], statement: str) -> dict[str, str] | None:
+    """Return the named parts of a statement. Quoted text may be a client's input, so it never counts as SQL."""
+    statement = _strip_comments(statement)
+    match = pattern.fullmatch(_QUOTED_OR_COMMENT.sub(lambda quoted: "'" * len(quoted[0]), statement))
+    return {name: statement[slice(*match.span(name))] for name in pattern.groupindex} if match else None
 
 
 def _bind(query: str, parameters: Any) -> Query:

@@ -118,7 +118,20 @@ def test_the_clusters_views_drop_the_hosts_refused_writes(
                 connection.execute("INSERT INTO hit DEFAULT VALUES")
                 connection.rollback()
 
+    def use_t_strings() -> None:
+        """Their values become part of the statement's text."""
+        with pair.b.connect(autocommit=True) as connection:
+            for typed in ("x", "a WHERE true RETURNING id", "select; from 100%s?", "it's \\' -- /*"):
+                for number, rows in ((1, [(1,)]), (2, [])):
+                    where = t"WHERE id = {number} AND {typed} <> '' RETURNING id"
+                    counting = t"UPDATE {'operator':i} SET seen = length({typed}) {where:q}"
+                    assert connection.execute(counting).fetchall() == rows
+                assert connection.execute(t"DELETE FROM code WHERE id::text = {typed} RETURNING id").fetchall() == []
+                adding = t"INSERT INTO visit (operator_id) VALUES (sign(length({typed}))) RETURNING id"
+                assert connection.execute(adding).fetchall() == [(None,)]
+
     for name, write in {
+        "t-strings": use_t_strings,
         "psycopg": lambda: use_psycopg(False),
         "psycopg with autocommit": lambda: use_psycopg(True),
         "raw connection": lambda: db.session.connection().connection.cursor().execute(b"UPDATE operator SET seen = 1"),
