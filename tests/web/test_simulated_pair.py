@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 from flask import Flask
-from sqlalchemy import text
+from sqlalchemy import select, text
 from sqlalchemy.exc import DBAPIError
+from sqlalchemy.schema import CreateView
 
 from flask_hsmx_cluster import HSMXCluster, may_write
 from flask_hsmx_cluster.core.rpc import user
@@ -50,6 +51,23 @@ def test_hooks_and_services_follow_the_role_of_the_apps_gateway(host: Host, pair
     assert pair.a.status()["alarms"] == []
     host.is_healthy = False
     pair.wait_until(lambda: pair.active is pair.b)
+
+
+@pytest.mark.slow
+def test_a_views_rows_do_not_go_to_the_quarantine(host: Host) -> None:
+    CreateView(select(host.db.metadata.tables["option"]), "offered", metadata=host.db.metadata)
+    with host.app.app_context():
+        host.db.create_all()
+    with SimulatedPair(host.app) as pair:
+        pair.cut()
+        pair.wait_until(lambda: pair.b.role == "active")
+        pair.wait(10)
+        for number, gateway in enumerate(pair.gateways):
+            with gateway.serve():
+                host.run(f"INSERT INTO option VALUES ({number}, 'shared')")
+        pair.restore()
+        pair.wait_until_ready()
+        assert len(pair.passive.call("quarantine")["rows"]) == 1
 
 
 def test_the_passive_gateway_refuses_only_changes_of_shared_rows(host: Host, pair: SimulatedPair) -> None:

@@ -44,6 +44,7 @@ _SHORT = (
     types.Date,
     types.DateTime,
     types.Enum,
+    types.Float,
     types.Integer,
     types.Numeric,
     types.Time,
@@ -501,7 +502,7 @@ def _check_table(table: Table, scope: TableScope) -> list[Finding]:
 
 
 def _check_key(table: Table, table_scope: TableScope) -> Iterator[Finding]:
-    if not table_scope.key:
+    if not table_scope.key and not getattr(table, "is_view", False):  # SQLAlchemy 2.0 has no views
         yield Finding(
             "no_primary_key",
             Sentence(

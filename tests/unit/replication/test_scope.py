@@ -11,19 +11,24 @@ from sqlalchemy import (
     JSON,
     Column,
     Computed,
+    Double,
+    Float,
     ForeignKey,
     ForeignKeyConstraint,
     Identity,
     Index,
     Integer,
     MetaData,
+    Numeric,
     Sequence,
     String,
     Table,
     Text,
     UniqueConstraint,
     Uuid,
+    select,
 )
+from sqlalchemy.schema import CreateView
 
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.replication import rules
@@ -474,6 +479,20 @@ def test_tables_with_unusual_names_or_without_a_primary_key_can_be_declared() ->
     ]
     assert [(table_scope.key, table_scope.blocking) for table_scope in declared.warnings] == [("no_primary_key", False)]
     assert Scope.from_json(declared.scope.to_json()) == declared.scope
+
+
+@pytest.mark.parametrize("kind", [Float, Double, Numeric])
+def test_columns_of_numbers_can_be_mirrored(kind: Any) -> None:
+    metadata = MetaData()
+    Table("rate", metadata, id_column(), Column("a", kind), Column("b", kind))
+    declared = read_sharing_declarations(metadata, {"rate": Shared(mirrored=(("a", "b"),))})
+    assert [table.mirrored for table in declared.scope.shared()] == [(("a", "b"),)]
+
+
+def test_a_view_needs_no_key() -> None:
+    metadata = MetaData()
+    CreateView(select(Table("voucher", metadata, id_column())), "sold", metadata=metadata)
+    assert read_sharing_declarations(metadata).warnings == ()
 
 
 def test_scope_survives_a_json_round_trip() -> None:
