@@ -3,7 +3,7 @@
 import os
 import secrets
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -18,6 +18,16 @@ _SEAL_GROW = 4
 SHARED_MEMORY = Path("/dev/shm")
 #: The symlink in the state directory that points to this gateway's directory in shared memory.
 MEMORY_LINK = "memory"
+
+
+def exists(path: Path) -> bool:
+    """Return whether a file exists. ``Path.exists`` would take a failing disk or a closed directory for a missing file.
+
+    :raises OSError: that is unknown.
+    """
+    with suppress(FileNotFoundError, NotADirectoryError):
+        return bool(path.stat())
+    return False
 
 
 def write(path: Path, content: str | bytes, *, mode: int = 0o600, owner: int = -1, group: int = -1) -> None:

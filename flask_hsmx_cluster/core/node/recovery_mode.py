@@ -10,6 +10,7 @@ from typing import Any
 
 from ...errors import RequestRefused, cause_of
 from ..i18n.sentence import Sentence
+from ..linux import file_io
 from ..rpc.dispatch import Dispatcher, handles
 from ..rpc.request import ControlRequest
 from ..store.sqlite import StoreDamaged, StoreError
@@ -54,11 +55,11 @@ def archive_store(state_dir: Path) -> Path:
     :raises RequestRefused: the files cannot be renamed.
     """
     names = (state_dir / f"{FILE_NAME}.damaged-{number}" for number in itertools.count(1))
-    kept = next(name for name in names if not name.exists())
+    kept = next(name for name in names if not file_io.exists(name))
     try:
         for companion in SQLITE_SUFFIXES:
             path = state_dir / f"{FILE_NAME}{companion}"
-            if path.exists():
+            if file_io.exists(path):
                 path.rename(f"{kept}{companion}")
     except OSError as error:
         raise RequestRefused(

@@ -25,6 +25,7 @@ from flask_hsmx_cluster.core.store import records
 from flask_hsmx_cluster.core.store import store as node_store
 from flask_hsmx_cluster.core.store.sqlite import StoreError
 from flask_hsmx_cluster.core.store.store import NodeStore, PairingState, PeerInfo, machine_id
+from tests.support.failing_disk import fail_to_stat
 from tests.unit.gateways import make_memory_directory
 
 A = "aa" * 16
@@ -334,6 +335,20 @@ def expect_store_error(path: Path) -> StoreError:
         NodeStore(path).revision_state()
     assert error.value.remedy
     return error.value
+
+
+def test_store_that_a_failing_disk_hides_is_not_replaced(store: NodeStore, path: Path) -> None:
+    store.close()
+    content = path.read_bytes()
+    with fail_to_stat(path), pytest.raises(StoreError, match="cannot be opened"):
+        NodeStore(path, "A")
+    assert path.read_bytes() == content
+
+
+def test_store_opens_in_a_directory_with_the_special_characters_of_a_url(path: Path) -> None:
+    path = path.parent.with_name("100%25?a") / path.name
+    NodeStore(path, "A").close()
+    assert b"CREATE TABLE" in path.read_bytes()
 
 
 def test_file_that_is_no_database_is_refused(path: Path) -> None:
