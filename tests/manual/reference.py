@@ -156,7 +156,7 @@ def walk_commands(command: click.Command, path: str) -> Iterator[tuple[str, clic
 
 
 def describe_value(parameter: click.Parameter) -> str:
-    """Return a parameter's placeholder. Click's own differs between its versions."""
+    """Return a parameter's placeholder, without Click's brackets and type names."""
     choices = "|".join(map(str, getattr(parameter.type, "choices", ())))
     unnamed = "VALUE" if isinstance(parameter, click.Option) else (parameter.name or "").upper()
     value = (parameter.metavar or choices or unnamed).rstrip(".")

@@ -15,7 +15,7 @@ from tests.machines.pair import copy_package
 
 REPOSITORY = Path(__file__).parents[2]
 #: What the selected tests need themselves.
-TOOLS = ("flask-sqlalchemy", "hypothesis", "pytest")
+TOOLS = ("flask-sqlalchemy", "flask-sqlalchemy-lite", "hypothesis", "pytest")
 #: Each dependency is used by one of these, psycopg with two real servers.
 SELECTED = (
     "tests/unit/linux/test_memory_file.py",
@@ -34,6 +34,7 @@ SELECTED = (
     "tests/unit/test_translations.py::test_numbers_and_dates_follow_the_users_locale",
     "tests/replication/test_pgoutput.py::test_messages_of_a_real_server_are_decoded",
     "tests/replication/test_access.py::test_certificates_in_the_home_directory_are_ignored",
+    "tests/replication/test_refused_write.py::test_the_clusters_views_drop_the_hosts_refused_writes",
     "tests/replication/test_rejoin.py::test_diverged_rows_are_quarantined_and_replaced",
 )
 #: Generated schemas are formed, promoted, copied, resynced and compared.
@@ -78,10 +79,10 @@ def from_conda_forge(package: str, directory: Path) -> Path:
 @pytest.mark.parametrize(
     ("resolution", "version"),
     [
-        ("lowest-direct", "3.11"),
+        ("lowest-direct", "3.14"),
         ("highest", "3.15"),
-        pytest.param("highest", "3.11", marks=pytest.mark.thorough),
-        pytest.param("lowest-direct", "3.13", marks=pytest.mark.thorough),
+        pytest.param("highest", "3.14", marks=pytest.mark.thorough),
+        pytest.param("lowest-direct", "3.15", marks=pytest.mark.thorough),
     ],
 )
 def test_the_oldest_and_newest_library_versions_pass(tmp_path: Path, resolution: str, version: str) -> None:

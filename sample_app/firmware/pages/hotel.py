@@ -15,7 +15,6 @@ from ..chart import build_day_curve
 from ..demo_data import CODE_LETTERS
 from ..models import AccessPoint, Certificate, Guest, PortalText, Voucher, db
 from . import blueprint
-from .choices import make_choices
 from .network import list_ports
 
 #: Rows on one page of a list.
@@ -31,7 +30,7 @@ class VoucherForm(FlaskForm):  # type: ignore[misc]
         "Valid for",
         coerce=int,
         default=24,
-        choices=make_choices({4: "4 hours", 24: "1 day", 72: "3 days", 168: "1 week"}),
+        choices={4: "4 hours", 24: "1 day", 72: "3 days", 168: "1 week"},
     )
     devices = IntegerField("Devices per voucher", [InputRequired("Enter a number."), NumberRange(1, 10)], default=2)
     note = StringField("Note", [Length(max=60)], render_kw={"placeholder": "Conference, Monday"})

@@ -33,7 +33,6 @@ from ..models import (
 )
 from . import blueprint
 from .certificates import days_left
-from .choices import make_choices
 
 MAX_RULES = firewall_rules.MAX_RULES
 
@@ -43,7 +42,7 @@ class LanguageForm(FlaskForm):  # type: ignore[misc]
 
     interface = SelectField(
         "Language of these pages",
-        choices=make_choices({"en": "English", "de": "Deutsch", "fr": "Français", "nl": "Nederlands"}),
+        choices={"en": "English", "de": "Deutsch", "fr": "Français", "nl": "Nederlands"},
     )
     date_format = SelectField("Dates", choices=["31.12.2026", "31/12/2026", "12/31/2026", "2026-12-31"])
     time_zone = SelectField(
@@ -118,7 +117,7 @@ class BackupForm(FlaskForm):  # type: ignore[misc]
     """When to back up."""
 
     daily = BooleanField("Back up every day")
-    hour = SelectField("At", coerce=int, choices=make_choices({hour: f"{hour:02d}:00" for hour in range(24)}))
+    hour = SelectField("At", coerce=int, choices={hour: f"{hour:02d}:00" for hour in range(24)})
     keep = IntegerField("Keep the last", [InputRequired("Enter a number."), NumberRange(1, 30)])
 
 
