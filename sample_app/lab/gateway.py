@@ -275,7 +275,8 @@ class Gateway:
             raise_priority(self.agent.pid)
 
     def start_web(self) -> None:
-        options = ("--config", "python:sample_app.lab.web_server", "--bind", self.web_address)
+        # By its path, because a released firmware's own settings may not suit the installed gunicorn.
+        options = ("--config", str(REPOSITORY / "sample_app/lab/web_server.py"), "--bind", self.web_address)
         argv = (sys.executable, "-m", "gunicorn", *options, f"{self.app}()")
         self.web = self._start("web", WEB_UID, NO_CAPABILITIES, *argv)
 

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -71,3 +72,17 @@ def test_stalled_clients_do_not_block_the_server_threads(port: int, sent: bytes)
     finally:
         for connection in stalled:
             connection.close()
+
+
+@pytest.mark.parametrize("header", [b"", b"Connection: close\r\n"], ids=["keep-alive", "close"])
+def test_clients_that_never_close_do_not_block_the_server(port: int, header: bytes) -> None:
+    """Those are the clients of a virtual IP that has moved. Waiting 2 s for each would take twice the timeout."""
+    with ExitStack() as silent:
+        connections = [silent.enter_context(connect(port)) for _ in range(int(TIMEOUT_S))]
+        for connection in connections:
+            connection.sendall(b"HEAD / HTTP/1.1\r\nHost: gateway\r\n" + header + b"\r\n")
+        deadline = time.monotonic() + TIMEOUT_S
+        for connection in connections:
+            while connection.recv(4096):  # the server's main thread closes each in turn
+                pass
+            assert time.monotonic() < deadline
