@@ -1,7 +1,7 @@
 """Reading and writing typed values."""
 
 from dataclasses import dataclass
-from ipaddress import ip_address, ip_interface
+from ipaddress import ip_address, ip_interface, ip_network
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 import pytest
@@ -9,6 +9,7 @@ import pytest
 from flask_hsmx_cluster.core.values import (
     OMIT_DEFAULT,
     Address,
+    AnyNetwork,
     Interface,
     PortNumber,
     Text,
@@ -102,3 +103,9 @@ def test_validation_error_names_the_field_but_not_its_value():
     with pytest.raises(ValueError, match=r"^servers: 0: password: expected") as refused:
         read(Reply, {"servers": [{"address": None, "password": "secret\n"}]})
     assert "secret" not in str(refused.value)
+
+
+@pytest.mark.parametrize("stored", ["::ffff:0:0/96", "::ffff:0.0.0.0/96", "::ffff:a00:0/104"])
+def test_mapped_network_keeps_the_spelling_with_which_any_python_has_signed_it(stored: str) -> None:
+    network = read(AnyNetwork, stored)
+    assert (network, write(network)) == (ip_network(stored), stored)
