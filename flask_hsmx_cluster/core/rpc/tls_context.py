@@ -18,6 +18,7 @@ def create_client_context(ca: str | None = None) -> ssl.SSLContext:
     if ca is not None:
         context.load_verify_locations(ca)
         return context
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the store may have an intermediate CA without its root
     context.load_verify_locations(capath=os.environ.get("SSL_CERT_DIR") or SYSTEM_STORE)
     try:
         context.load_verify_locations(os.environ.get("SSL_CERT_FILE") or f"{SYSTEM_STORE}/ca-certificates.crt")

@@ -404,6 +404,14 @@ def test_mail_and_webhooks_reach_a_server_behind_the_sites_own_ca(
     assert (len(box.mails), len(received)) == (1, 1)
 
 
+def test_the_systems_store_needs_no_root_above_what_it_has(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    context = own_ca.make_server_context(tmp_path)
+    own_ca.trust(tmp_path / "server.pem", monkeypatch)
+    with run_webhook_server(reply(200), context) as (hook, received):
+        webhook.send(hook, MESSAGE)
+    assert len(received) == 1
+
+
 @pytest.mark.parametrize("flaw", own_ca.FLAWS)
 def test_mail_and_webhooks_refuse_a_flawed_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flaw: str
