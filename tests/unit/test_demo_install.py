@@ -84,17 +84,21 @@ def test_without_such_a_python_the_set_up_stops_and_says_how_to_get_one(tmp_path
 
 
 @pytest.mark.parametrize(
-    ("is_named", "stamp", "is_replaced"), [(False, "", True), (True, "stamp-tests-0", True), (True, "", False)]
+    ("way", "stamp", "is_replaced"),
+    [("plain", "", True), ("named", "stamp-tests-0", True), ("named", "", False), ("linked", "", False)],
 )
 def test_environment_of_an_older_python_is_replaced_unless_it_is_the_users_own(
-    tmp_path: Path, is_named: bool, stamp: str, is_replaced: bool
+    tmp_path: Path, way: str, stamp: str, is_replaced: bool
 ) -> None:
     venv = tmp_path / ".venv"
+    if way == "linked":
+        (tmp_path / "own").mkdir()
+        venv.symlink_to("own")
     put_program(package := venv / "lib/python3.11/site-packages/flask.py", "")
     for name in ("pyvenv.cfg", stamp):
         (venv / name).touch()
     put_program(tmp_path / "system/python3", 'echo "$@"')
     script = f"venv={venv} base_python=system/python3; make_environment"
-    done = run_set_up(tmp_path, script, HSMX_VENV=str(venv) * is_named)
+    done = run_set_up(tmp_path, script, HSMX_VENV=str(venv) if way == "named" else "")
     assert (f"-m venv {venv}" in done.stdout, package.exists()) == (is_replaced, not is_replaced), done.stderr
     assert is_replaced or "Name another place in HSMX_VENV" in done.stderr
