@@ -1,5 +1,6 @@
 """The steps of ``hsmx-cluster upgrade`` on each gateway, where it stops, and its last line."""
 
+import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -48,15 +49,15 @@ def assert_upgraded(active: Gateway, passive: Gateway, release: Release) -> None
 
 
 @pytest.mark.parametrize(
-    ("release", "agent"),
-    [(PLAIN, AGENT[::-1]), (replace(FORMER, extension="0.13.0"), AGENT), (replace(FORMER, extension="0.11.0"), AGENT)],
+    "release",
+    [PLAIN, replace(FORMER, extension="0.13.0"), replace(FORMER, extension="0.11.0")],
     ids=["firmware", "extension", "former extension"],
 )
-def test_only_the_first_gateway_takes_over(first: Gateway, second: Gateway, release: Release, agent: list[str]) -> None:
+def test_only_the_first_gateway_takes_over(first: Gateway, second: Gateway, release: Release) -> None:
     options = {**MIGRATE, "then": (("restart", "the worker"),)}
     words = f"--migrate 'flask db upgrade' --then 'restart '\"'\"'the worker'\"'\"'' -- install {release.firmware}"
     assert first.upgrade(release, **options).endswith(f"Run the command on B: hsmx-cluster upgrade {words}")
-    steps = [*INSTALL, APP, "restart 'the worker'", *agent]
+    steps = [*INSTALL, APP, "restart 'the worker'", *AGENT]
     assert first.steps == [*steps, "maintenance off", "announce", "failover"]
     assert second.upgrade(release, **options).endswith(COMPLETE)
     assert second.steps == [*steps, "maintenance off"]
@@ -68,7 +69,7 @@ def test_a_migration_takes_over_before_the_agent_restarts(first: Gateway, second
     assert "Run the command on B" in first.upgrade(release, "two", **MIGRATE)
     assert first.steps == [*INSTALL, "migrate lead", APP, *TAKE_OVER, *AGENT]
     assert second.upgrade(release, "two", **MIGRATE).endswith(COMPLETE)
-    assert second.steps == [*INSTALL, "migrate follow", APP, *AGENT[::-1], "maintenance off"]
+    assert second.steps == [*INSTALL, "migrate follow", APP, *AGENT, "maintenance off"]
     assert_upgraded(first, second, release)
 
 
@@ -99,13 +100,24 @@ def test_the_agent_restarts_once_and_in_the_pause_only_if_replication_needs_that
     first.models = (Model("public", "room", columns),)
     first.upgrade(replace(PLAIN, tables=(replace(WHOLE, key=columns[:1]),)), "two", **MIGRATE)
     ending = ["agent restart", *TAKE_OVER, "agent install"] if is_needed else [*TAKE_OVER, *AGENT]
-    assert first.steps == [*INSTALL, "migrate lead", APP, *ending]
+    assert first.steps == [*INSTALL, *["agent install"] * is_needed, "migrate lead", APP, *ending]
 
 
 def test_an_agent_that_has_restarted_with_outdated_units_restarts_again(first: Gateway) -> None:
-    first.faults["agent install"] = lambda: setattr(first, "units", "second")
-    first.upgrade(PLAIN)
-    assert first.steps == [*INSTALL, APP, "agent restart", *AGENT, "maintenance off", "announce", "failover"]
+    first.running = replace(FORMER, tables=(ROOM,))
+    first.faults["failover"] = lambda: first.faults.update({"agent install": lambda: setattr(first, "units", "second")})
+    first.upgrade(replace(PLAIN, tables=(WHOLE,)), "two", **MIGRATE)
+    assert first.steps == [*INSTALL, "agent install", "migrate lead", APP, "agent restart", *TAKE_OVER, *AGENT]
+
+
+def test_the_restart_in_a_migration_runs_the_releases_python(first: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+    programs = []
+    run = first._run
+    monkeypatch.setattr(first, "_run", lambda program, **_options: programs.append(program) or run(program))
+    monkeypatch.setattr(sys, "executable", "/opt/firmware/current/bin/python")
+    first.running = replace(FORMER, tables=(ROOM,))
+    first.upgrade(replace(PLAIN, tables=(WHOLE,)), "two", **MIGRATE)
+    assert [program[0] for program in programs if "--within-s" in program] == [sys.executable]
 
 
 @pytest.mark.parametrize("head", ["one", "two"])
@@ -140,7 +152,7 @@ def test_a_playbook_is_told_what_has_changed_and_who_is_next(first: Gateway, sec
 
     assert [run(each) for each in (second, first, second)] == ["gateway_active", (True, False, "B"), (True, True, None)]
     assert [run(each) for each in (first, second)] == ["gateway_active", (False, True, None)]
-    assert second.steps == [*INSTALL, APP, *AGENT[::-1], "maintenance off"]
+    assert second.steps == [*INSTALL, APP, *AGENT, "maintenance off"]
 
 
 def test_a_release_that_nothing_tells_apart_names_the_failover(first: Gateway, second: Gateway) -> None:

@@ -21,9 +21,8 @@ def main(home: str, uid: int, group: int, installer: list[str], migrate: list[st
 
     machine.UPGRADE_DIRECTORY = Path(home, "upgrade")
     machine.UPGRADE_DIRECTORY.mkdir(exist_ok=True)
-    procedure._RESTART_AGENT = list(restart("agent"))
-    procedure._CLUSTER = ["true"]  # there are no units to renew
-    procedure.find_flask_command = lambda: ["true"]
+    procedure._build_restart_command = lambda: restart("agent")
+    procedure.find_flask_command = lambda: ["true"]  # there are no units to renew
     procedure.list_app_services = dict
     app = Flask(__name__)
     app.secret_key = "none"
