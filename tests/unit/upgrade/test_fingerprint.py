@@ -21,6 +21,7 @@ MODULE = "firmware/views.py,sha256=one,9\n"
         ("uploads/2027/guest.py", "", False),
         ("hotel.log", "started", False),
         (RECORD, MODULE.replace("one", "two"), True),
+        (RECORD.replace("python3.", "python4."), MODULE, True),
         (
             RECORD,
             f"firmware-1.0.dist-info/direct_url.json,sha256=any,9\n{MODULE}../../../bin/hotel,sha256=any,9",
