@@ -380,6 +380,13 @@ def _list_capabilities_of_features(config: Config) -> Iterator[str]:
         yield "CAP_LEASE"  # to tell whether another user's file is open for writing, before it is replaced
 
 
+def _follow_links(program: Path) -> Iterator[Path]:
+    """Yield each directory through which links lead to a program, such as the ``~/.local/bin`` of uv."""
+    while program.is_symlink():
+        program = Path(os.path.normpath(program.parent.resolve() / program.readlink()))
+        yield program.parent
+
+
 def build_machine_unit_settings(config: Config, web: WebApp, environment_files: Sequence[str]) -> unit.Site:
     """Return the machine-specific parts of the units, for the current app and environment.
 
@@ -400,8 +407,8 @@ def build_machine_unit_settings(config: Config, web: WebApp, environment_files: 
     )
     if web.uid is None:
         return replace(site, is_provisional=not web.loaded_by_agent)
-    prefixes = (sys.prefix, sys.base_prefix, IMPORT_ROOT)
-    paths = {each for path in prefixes for each in (Path(path), Path(path).resolve())}
+    prefixes = (Path(sys.prefix), Path(sys.base_prefix), IMPORT_ROOT, *_follow_links(Path(sys.executable)))
+    paths = {each for path in prefixes for each in (path, path.resolve())}
     if (linked := Path(site.command[0]).parents[1]).resolve() in paths:
         paths.add(linked)
     environment = sorted(path for path in paths if paths.isdisjoint(path.parents))

@@ -401,6 +401,20 @@ def test_the_agent_sees_only_its_python_in_a_closed_directory(home: Path) -> Non
     assert unit.render(unit.Site(**{**vars(site), "former": text})) == text
 
 
+def test_the_agent_sees_each_link_to_its_python_in_a_closed_home(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    home.chmod(0o700)
+    link, python = home / "site/venv/python", home / ".local/bin/python3"
+    for directory in (python.parent, home / ".local/share/cpython/bin"):
+        directory.mkdir(parents=True)
+    python.symlink_to("../share/cpython/bin/python3")
+    link.symlink_to(python)
+    monkeypatch.setattr(sys, "executable", str(link))
+    monkeypatch.setattr(sys, "base_prefix", f"{home}/.local/share/cpython")
+    site = machine.build_machine_unit_settings(Config.load({}, firmware_version="6"), WebApp(NOBODY, app="x"), [])
+    bound = unit.read(unit.render(site))["BindReadOnlyPaths"]
+    assert {f"-{python.parent}", f"-{sys.base_prefix}"} <= set(bound)
+
+
 @needs_root
 @pytest.mark.own_process
 def test_root_is_the_apps_user_only_while_the_app_loads(home: Path) -> None:
