@@ -9,4 +9,6 @@ lab_needs=(
     busybox:busybox dhclient:isc-dhcp-client etcd:etcd-server libfaketime:libfaketime
     /usr/bin/python3:python3 # for the stand-in for pppd
 )
-machines_needs=(debootstrap:debootstrap systemd-nspawn:systemd-container nft:nftables ip:iproute2 dnsmasq:dnsmasq-base)
+machines_needs=(
+    debootstrap:debootstrap systemd-nspawn:systemd-container patchelf:patchelf nft:nftables ip:iproute2 dnsmasq:dnsmasq-base
+)

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from tests.machines.python import python_layer
 from tests.machines.site import CACHE, LAN, REPOSITORY, Site
 from tests.support.waiting import within
 
@@ -55,7 +56,8 @@ class Machine:
             self._new_disk()
         self.group.mkdir(parents=True, exist_ok=True)
         (self.group / "cgroup.freeze").write_text("0")
-        command = [sys.executable, "-m", "tests.machines.machine", self.site.name, self.name, str(system)]
+        layers = f"{python_layer(system)}:{system}"
+        command = [sys.executable, "-m", "tests.machines.machine", self.site.name, self.name, layers]
         with open(self.directory / "console", "ab") as console:
             subprocess.run(
                 ["setsid", "--fork", "unshare", "--mount", *command],
@@ -206,7 +208,7 @@ def _mount(*arguments: object) -> None:
     subprocess.run(["mount", *map(str, arguments)], check=True)
 
 
-def _operate(site: Site, name: str, system: str) -> None:
+def _operate(site: Site, name: str, layers: str) -> None:
     """What a machine is while it has power: a process that owns its mounts, in a mount namespace of its own."""
     machine = Machine(site, name)
     disk = machine.directory / "mounted"
@@ -218,7 +220,7 @@ def _operate(site: Site, name: str, system: str) -> None:
         _mount("-o", "loop", machine.disk, disk)
         (disk / "changes").mkdir(exist_ok=True)
         (disk / "work").mkdir(exist_ok=True)
-        _mount("-t", "overlay", "overlay", "-o", f"lowerdir={system},upperdir={disk}/changes,workdir={disk}/work", root)
+        _mount("-t", "overlay", "overlay", "-o", f"lowerdir={layers},upperdir={disk}/changes,workdir={disk}/work", root)
         label = disk / "name"  # a copied disk has the other machine's
         if not label.exists() or label.read_text() != machine.name:
             _name(machine, root)

@@ -21,6 +21,7 @@ from flask_hsmx_cluster.version import __version__
 from tests.machines.debian import bare_system
 from tests.machines.machine import Machine, clear
 from tests.machines.page import Block, Page, with_values
+from tests.machines.python import PYTHON
 from tests.machines.site import REPOSITORY, VIRTUAL_IP, Site
 from tests.support.waiting import within
 
@@ -28,7 +29,7 @@ __all__ = ["SYNC", "VALUES", "VIRTUAL_IP", "Gateway", "Pair", "build_wheel", "in
 
 SYNC = {"a": "192.168.254.1", "b": "192.168.254.2"}
 WAN = {"a": "203.0.113.2/29", "b": "203.0.113.3/29"}
-VALUES = {"SECRET_KEY": "a-key-for-both-gateways", "PASSWORD": "admin"}
+VALUES = {"PYTHON": PYTHON, "SECRET_KEY": "a-key-for-both-gateways", "PASSWORD": "admin"}
 DONE = "::done::"
 
 

@@ -100,8 +100,6 @@ class Flatmates(Users):
 class Cyclists(Users):
     def log_in(self) -> dict[str, str]:
         answer = ask("POST", "/api/auth/login", {"email": "ada@example.com", "password": PASSWORD})
-        if token := json.loads(answer.body).get("auth_token"):  # the older release
-            return {"Authorization": f"Bearer {token}"}
         cookies = "; ".join(f"{name}={value}" for name, value in answer.cookies.items())
         return {"Cookie": cookies, "X-CSRF-TOKEN": answer.cookies["csrf_access_token"]}
 
@@ -125,9 +123,9 @@ class App:
 IHATEMONEY = App("ihatemoney", "7.1.1", "7.2.1", "c941aaca38c2", Flatmates, "SELECT what FROM bill")
 FITTRACKEE = App(
     "fittrackee",
-    "1.0.7",
     "1.3.6",
-    "2e3a59ebbc59",
+    "1.4.0",
+    "3a601e964fc7",
     Cyclists,
     "SELECT title FROM workouts",
     prerequisites="""apt-get install -y --no-install-recommends postgresql-15-postgis-3 libmagic1

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.machines.observation import no_sale_lost
-from tests.machines.page import with_values
 from tests.machines.pair import Gateway, Pair, installed_pair
 from tests.support.waiting import within
 
@@ -34,12 +33,11 @@ def upgrade_and_reboot(gateway: Gateway, script: str) -> None:
 @pytest.mark.thorough
 def test_no_sale_is_lost_while_both_gateways_go_to_debian_13(bookworm: Pair, report: Callable[[str], None]) -> None:
     pair = bookworm
-    values, upgrade, after_reboot, clean_up = pair.operating.blocks("Upgrading Debian 12 to 13")
-    script = with_values(values, {"WHEEL": pair.put_wheel()}) + upgrade.text
+    upgrade, after_reboot, clean_up = pair.operating.blocks("Upgrading Debian 12 to 13")
     with no_sale_lost(pair, "Debian 12 to 13", report):
         for gateway in (pair.passive, pair.active):
             began = time.monotonic()
-            upgrade_and_reboot(gateway, script)
+            upgrade_and_reboot(gateway, upgrade.text)
             gateway.run(f"set -e\n{after_reboot.text}")
             pair.wait_until_whole()
             print(f"{time.monotonic() - began:6.1f} s  upgrade of gateway {gateway.name}", file=sys.stderr, flush=True)

@@ -16,6 +16,7 @@ from tests.machines.machine import clear
 from tests.machines.observation import no_sale_lost
 from tests.machines.page import Block, Page
 from tests.machines.pair import Gateway, Pair, copy_package
+from tests.machines.python import PYTHON
 from tests.machines.site import REPOSITORY, Site
 from tests.support.waiting import within
 
@@ -66,7 +67,7 @@ def deploy(pair: Pair, source: str, settings: str = "") -> str:
     for gateway in pair.gateways.values():
         gateway.put(APP, "/root/existing_app")
     embed = f"printf %s {shlex.quote(settings + PAGE.read_program() + HOOK)} >>/home/hotel/site/hotel.py"
-    pair.follow([Block("Deploy", "", (APP / "deploy.sh").read_text() + embed)])
+    pair.follow([Block("Deploy", "", f"PYTHON={PYTHON}\n" + (APP / "deploy.sh").read_text() + embed)])
     if source == "git":
         with tempfile.TemporaryDirectory() as directory:
             clone = copy_package(Path(directory))

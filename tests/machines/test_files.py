@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.machines.pair import Gateway, Pair
+from tests.machines.python import PYTHON
 from tests.support.waiting import within
 
 pytestmark = pytest.mark.thorough
@@ -107,7 +108,7 @@ def test_a_failover_keeps_the_last_upload_and_the_open_file_of_another_users_ser
 
 
 def as_app(gateway: Gateway, *arguments: str) -> list[str]:
-    return gateway.shell("/usr/sbin/runuser", "-u", "firmware", "--", "python3", "-c", *arguments)
+    return gateway.shell("/usr/sbin/runuser", "-u", "firmware", "--", PYTHON, "-c", *arguments)
 
 
 def list_files(gateway: Gateway) -> str:
@@ -125,7 +126,7 @@ def test_the_apps_closed_folders_are_copied_through_failovers_and_reboots(
 
     first = sharing.active
     closed = (
-        f"runuser -u firmware -- python3 -c 'import os; os.mkdir(\"{STATE}/755\", 0o755)' && getfacl -pa {STATE}/755"
+        f"runuser -u firmware -- python -c 'import os; os.mkdir(\"{STATE}/755\", 0o755)' && getfacl -pa {STATE}/755"
     )
     report("before: " + " ".join(first.run(closed).stdout.split()))
     upload("first")

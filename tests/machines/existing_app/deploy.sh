@@ -1,11 +1,11 @@
 # Deploys hotel.py as tutorials do: in a closed home, owned by its user, and with everything redirected to HTTPS.
 apt-get update
-apt-get install -y python3-venv postgresql nginx ssl-cert
+apt-get install -y postgresql nginx ssl-cert
 useradd --create-home hotel
 chmod 700 /home/hotel
 install -D /root/existing_app/hotel.py /home/hotel/site/hotel.py
-python3 -m venv /home/hotel/site/venv
-/home/hotel/site/venv/bin/pip install flask-login flask-sqlalchemy 'gunicorn<26' 'psycopg[binary]' python-dotenv
+"$PYTHON" -m venv /home/hotel/site/venv
+/home/hotel/site/venv/bin/pip install flask-login flask-sqlalchemy gunicorn 'psycopg[binary]' python-dotenv
 (
     umask 077
     echo SECRET_KEY=a-key-for-both-gateways >/home/hotel/site/.env
