@@ -47,14 +47,14 @@ class Fingerprints:
 
 
 def take_fingerprint(app_directory: str) -> str:
-    """Return a hash of the environment's packages, and of the Python files in the app's directory."""
-    digest = hashlib.sha256()
+    """Return a hash of the interpreter's place, the environment's packages, and the Python files of the app."""
+    digest = hashlib.sha256(os.fsencode(os.path.realpath(sys.executable)))
     base, pattern = Path(sysconfig.get_path("purelib")), "*.dist-info/RECORD"
     if sys.prefix != sys.base_prefix:  # a link in this path may lead to another environment and Python by now
         base, pattern = Path(sys.executable).parents[1], f"lib/python*/site-packages/{pattern}"
     for record in sorted(base.glob(pattern)):
         lines = (line for line in _read(record).splitlines() if not _GENERATED.search(line))
-        digest.update(b"\n".join([os.fsencode(record.relative_to(base)), *sorted(lines)]))
+        digest.update(b"\n".join([os.fsencode(record.parent.name), *sorted(lines)]))
     for module in _list_modules(Path(app_directory), is_root=True) if app_directory else ():
         digest.update(os.fsencode(module.relative_to(app_directory)) + _read(module))
     return digest.hexdigest()

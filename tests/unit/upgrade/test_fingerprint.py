@@ -39,3 +39,14 @@ def test_only_code_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name:
     monkeypatch.setattr(sys, "prefix", str(tmp_path / "venv"))
     write(RECORD, MODULE)
     assert (write("hotel.py", "pass") != write(name, text)) == differs
+
+
+def test_another_build_of_python_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def link_to(build: str) -> str:
+        python.unlink(missing_ok=True)
+        python.symlink_to(tmp_path / build)
+        return take_fingerprint("")
+
+    python = tmp_path / "python"
+    monkeypatch.setattr(sys, "executable", str(python))
+    assert link_to("one") == link_to("one") != link_to("two")
