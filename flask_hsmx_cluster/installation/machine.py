@@ -16,7 +16,7 @@ from ..config import Config, ConfigVars
 from ..control import ControlClient
 from ..core.linux import file_io
 from ..core.linux.file_io import MEMORY_LINK, SHARED_MEMORY
-from ..core.linux.interpreter import IMPORT_ROOT
+from ..core.linux.interpreter import IMPORT_ROOT, list_python_directories
 from ..core.linux.nftables import ToolFailed, run
 from ..core.linux.ports import write_sysctl
 from ..core.node.api import GetStatus
@@ -380,13 +380,6 @@ def _list_capabilities_of_features(config: Config) -> Iterator[str]:
         yield "CAP_LEASE"  # to tell whether another user's file is open for writing, before it is replaced
 
 
-def _follow_links(program: Path) -> Iterator[Path]:
-    """Yield each directory through which links lead to a program, such as the ``~/.local/bin`` of uv."""
-    while program.is_symlink():
-        program = Path(os.path.normpath(program.parent.resolve() / program.readlink()))
-        yield program.parent
-
-
 def build_machine_unit_settings(config: Config, web: WebApp, environment_files: Sequence[str]) -> unit.Site:
     """Return the machine-specific parts of the units, for the current app and environment.
 
@@ -407,8 +400,7 @@ def build_machine_unit_settings(config: Config, web: WebApp, environment_files: 
     )
     if web.uid is None:
         return replace(site, is_provisional=not web.loaded_by_agent)
-    prefixes = (Path(sys.prefix), Path(sys.base_prefix), IMPORT_ROOT, *_follow_links(Path(sys.executable)))
-    paths = {each for path in prefixes for each in (path, path.resolve())}
+    paths = {each for path in (IMPORT_ROOT, *list_python_directories()) for each in (path, path.resolve())}
     if (linked := Path(site.command[0]).parents[1]).resolve() in paths:
         paths.add(linked)
     environment = sorted(path for path in paths if paths.isdisjoint(path.parents))

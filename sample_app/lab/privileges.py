@@ -8,10 +8,10 @@ import contextlib
 import os
 import shlex
 import stat
-import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from flask_hsmx_cluster.core.linux.interpreter import list_python_directories
 from flask_hsmx_cluster.pppoe import pppd
 
 REPOSITORY = Path(__file__).resolve().parents[2]
@@ -77,11 +77,7 @@ def _mounts(machine: Path) -> Iterator[str]:
         yield _bind(tun, _TUN)
     if (peers := machine / "peers").exists():
         yield _bind(peers, pppd.PEER_PATH.parent)
-    needed = {
-        path: closed
-        for path in (REPOSITORY, Path(sys.prefix), Path(sys.base_prefix))
-        if (closed := _closed_ancestor(path))
-    }
+    needed = {path: closed for path in (REPOSITORY, *list_python_directories()) if (closed := _closed_ancestor(path))}
     for number, path in enumerate(needed):
         aside = machine / f"needed-{number}"
         yield f"mkdir -p {_quoted(aside)}"

@@ -1,7 +1,9 @@
 """Starts and stops child processes."""
 
+import os
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TypedDict
 
@@ -24,6 +26,15 @@ class PopenArguments(TypedDict, total=False):
 def module_command(module: str) -> list[str]:
     """Return the command that runs a module with this Python."""
     return [sys.executable, *_OPTIONS, "-m", module]
+
+
+def list_python_directories() -> Iterator[Path]:
+    """Yield what starting this Python needs: its environment, its base, and links between, as in ``~/.local/bin``."""
+    yield from map(Path, (sys.prefix, sys.base_prefix))
+    program = Path(sys.executable)
+    while program.is_symlink():
+        program = Path(os.path.normpath(program.parent.resolve() / program.readlink()))
+        yield program.parent
 
 
 def stop_process(process: subprocess.Popen[bytes], timeout_s: float) -> None:
