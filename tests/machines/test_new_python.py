@@ -68,7 +68,7 @@ def switch(pair: Pair, command: str, python: str) -> None:
 
 def test_no_sale_is_lost_while_a_pair_changes_its_python(released: Pair, report: Callable[[str], None]) -> None:
     pair = released
-    values, build, forth, back = NOTES.blocks("Changing the Python")
+    values, build, forth, former = NOTES.blocks("Changing the Python")
     wheel = pair.put_wheel()
 
     def prepare(python: str, environment: str) -> str:
@@ -88,7 +88,7 @@ def test_no_sale_is_lost_while_a_pair_changes_its_python(released: Pair, report:
         command = prepare(PYTHON, "venv-new")
         switch(pair, command, PYTHON)
     with no_sale_lost(pair, "back to Debian's Python", report):
-        switch(pair, back.text, "/usr/bin/python3.11")
+        switch(pair, f"{former.text}\n{forth.text}", "/usr/bin/python3.11")
     with no_sale_lost(pair, f"to Python {VERSION} again", report):
         switch(pair, command, PYTHON)
 
