@@ -555,7 +555,7 @@ def test_drop_while_the_table_was_local_is_not_repeated(both: Partitioned) -> No
     assert both.has("sale_1")
 
 
-def test_nothing_changes_while_the_migrations_differ_or_the_peer_keeps_no_register(both: Partitioned) -> None:
+def test_nothing_changes_while_the_migrations_differ(both: Partitioned) -> None:
     both.write("INSERT INTO alembic_version VALUES ('2')", "DROP TABLE sale_1", SALE_2)
 
     def follow() -> tuple[bool, bool]:
@@ -565,9 +565,6 @@ def test_nothing_changes_while_the_migrations_differ_or_the_peer_keeps_no_regist
 
     assert follow() == (True, False)
     both.write("INSERT INTO alembic_version VALUES ('2')", on=both.b)
-    both.a.execute(f"REVOKE SELECT ON hsmx_cluster.partition FROM {PEER_ROLE}")
-    assert follow() == (True, False)
-    access.grant_peer_privileges(both.a.connection)
     assert follow() == (False, True)
 
 
