@@ -13,6 +13,7 @@ from tests.machines.page import Block, Page, with_values
 from tests.machines.pair import Gateway, Pair
 from tests.machines.python import PREFIX, PYTHON, VERSION
 from tests.machines.site import REPOSITORY, Site
+from tests.support.waiting import within
 
 pytestmark = pytest.mark.thorough
 
@@ -96,3 +97,10 @@ def test_no_sale_is_lost_while_a_pair_changes_its_python(released: Pair, report:
     command = prepare(f"{HOME}/.local/bin/python{VERSION}", "venv-home")
     with no_sale_lost(pair, "only the Python moves, into a home", report):
         switch(pair, command, f"{HOME}/.local/share/python/bin/python{VERSION}")
+        spare = pair.passive
+        before_boot = spare.first_process
+        spare.run("systemctl reboot")
+        assert within(30, lambda: spare.first_process not in (before_boot, None))
+        spare.wait_until_up()
+        spare.run("systemctl is-active hsmx-cluster-agent")
+        pair.wait_until_whole()
