@@ -282,6 +282,16 @@ def test_partition_with_partitions_is_detached_whole_and_dropped_without_the_one
     assert both.has("sale_21")
 
 
+def test_filled_table_that_is_attached_to_one_without_a_key_keeps_its_equal_rows(both: Partitioned) -> None:
+    both.write(
+        "CREATE TABLE log_1 (LIKE log)",
+        "INSERT INTO log_1 SELECT 1, n % 2 FROM generate_series(1, 6) AS n",
+        "ALTER TABLE log ATTACH PARTITION log_1 FOR VALUES IN (1)",
+    )
+    both.follow()
+    assert both.b.execute("SELECT line, count(*) FROM log GROUP BY 1 ORDER BY 1") == [("0", 3), ("1", 3)]
+
+
 def test_reattached_partition_is_served_with_its_rows_after_a_failover_before_the_refill(both: Partitioned) -> None:
     both.write(DETACH, "INSERT INTO sale_1 VALUES (11, 2)", ATTACH)
     wait_until(both.follow_once)

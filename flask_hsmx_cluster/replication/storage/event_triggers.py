@@ -225,8 +225,10 @@ BEGIN
         FOR definition IN SELECT tgname FROM pg_trigger WHERE tgrelid = part AND tgname = 'hsmx_cluster_mirror' LOOP
             EXECUTE format('ALTER TABLE %s DISABLE TRIGGER %I', part, definition);  -- after_ddl() enables it again
         END LOOP;
+        -- Counting sends all deletions first. Without a key, a later one would remove an equal row on the peer.
         PERFORM hsmx_cluster.as_owner(part, format('WITH gone AS (DELETE FROM ONLY %1$s RETURNING *) '
-            'INSERT INTO %1$s (%2$s) OVERRIDING SYSTEM VALUE SELECT %2$s FROM gone', part, (
+            'INSERT INTO %1$s (%2$s) OVERRIDING SYSTEM VALUE SELECT %2$s FROM gone '
+            'WHERE (SELECT count(*) FROM gone) > 0', part, (
                 SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute
                 WHERE attrelid = part AND attnum > 0 AND NOT attisdropped AND attgenerated = '')));
     END IF;
