@@ -1,12 +1,15 @@
 """Requests that are generated from the OpenAPI document."""
 
 import os
+from functools import partial
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis.errors import Unsatisfiable
 
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.membership.nodes import parse_link_endpoints
 from flask_hsmx_cluster.web import api
 
 from ..web.conftest import PREFIX, compiled, lend, make_app, socket_path, with_database
@@ -31,6 +34,22 @@ CHECKS = (
 )
 
 
+def list_replies() -> dict[str, Any]:
+    """Three handlers check more than their requests' types, so their stand-ins must too."""
+    successes = list_successes()
+
+    def take_over(by: str) -> object:
+        if not by.strip():
+            raise RequestRefused("A name is missing.")
+        return {"by": by}
+
+    def join(verb: str, ends: Any, **_others: object) -> object:
+        parse_link_endpoints(ends)
+        return successes[verb]
+
+    return successes | {"take_over": take_over} | {verb: partial(join, verb) for verb in ("join", "join_preview")}
+
+
 @pytest.mark.parametrize("mode", ["POSITIVE", "NEGATIVE"])
 @pytest.mark.parametrize("permission", [True, False], ids=["allowed", "forbidden"])
 def test_requests_generated_from_the_openapi_document_get_only_documented_responses(
@@ -39,7 +58,7 @@ def test_requests_generated_from_the_openapi_document_get_only_documented_respon
     is_allowed = [True]
     app = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: is_allowed[0])
     with_database.keep(OWN_ID, make_change(1))
-    with_database.dictate(**list_successes())
+    with_database.dictate(**list_replies())
     DictatedRenewal(with_database)
     schema = schemathesis.openapi.from_wsgi(f"{PREFIX}/api/openapi.json", app)
     is_allowed[0] = permission
