@@ -32,4 +32,4 @@ class Configure(WorkerRequest[None], name="configure", timeout_s=5.0):
 
 # An etcd member restarts in less time than the delay.
 #: The arbiter hasn't answered for 15 s. Fix: Check etcd, the route to it, and the certificates.
-declare_alarms("links", AlarmKind("arbiter", Sentence("arbiter unreachable"), delay_s=15))
+declare_alarms("links", AlarmKind("arbiter", Sentence("arbiter unreachable"), risk=None, delay_s=15))

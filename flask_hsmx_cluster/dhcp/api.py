@@ -28,10 +28,10 @@ declare_alarms(
     "events",
     #: The uplink has no DHCP lease, or the lease is invalid or overlaps one of the cluster's networks. Fix: Check modem
     #: and provider, or change one of the two networks. The client keeps asking.
-    AlarmKind("dhcp_lease", Sentence("DHCP uplink"), delay_s=15, stops="internet"),
+    AlarmKind("dhcp_lease", Sentence("DHCP uplink"), risk=None, delay_s=15, stops="internet"),
     #: The provider hasn't renewed the DHCP lease. Guests are served until it expires. Fix: Check modem and provider.
-    AlarmKind("dhcp_renewal", Sentence("DHCP uplink")),
+    AlarmKind("dhcp_renewal", Sentence("DHCP uplink"), risk=None),
     #: The agent can run no DHCP client, or may not use UDP port 68. Fix: Install ``isc-dhcp-client``, and run ``flask
     #: cluster agent install``.
-    AlarmKind("dhcp_client", Sentence("DHCP uplink")),
+    AlarmKind("dhcp_client", Sentence("DHCP uplink"), risk=None),
 )

@@ -48,4 +48,4 @@ class GetFirewall(
 
 FIREWALL_TOPIC = Topic("firewall", Sentence("Check the firewall rules"), view="firewall")
 #: The kernel rejects the agent's firewall table. Fix: Check nftables.
-declare_alarms(FIREWALL_TOPIC.name, AlarmKind("firewall_table", Sentence("firewall rules")))
+declare_alarms(FIREWALL_TOPIC.name, AlarmKind("firewall_table", Sentence("firewall rules"), risk=None))

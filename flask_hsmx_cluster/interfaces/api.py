@@ -42,11 +42,11 @@ class GetInterfaces(WebRequest[InterfaceReport], name="interfaces", rest="GET in
 declare_alarms(
     SETTINGS_TOPIC.name,
     #: A network manager would remove shared addresses. Fix: Tell it to leave the interface alone.
-    AlarmKind("port_managed", Sentence("another network manager")),
+    AlarmKind("port_managed", Sentence("another network manager"), risk=None),
     #: A link has its address only while it has a carrier. Fix: Tell the network manager to ignore the carrier.
-    AlarmKind("link_needs_carrier", Sentence("another network manager")),
+    AlarmKind("link_needs_carrier", Sentence("another network manager"), risk=None),
     #: A network file has a shared address. Fix: Remove it there, on both gateways.
-    AlarmKind("address_listed", Sentence("another network manager")),
+    AlarmKind("address_listed", Sentence("another network manager"), risk=None),
     #: IPv6 forwarding is off. Fix: Set ``net.ipv6.conf.all.forwarding=1``.
-    AlarmKind("not_forwarding", Sentence("no IPv6 forwarding")),
+    AlarmKind("not_forwarding", Sentence("no IPv6 forwarding"), risk=None),
 )

@@ -163,9 +163,11 @@ REPLACE_TOPIC = Topic("replace", Sentence("Replace %(name)s …", name=""), view
 LEAVE_TOPIC = Topic("leave", Sentence("Leave the cluster …"), view="leave_page")
 #: The other gateway hasn't confirmed that this gateway has joined. Fix: Restore the link, or cancel with ``flask
 #: cluster leave --force``.
-declare_alarms("events", AlarmKind("joining", Sentence("join not confirmed"), is_shared=True))
+declare_alarms("events", AlarmKind("joining", Sentence("join not confirmed"), risk=None, is_shared=True))
 declare_alarms(
     "links",
     #: A link drops large packets. Fix: Set the same MTU on both interfaces and the switch.
-    AlarmKind("mtu_*", Sentence("large packets lost (%(name)s)", name=""), caused_by=DEAD_LINK, is_shared=True),
+    AlarmKind(
+        "mtu_*", Sentence("large packets lost (%(name)s)", name=""), risk=None, caused_by=DEAD_LINK, is_shared=True
+    ),
 )

@@ -60,11 +60,11 @@ declare_alarms(
     NETWORKS_TOPIC.name,
     #: IPv6 is disabled on an interface that needs it, or a kernel setting can't be restored. Fix: Correct the named
     #: setting.
-    AlarmKind("sysctl_*", Sentence("kernel settings (%(name)s)", name=""), caused_by=DEAD_PORT),
+    AlarmKind("sysctl_*", Sentence("kernel settings (%(name)s)", name=""), risk=None, caused_by=DEAD_PORT),
     #: The agent can't keep proxy ARP from answering on the passive gateway. Fix: Install nftables, or switch proxy ARP
     #: off.
-    AlarmKind("proxy_arp", Sentence("proxy ARP"), is_threat=True),
+    AlarmKind("proxy_arp", Sentence("proxy ARP"), risk=None, is_threat=True),
     #: Firewall rules or services miss the traffic of a virtual MAC. Fix: Name both devices in them, such as ``eth0``
     #: and ``vm-eth0``.
-    AlarmKind("virtual_mac_*", Sentence("virtual MAC on %(name)s", name="")),
+    AlarmKind("virtual_mac_*", Sentence("virtual MAC on %(name)s", name=""), risk=None),
 )

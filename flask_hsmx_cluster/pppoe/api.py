@@ -55,8 +55,10 @@ declare_alarms(
     PPPOE_TOPIC.name,
     #: The passive gateway lacks pppd, its current peer file or a carrier, or can't learn the active gateway's sessions.
     #: Fix: Install ppp, run ``flask cluster agent install --pppoe``, connect the modem, or check the web app.
-    AlarmKind("pppoe", Sentence("PPPoE after a failover")),
+    AlarmKind("pppoe", Sentence("PPPoE after a failover"), risk=None),
     #: A PPPoE connection is down. Fix: Check line and credentials. ``flask cluster pppoe connect NAME`` redials at
     #: once.
-    AlarmKind("pppoe_*", Sentence("PPPoE connection %(name)s", name=""), caused_by=DEAD_PORT, stops="internet"),
+    AlarmKind(
+        "pppoe_*", Sentence("PPPoE connection %(name)s", name=""), risk=None, caused_by=DEAD_PORT, stops="internet"
+    ),
 )

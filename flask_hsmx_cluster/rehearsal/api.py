@@ -160,5 +160,5 @@ REHEARSAL_TOPIC = Topic("rehearsal", Sentence("Open the rehearsal"), view="rehea
 declare_alarms(
     REHEARSAL_TOPIC.name,
     #: A rehearsal failed. Fix: Mend the cause on its sheet and rehearse again, or dismiss the alarm.
-    AlarmKind("rehearsal", Sentence("rehearsal failed"), is_shared=True, is_threat=True),
+    AlarmKind("rehearsal", Sentence("rehearsal failed"), risk=None, is_shared=True, is_threat=True),
 )

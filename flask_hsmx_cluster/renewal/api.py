@@ -117,8 +117,8 @@ CERTIFICATES_TOPIC = Topic("certificates", Sentence("Open certificates and upgra
 declare_alarms(
     CERTIFICATES_TOPIC.name,
     #: The HTTPS certificate expires soon or is invalid. Fix: Renew it.
-    AlarmKind("certificate", Sentence("certificate")),
+    AlarmKind("certificate", Sentence("certificate"), risk=None),
     # The delay is longer than a restart of the web server.
     #: The HTTPS port shows no certificate. Fix: Check the web server and ``HSMX_CLUSTER_HTTPS``.
-    AlarmKind("certificate_unseen", Sentence("certificate"), delay_s=120),
+    AlarmKind("certificate_unseen", Sentence("certificate"), risk=None, delay_s=120),
 )

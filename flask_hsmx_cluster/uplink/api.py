@@ -27,13 +27,14 @@ STATUS = Section[list[GuestTrafficStatus]]("guest_traffic", [])
 declare_alarms(
     "networks",
     #: The kernel can't run the uplink test. Fix: Load the named kernel modules.
-    AlarmKind("uplink", Sentence("uplink test")),
+    AlarmKind("uplink", Sentence("uplink test"), risk=None),
     #: Critical: no guest gets through to the internet, or the uplink test fails and a guest who was online before gets
     #: no answer. Warning: guests have stopped trying since then, so nobody knows whether the outage is over. It is also
     #: a warning if the test fails while no guest is served. Fix: Check what the alarm names.
     AlarmKind(
         "uplink_*",
         Sentence("way to the internet from %(name)s", name=""),
+        risk=None,
         caused_by=(*DEAD_PORT, "sysctl_*", "routing_*", "unreachable_*"),
         stops="port",
         is_doubt=True,

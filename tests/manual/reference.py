@@ -16,7 +16,7 @@ from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.cli.catalog import SECTIONS
 from flask_hsmx_cluster.config import ConfigVars
 from flask_hsmx_cluster.core.cli.app_use import MARKS
-from flask_hsmx_cluster.core.health.alarm_kinds import KINDS
+from flask_hsmx_cluster.core.health.alarm_kinds import KINDS, AlarmKind
 from flask_hsmx_cluster.core.settings import interfaces, model, networks, notify, pppoe
 from flask_hsmx_cluster.core.store import store
 from flask_hsmx_cluster.installation.host_app import SLOW_APP_TIMEOUT_S
@@ -74,7 +74,11 @@ def read_assignments(path: Path) -> Iterator[tuple[str, str]]:
 
 
 def find_calls(name: str) -> Iterator[tuple[Path, int, str]]:
-    """Yield the file, line and key of each call. A key has ``*`` for the variable part of an f-string."""
+    return ((path, call.lineno, key) for path, key, call in read_calls(name))
+
+
+def read_calls(name: str) -> Iterator[tuple[Path, str, ast.Call]]:
+    """Yield the file and key of each call, and the call. A key has ``*`` for the variable part of an f-string."""
     for path in sorted(PACKAGE.rglob("*.py")):
         if f"{name}(" not in (text := path.read_text()):
             continue
@@ -83,7 +87,7 @@ def find_calls(name: str) -> Iterator[tuple[Path, int, str]]:
                 parts = node.args[0].values if isinstance(node.args[0], ast.JoinedStr) else node.args[:1]
                 key = "".join(str(part.value) if isinstance(part, ast.Constant) else "*" for part in parts)
                 if key.strip("*_"):
-                    yield path, node.lineno, key.replace("*_*", "*")
+                    yield path, key.replace("*_*", "*"), node
 
 
 def render_configuration() -> str:
@@ -223,11 +227,18 @@ def render_commands() -> str:
     )
 
 
+def describe_risk(kind: AlarmKind) -> str:
+    if kind.risk is None:
+        return "no"
+    return "on the spare" if kind.risk == "start" else "if critical" if kind.is_safe_as_warning else "yes"
+
+
 def render_alarms() -> str:
     features.load("api")
     comments = {key: read_comment(path, line) for path, line, key in find_calls("AlarmKind")}
     alarms = [
-        [f"`{key}`", *(comments.get(key) or kind.title).partition(" Fix: ")[::2]] for key, kind in sorted(KINDS.items())
+        [f"`{key}`", *(comments.get(key) or kind.title).partition(" Fix: ")[::2], describe_risk(kind)]
+        for key, kind in sorted(KINDS.items())
     ]
     findings = defaultdict(set)
     for path, _line, key in find_calls("Finding"):
@@ -237,7 +248,10 @@ def render_alarms() -> str:
         """An alarm is a lasting problem. The status shows its cause and its fix, and `--json` shows its key. `*` is the
         name of an interface, link, service or directory. With the prefix `peer_`, an alarm is about the other gateway.
         [Troubleshooting](../troubleshooting.md) goes by symptom.""",
-        render_table(["key", "meaning", "fix"], alarms),
+        """The last column says whether the alarm itself ends [*protected*](failover-rules.md#the-verdict). Where it
+        doesn't, the fault may still do so: by cutting guests off, or by ending the
+        [readiness](failover-rules.md#readiness).""",
+        render_table(["key", "meaning", "fix", "ends *protected*"], alarms),
         "## Findings",
         """A finding says why an action is refused or risky, and how to mend that. These are the keys, for scripts.
         A running pair repeats most checks of the database, and shows their findings as alarms. `table_unknown` and

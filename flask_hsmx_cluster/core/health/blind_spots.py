@@ -1,6 +1,6 @@
 """Which faults keep an alarm from being checked. An alarm that vanishes behind one of them is not over."""
 
-from .alarm_kinds import DATABASE_DOWN, LINK_KINDS, PEER_ABSENT, PEER_DATABASE_DOWN, identify
+from .alarm_kinds import DATABASE_DOWN, LINK_KINDS, PEER_ABSENT, PEER_DATABASE_DOWN, TABLE_FINDINGS, identify
 
 #: Once a check can run again, it finds a lasting fault within this many seconds.
 RECHECK_S = 45.0
@@ -16,7 +16,7 @@ _DIFFERENCES = ("arbiter_differs", "scopes_differ", "secret_key", "settings_unde
 HIDDEN_KINDS = {
     ("peer",): (*LINK_KINDS, *_REPLICATION, *_COPYING, *_CONNECTIONS, *_DIFFERENCES, "takeover_failed"),
     ("peer_web_app",): ("secret_key",),
-    DATABASE_DOWN: (*_REPLICATION, "table_*", "table_missing", "column_missing", "wal_kept", "data_step_skipped"),
+    DATABASE_DOWN: (*_REPLICATION, *TABLE_FINDINGS, "column_missing", "wal_kept", "data_step_skipped"),
     ("data_problem",): ("database_*", "database_commit_mode"),
     PEER_DATABASE_DOWN: _REPLICATION,
     ("services",): ("service_*", "check_*", "guests_*", "standby_*", "hooks_app", "pppoe_*", "conntrack"),

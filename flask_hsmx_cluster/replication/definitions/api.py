@@ -44,8 +44,10 @@ declare_alarms(
     COVERAGE_TOPIC.name,
     #: A function, view, trigger or other definition has differed for two minutes, so a failover would change what the
     #: database does. Fix: Make the same change on both gateways, or accept the difference.
-    AlarmKind("definitions_differ", Sentence("definitions differ"), caused_by=_EXPLAINED, is_shared=True),
+    AlarmKind(
+        "definitions_differ", Sentence("definitions differ"), risk="behaviour", caused_by=_EXPLAINED, is_shared=True
+    ),
     #: Only plain indexes have differed for two minutes, so queries may be slower after a failover. Fix: Make the same
     #: change on both gateways, or accept the difference.
-    AlarmKind("indexes_differ", Sentence("indexes differ"), is_shared=True),
+    AlarmKind("indexes_differ", Sentence("indexes differ"), risk=None, is_shared=True),
 )
