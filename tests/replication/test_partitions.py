@@ -292,6 +292,39 @@ def test_filled_table_that_is_attached_to_one_without_a_key_keeps_its_equal_rows
     assert both.b.execute("SELECT line, count(*) FROM log GROUP BY 1 ORDER BY 1") == [("0", 3), ("1", 3)]
 
 
+@pytest.mark.parametrize(
+    "cure", ["DROP TABLE sale_2", "ALTER TABLE sale ATTACH PARTITION sale_2 FOR VALUES FROM (20) TO (30)"]
+)
+def test_table_that_was_shared_by_itself_gets_its_rows_as_a_partition(both: Partitioned, cure: str) -> None:
+    """The passive gateway has made it too, and has yet to copy it."""
+    for each in (both.b, both.a):
+        both.write("CREATE TABLE sale_2 (LIKE sale INCLUDING ALL)", on=each)
+    both.write("INSERT INTO sale_2 VALUES (20, 2)")
+    alone = Scope((*SCOPE.tables, TableScope("public", "sale_2", "shared")))
+    publish(both.a.connection, alone)
+    write_fence.arm(both.a.connection, alone)
+    both.write("ALTER TABLE sale ATTACH PARTITION sale_2 FOR VALUES FROM (20) TO (30)")
+    publish(both.a.connection, SCOPE)
+    assert not both.follow_once()
+    assert [finding.key for finding in both.follower.findings] == ["schema_partition"]
+    both.write(cure, on=both.b)
+    both.follow()
+    assert both.b.execute("SELECT id FROM sale ORDER BY 1") == [(1,), (2,)]
+
+
+@pytest.mark.parametrize(
+    "renames",
+    [[("sale_1", "sale_one")], [("sale_1", "old_1"), ("sale_2", "sale_1"), ("old_1", "sale_2")]],
+    ids=["one", "swapped"],
+)
+def test_rename_of_an_attached_partition_follows(both: Partitioned, renames: list[tuple[str, str]]) -> None:
+    both.write(SALE_2, "INSERT INTO sale VALUES (20, 2)")
+    both.follow()
+    both.write("; ".join(f"ALTER TABLE {old} RENAME TO {new}" for old, new in renames))
+    both.follow()
+    both.assert_alike()
+
+
 def test_reattached_partition_is_served_with_its_rows_after_a_failover_before_the_refill(both: Partitioned) -> None:
     both.write(DETACH, "INSERT INTO sale_1 VALUES (11, 2)", ATTACH)
     wait_until(both.follow_once)
@@ -484,12 +517,12 @@ def test_partition_that_comes_from_a_dump_follows(both: Partitioned) -> None:
     both.assert_alike()
 
 
-def test_partition_that_was_made_on_both_by_hand_works_and_is_dropped_under_its_own_name(both: Partitioned) -> None:
+def test_partition_that_was_made_on_both_by_hand_works_and_takes_the_active_gateways_name(both: Partitioned) -> None:
     both.write(SALE_2.replace("sale_2", "old_2"), on=both.b)
     both.follow()
     both.write(SALE_2, "INSERT INTO sale VALUES (20, 1)")
     both.follow()
-    assert both.b.execute("SELECT count(*) FROM old_2") == [(1,)]
+    assert both.b.execute("SELECT count(*) FROM sale_2") == [(1,)]
     both.write("DROP TABLE sale_2")
     both.follow()
     both.assert_alike()

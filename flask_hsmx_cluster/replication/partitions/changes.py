@@ -8,6 +8,7 @@ import logging
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from typing import Any, Final
 
 import psycopg
@@ -278,6 +279,12 @@ class PartitionChanges:
                 self._provide_schema(new_schema)
                 names = sql.Identifier(schema, new_table), sql.Identifier(new_schema)
                 self._own.execute(sql.SQL("ALTER TABLE {} SET SCHEMA {}").format(*names))
+
+    def rename_aside(self, mine: Partition) -> Partition:
+        """Give a partition a name that nothing else has."""
+        name = sql.Identifier(self._split(mine.name)[0], f"partition_{mine.id.hex}").as_string()
+        self.rename(mine, aside := replace(mine, name=name))
+        return aside
 
     def refill(self, root: str) -> None:
         """Have a resync replace the rows of a table."""

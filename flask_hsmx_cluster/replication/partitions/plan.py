@@ -11,6 +11,8 @@ from typing import Final
 from ..storage.partition_register import Partition
 
 _REMOVED: Final = ("detached", "dropped")
+#: The own and the peer's state in which a partition takes the peer's name.
+_RENAMED: Final = (("attached", "attached"), ("detached", "detached"), ("detached", "attached"))
 
 
 @dataclass(frozen=True)
@@ -34,7 +36,7 @@ class Plan:
     :ivar detached_apart: partitions that each gateway has detached at another time, and so perhaps with other rows.
     :ivar unknown: removed partitions that this gateway has never had.
     :ivar twins: partitions that both gateways have made, and that get the peer's id.
-    :ivar refilled: the tables in which such a twin has replaced a partition that had the peer's rows.
+    :ivar refilled: the tables in which such a twin lacks rows that no stream brings.
     """
 
     detach: list[tuple[Partition, Partition]] = field(default_factory=list)
@@ -64,17 +66,12 @@ def make_plan(own: Iterable[Partition], peer: Iterable[Partition], roots: Mappin
     theirs = [each for each in peer if each.root in roots]
     plan = Plan()
     _plan_removals(plan, ours.values(), theirs)
-    names = {each.name for each in theirs}
     for entry in theirs:
         mine = ours.get(entry.id)
         if mine is None and entry.state in _REMOVED:
             plan.unknown.append(entry)
-        elif mine and mine.name and entry.name not in ("", mine.name):
-            # A partition that was made by hand keeps its name, unless another one needs it.
-            is_due = entry.state == "detached" or (entry.state == "attached" and mine.name in names)
-            is_returning = (mine.state, entry.state) == ("detached", "attached")
-            if is_returning or (is_due and mine.state == entry.state):
-                plan.rename.append((mine, entry))
+        elif mine and mine.name and entry.name not in ("", mine.name) and (mine.state, entry.state) in _RENAMED:
+            plan.rename.append((mine, entry))
     _plan_additions(plan, list(ours.values()), theirs, roots)
     return plan
 
@@ -118,6 +115,6 @@ def _plan_additions(plan: Plan, own: list[Partition], peer: list[Partition], roo
                 # Until its table is in sync, a twin may have rows that the peer has never had.
                 if roots[entry.root]:
                     plan.twins.append((twin, entry))
-                    plan.refilled |= {entry.root} if mine else set()
+                    plan.refilled |= {entry.root} if mine or entry.last_move else set()
             elif not twin:  # otherwise it waits for a removal
                 plan.create.append(describe_missing(entry, parent))
