@@ -14,11 +14,12 @@ from .waiting import WaitingTables
 def register(agent: Agent) -> None:
     replication, worker = agent.find(ReplicationManager), agent.find(ReplicatorProcess)
     ledger = agent.add(Ledger(agent, replication, worker, agent.find(FilesManager)))
-    if replication:
-        replication.pair_scope.prepare = ledger.prepare_scope
     measurer = agent.add(Measurer(agent, worker))
-    waiting = agent.add(WaitingTables(agent, worker))
+    waiting = agent.add(WaitingTables(agent, worker, ledger.is_matched))
     sharing = agent.add(
         SharingManager(agent, ledger, measurer, waiting, agent.failover.fail_over, agent.newest_data.may_follow)
     )
+    if replication:
+        replication.pair_scope.prepare = ledger.prepare_scope
+        replication.pair_scope.notice_tables = sharing.notice_tables
     agent.add(UndecidedTables(agent, ledger, measurer, sharing))

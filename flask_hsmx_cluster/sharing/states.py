@@ -43,6 +43,7 @@ class Facts(NamedTuple):
     :param is_open: it has stopped being shared, or it is new and has had rows for a while. Nobody has answered.
     :param is_led: an operator has said in advance that the active gateway's data counts.
     :param was_lacked: the passive gateway has lacked the table, and has not served since.
+    :param is_matched: only a pattern declares the table, and both releases have that.
     """
 
     active: Side
@@ -51,6 +52,7 @@ class Facts(NamedTuple):
     is_open: bool = False
     is_led: bool = False
     was_lacked: bool = False
+    is_matched: bool = False
 
 
 def find_state(facts: Facts, amounts: Sequence[Amount] = ()) -> State:
@@ -66,10 +68,12 @@ def find_state(facts: Facts, amounts: Sequence[Amount] = ()) -> State:
         return State.UNDECIDED if Amount.equals(*amounts) else State.LEFT_BEHIND
 
     # A pattern may cover a table that the passive gateway has yet to create.
-    is_agreed = active.declared == passive.declared or (facts.is_same_release and active.keeps and not passive.exists)
+    will_agree = (facts.is_same_release or facts.is_matched) and active.keeps and not passive.exists
+    is_agreed = active.declared == passive.declared or will_agree
     if facts.is_led:
         return State.SAFE if is_agreed else State.KEPT
-    if is_agreed and (active.is_new or facts.was_lacked) and not passive.keeps:
+    is_unserved = facts.was_lacked and passive.is_new if passive.keeps else active.is_new or facts.was_lacked
+    if is_agreed and is_unserved:
         return State.SAFE  # the passive gateway has only what its own migration or app has put there
     if not is_agreed and not active.keeps:
         return State.KEPT  # what only the passive gateway declares is not served yet

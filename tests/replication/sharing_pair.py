@@ -49,10 +49,12 @@ class Agent:
         self.declared = declared or self.declared
         core = self._build_core()
         self._scope = PairScope(self.declared)
-        replication = Mock(pair_scope=self._scope, set_up=self.set_up)
+        replication = Mock(
+            pair_scope=self._scope, set_up=self.set_up, get_peer_scope=lambda: self.other.declared.digests()
+        )
         self.ledger = Ledger(core, replication, self.gateway, None)
         measurer = Measurer(core, self.gateway)
-        self.waiting = WaitingTables(core, self.gateway)
+        self.waiting = WaitingTables(core, self.gateway, self.ledger.is_matched)
         self.sharing = SharingManager(
             core, self.ledger, measurer, self.waiting, self.pair.fail_over, lambda: self.may_follow
         )
@@ -135,6 +137,7 @@ class SharingPair:
         self.active.waiting.check_requested_failover()
         self.active.sharing.check_requested_failover()
         self.active.undecided.check_failover_command()
+        self.active.sharing.require_replicated_data()
         self.move_role()
 
     def answer(self, gateway: str = "") -> None:

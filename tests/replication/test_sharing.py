@@ -356,7 +356,7 @@ def test_local_table_that_gets_a_shared_name_is_not_published_before_the_agent_h
     run_on_both(pair, "ALTER TABLE radius RENAME TO login")
     for agent in (pair.a, pair.b):
         agent.gateway.ask("migration_share_new_tables")
-        assert agent.sql("SELECT FROM pg_publication_tables WHERE tablename = 'login'") == []
+        assert agent.sql("SELECT 1 FROM pg_publication_tables WHERE tablename = 'login'") == []
     pair.settle()
     assert (api.describe(pair.a.sharing.differences), pair.b.sql("TABLE login")) == ("login (a: 0, b: 1)", [("hotel",)])
 

@@ -20,19 +20,20 @@ from ..postgres.catalog_version import read_catalog_version
 from ..postgres.connections import Connection, fetch_first_value, nonblocking_transaction
 from ..postgres.names import PUBLICATIONS
 from ..prepare import table_checks
+from ..scope.patterns import get_literal_prefix
 from ..scope.scope import MIRROR_TRIGGER, Scope
 from ..storage import event_triggers
 from ..streams import publications
 
 log = logging.getLogger(__name__)
-#: Seconds between inspections while the digest stays the same. They are needed because the digest misses functions, and
-#: new tables that match a declared name pattern.
+#: Seconds between inspections while the digest stays the same. They are needed because the digest misses functions.
 INSPECTION_INTERVAL_S: Final = 60.0
 # The digest leaves out transaction ids. Otherwise a repair that changes nothing would trigger the next one.
 _DIGEST: Final = b"""
 WITH watched AS (
     SELECT oid, relname, relreplident, relpersistence FROM pg_class
-    WHERE relname = ANY(%s::name[]) AND relpersistence <> 't'
+    WHERE relpersistence <> 't'
+        AND (relname = ANY(%s::name[]) OR relkind IN ('r', 'p') AND NOT relispartition AND relname ^@ ANY(%s::text[]))
     UNION SELECT oid, relname, relreplident, relpersistence
     FROM hsmx_cluster.publication_row JOIN pg_class ON oid = member)
 SELECT sum(hashtext(line)) FROM (
@@ -59,7 +60,7 @@ _MIRRORS: Final = "SELECT count(*) FROM pg_trigger WHERE tgname = %s AND tgenabl
 class TableWatch:
     """Notices that a migration, a restore or an operator has changed what the cluster has set up.
 
-    :ivar digest: changes when somebody alters a shared table.
+    :ivar digest: changes when somebody alters a shared table, or creates one that a pattern may match.
     :ivar needs_repair: whether the last inspection has found damage. The repair resets it.
     """
 
@@ -75,7 +76,8 @@ class TableWatch:
         source = declared, read_catalog_version(connection, *_DIGESTED)
         if source != self._digested:
             names = [table.table for table in declared.shared()]
-            self.digest = connection.execute(_DIGEST, (names,), prepare=False).fetchall()[0][0]
+            prefixes = [get_literal_prefix(pattern.table) for pattern in declared.sharing_patterns()]
+            self.digest = connection.execute(_DIGEST, (names, prefixes), prepare=False).fetchall()[0][0]
             self._digested = source
         is_due = self.digest != self._inspected or boot_time_s() >= self._due_at
         if is_due and not fetch_first_value(connection, _IS_RESTORING):

@@ -280,7 +280,7 @@ def _detect_unfinished_restore(connection: Connection, setup: ReplicatorConfig) 
             Sentence("The database has been replaced, and session %(pid)s may still be restoring it.", pid=str(pid)),
             Sentence("Wait for the restore to finish, or end that session."),
         )
-    shares_tables = any(setup.scope.shared()) or any(pattern.kind != "local" for pattern in setup.scope.patterns)
+    shares_tables = any(setup.scope.shared()) or any(setup.scope.sharing_patterns())
     if shares_tables and not any(table_checks.restrict_scope_to_existing_tables(connection, setup.scope).shared()):
         return DatabaseFailure(
             Sentence("The database has been replaced, and has none of the shared tables."),

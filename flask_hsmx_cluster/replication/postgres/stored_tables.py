@@ -13,7 +13,7 @@ from ..scope import patterns
 from ..scope.scope import Scope, TableScope
 from . import search_path
 from .catalog import Name
-from .connections import Connection
+from .connections import Connection, fetch_first_value
 
 #: Selects the host's replicable tables. Partitions and the tables of extensions are excluded.
 _REPLICABLE: Final = f"""
@@ -44,6 +44,17 @@ WHERE c.relkind IN ('r', 'p') AND {search_path.HOST_ONLY}
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
 GROUP BY 1, 2 ORDER BY 1, 2
 """
+#: The cluster's schema may be missing, come from an older dump, or be closed to this role.
+_IS_PAIRED: Final = """SELECT count(*) = 3 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE nspname = 'hsmx_cluster' AND relname IN ('migration', 'partition', 'publication_row')
+    AND has_table_privilege(c.oid, 'SELECT')"""
+#: The command's migration creates its tables on both gateways, and nothing is replicated in between.
+_IS_MIGRATING: Final = "SELECT EXISTS (SELECT FROM hsmx_cluster.migration)"
+_UNPUBLISHED: Final = f"""
+SELECT nspname || '.' || relname, c.oid IN (SELECT relation::oid FROM hsmx_cluster.partition WHERE relation IS NOT NULL)
+FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE relkind IN ('r', 'p') AND NOT relispartition AND {search_path.HOST_ONLY}
+    AND c.oid NOT IN (SELECT member FROM hsmx_cluster.publication_row)""".encode()
 _NAMES: Final = b"""
 SELECT nspname::text, relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE c.oid = ANY(%s::oid[])"""
@@ -52,9 +63,20 @@ WHERE c.oid = ANY(%s::oid[])"""
 def find_tables_matching_patterns(connection: Connection, scope: Scope, known: Collection[Name]) -> list[TableScope]:
     """Return the sharing declaration of each table that matches a declared name pattern.
 
+    A pattern begins to share only a table that is admitted, and never a detached partition.
+
     :param known: the tables that already have a declaration.
     """
-    return patterns.expand(scope.patterns, (name for name in _list_replicable_tables(connection) if name not in known))
+    found = patterns.expand(scope.patterns, (name for name in _list_replicable_tables(connection) if name not in known))
+    if not fetch_first_value(connection, _IS_PAIRED):
+        return found
+    admitted = None if scope.admitted is None or fetch_first_value(connection, _IS_MIGRATING) else set(scope.admitted)
+    held = {
+        name
+        for name, is_detached in connection.execute(_UNPUBLISHED)
+        if is_detached or (admitted is not None and name not in admitted)
+    }
+    return [table for table in found if table.kind == "local" or table.name not in held]
 
 
 def find_unpublishable(connection: Connection) -> dict[Name, str]:
@@ -73,7 +95,7 @@ def find_tables_under_views(connection: Connection, scope: Scope) -> dict[Name, 
 
 def report_patterns_without_tables(connection: Connection, scope: Scope) -> Iterator[Finding]:
     """Yield a finding for each sharing pattern that covers no table."""
-    sharing = [pattern for pattern in scope.patterns if pattern.kind != "local"]
+    sharing = scope.sharing_patterns()
     tables = _list_replicable_tables(connection) if sharing else []
     for pattern in sharing:
         if not any(patterns.matches(pattern, *name) for name in tables):

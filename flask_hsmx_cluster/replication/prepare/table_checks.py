@@ -87,6 +87,7 @@ def expand_patterns(connection: Connection, declared: Scope) -> Scope:
         declared,
         tables=(*declared.tables, *stored_tables.find_tables_matching_patterns(connection, declared, known)),
         patterns=(),
+        admitted=None,
     )
 
 
