@@ -99,16 +99,19 @@ class Advice:
         line = " ".join([f"This gateway serves {release}.", *back, *left, self._on_peer()])
         return Outcome(line, changed, next_gateway=self.peer)
 
-    def for_last(self, release: Release, changed: bool, left: Sequence[str]) -> Outcome:
+    def for_last(self, release: Release, changed: bool, left: Sequence[str], flaw: str = "") -> Outcome:
+        """:param flaw: why the pair is not protected. The upgrade is done regardless."""
         if left:
             return Outcome(" ".join([f"{release} is installed, but the upgrade is not finished.", *left]), changed)
         if not self.peer:
             line = f"The upgrade is complete: this gateway runs {release}. It has no other gateway."
         elif changed:
-            line = f"The upgrade is complete: both gateways run {release}, and the pair is upgraded and protected."
+            state = f"but the pair is not protected. {flaw}" if flaw else "and the pair is upgraded and protected."
+            line = f"The upgrade is complete: both gateways run {release}, {state}"
         else:
+            state = f"but the pair is not protected. {flaw}" if flaw else "and the pair is protected."
             line = (
-                f"Both gateways run {release}, as before, and the pair is protected. If you have given an upgrade up, "
+                f"Both gateways run {release}, as before, {state} If you have given an upgrade up, "
                 f"or {self.peer} has these files already, that is all. Otherwise run `hsmx-cluster failover`, and "
                 f"then this on {self.peer}: {self.options.format()}"
             )

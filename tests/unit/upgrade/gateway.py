@@ -1,7 +1,7 @@
 """A gateway for the procedure of ``hsmx-cluster upgrade``: its agent, programs, app and migration are models."""
 
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
@@ -47,6 +47,7 @@ class Gateway:
     :param pages: the status of the front page by the firmware's version, if it is not 200. It hangs for 0.
     :param fetched: the versions whose front page was fetched.
     :param differs: whether the gateways differ in the data that :data:`.SHARING` shares.
+    :param flaws: why the pair is not protected although it is ready, for each further status.
     :param workers: the app's further processes.
     """
 
@@ -61,6 +62,7 @@ class Gateway:
     head: str = "one"
     maintenance_s: int | None = None
     obstacle: tuple[str, str] | None = None
+    flaws: Iterator[str] = field(default_factory=lambda: iter(()))
     has_agent: bool = True
     missing: dict[str, list[str]] = field(default_factory=dict)
     served: Release = FORMER
@@ -263,7 +265,10 @@ class Gateway:
         failed += [("roles", "One gateway is in maintenance.") for each in pair if each.maintenance_s]
         failed += [("peer", "It is unreachable.") for each in pair if each.role == "unknown"]
         proofs = [{"key": key, "state": "failed", "text": text} for key, text in failed]
+        cause = failed[0][1] if failed else next(self.flaws, "")
+        state = "unprotected" if cause else "protected"
         return {
+            "verdict": {"state": state, "text": "Guests are online", "cause": cause, "remedy": ""},
             "node": self._describe(),
             "peer": self.peer and self.peer._describe(),
             "readiness": {"ready": not proofs, "proofs": proofs},

@@ -2,6 +2,7 @@
 
 import sys
 from dataclasses import replace
+from itertools import repeat
 from pathlib import Path
 from typing import Any
 
@@ -153,6 +154,23 @@ def test_a_playbook_is_told_what_has_changed_and_who_is_next(first: Gateway, sec
     assert [run(each) for each in (second, first, second)] == ["gateway_active", (True, False, "B"), (True, True, None)]
     assert [run(each) for each in (first, second)] == ["gateway_active", (False, True, None)]
     assert second.steps == [*INSTALL, APP, *AGENT, "maintenance off"]
+
+
+def test_the_last_line_follows_the_verdict_but_the_upgrade_is_done(first: Gateway, second: Gateway) -> None:
+    first.upgrade(PLAIN)
+    second.flaws = repeat("A column differs.")
+    for beginning in ("The upgrade is complete", "Both gateways run"):
+        last_line = second.upgrade(PLAIN)
+        assert last_line.startswith(beginning)
+        assert "but the pair is not protected. Guests are online. A column differs." in last_line
+        assert second.outcome is not None and second.outcome.done
+
+
+def test_the_last_line_awaits_the_end_of_the_alarms_about_two_releases(first: Gateway, second: Gateway) -> None:
+    first.upgrade(PLAIN)
+    second.flaws = repeat("The gateways share different tables.", 15)
+    assert second.upgrade(PLAIN).endswith(COMPLETE)
+    assert not list(second.flaws)
 
 
 def test_a_release_that_nothing_tells_apart_names_the_failover(first: Gateway, second: Gateway) -> None:
