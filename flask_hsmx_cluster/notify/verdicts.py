@@ -10,7 +10,7 @@ from collections.abc import Collection
 from ..core.health.alarm_journal import SAME_FAULT_S
 from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from ..core.health.status import VerdictState, VerdictStatus
-from ..core.health.verdict import HEADLINES, is_cause_upstream
+from ..core.health.verdict import HEADLINES, NOT_FULLY_PROTECTED, is_cause_upstream
 from ..core.i18n.sentence import Sentence, join_sentences
 from .message import Notice, clean
 
@@ -19,7 +19,7 @@ VERDICT_KEY = "verdict"
 #: A new verdict waits this many seconds for an alarm that carries it. A missing spare has its alarm after a minute.
 CHANGE_DELAY_S = 6.0
 NO_SPARE_DELAY_S = 70.0
-#: Messages wait this many seconds for a trial and its return, or for the proofs of a new spare.
+#: Messages wait this many seconds for a trial and its return, or for the proofs and the tables of a new spare.
 SETTLE_S = 15.0
 #: The verdict flaps once a state was lost this often, with no calm of a repeat interval in between.
 FLAPPING_LOSSES = 4
@@ -37,6 +37,7 @@ class VerdictTracker:
         self.delivered: VerdictState = "protected"
         self.state: VerdictState = "protected"
         self._lacks_proofs = False
+        self._only_differs_since: float | None = None
         self._is_mild_doubt = False
         self._trial_ends_at = -math.inf
         self._changed_at = -math.inf
@@ -60,6 +61,10 @@ class VerdictTracker:
         key = (verdict["alarm"] or "").removeprefix(PEER_PREFIX)
         self._is_mild_doubt = state == "unknown" and bool(key) and key not in critical
         self._lacks_proofs = state == "unprotected" and not verdict["alarm"]
+        if state != "unprotected" or verdict["text"] != NOT_FULLY_PROTECTED:
+            self._only_differs_since = None
+        elif self._only_differs_since is None:
+            self._only_differs_since = now
         if state not in _ONLINE and identify(verdict["alarm"] or "").kind.name in _CAUSES_OF_TRIALS:
             # A dead line shows long before its trial. Other outages upstream get theirs before a message is due.
             is_known = state == "offline" and is_cause_upstream(verdict) and role_s > SETTLE_S
@@ -82,8 +87,12 @@ class VerdictTracker:
 
         :param has_critical_alarm: one is queued. It awaits no proofs, because its end gets a second message anyway.
         """
-        awaits_proofs = self._lacks_proofs and not has_critical_alarm and now - self._changed_at < SETTLE_S
-        return now < self._trial_ends_at or awaits_proofs
+        # After a release, alarms about the tables outlast the spare's return by some seconds, and get no message.
+        since = (
+            self._changed_at if self._lacks_proofs and self._only_differs_since is None else self._only_differs_since
+        )
+        awaits_spare = since is not None and not has_critical_alarm and now - since < SETTLE_S
+        return now < self._trial_ends_at or awaits_spare
 
     @property
     def has_bad_news(self) -> bool:

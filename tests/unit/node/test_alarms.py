@@ -11,7 +11,7 @@ from flask_hsmx_cluster.core.health.blind_spots import HIDDEN_KINDS, KINDS_OF_ON
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
 from flask_hsmx_cluster.core.node import manager
 from flask_hsmx_cluster.core.node import status as agent_status
-from flask_hsmx_cluster.core.node.api import GetProofs
+from flask_hsmx_cluster.core.node.api import MAX_REPORTED_ALARMS, GetProofs
 from flask_hsmx_cluster.network.manager import NetworksManager
 from tests.unit.gateways import World
 
@@ -118,6 +118,13 @@ def test_every_kind_of_alarm_waits_for_its_delay_and_leaves_a_start_and_an_end(s
     assert site.hold(1) == []
     expected = [(f"alarm_{alarm.key}", severity) for alarm in alarms for severity in ("warning", "info")]
     assert sorted(site.events()) == sorted(expected)
+
+
+def test_the_peer_learns_of_a_warning_that_ends_protected_among_too_many_others(site: Site) -> None:
+    checks = (Alarm("check_*", "warning", "It fails.", subject=str(n)) for n in range(MAX_REPORTED_ALARMS))
+    site.hold(1, *checks, Alarm("table_waits", "warning", "It waits."))
+    report = site.world.b.agent.rpc.send(GetProofs())
+    assert "table_waits" in [alarm["key"] for alarm in report.alarms]
 
 
 def test_a_condition_that_ends_within_its_delay_leaves_nothing(site: Site) -> None:

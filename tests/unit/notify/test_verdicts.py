@@ -2,7 +2,7 @@
 
 import pytest
 
-from flask_hsmx_cluster.core.health.verdict import HEADLINES
+from flask_hsmx_cluster.core.health.verdict import HEADLINES, NOT_FULLY_PROTECTED
 from flask_hsmx_cluster.notify.verdicts import VerdictTracker
 
 from .pair import TARGET, Pair, pair
@@ -53,6 +53,18 @@ def test_an_outage_waits_only_for_a_trial_that_has_begun(role_s: float, waits: b
     tracker = VerdictTracker()
     tracker.observe({"state": "offline", "alarm": "uplink_lan0"}, 0, 60, {"uplink_lan0"}, role_s)
     assert tracker.is_settling(5) == waits
+
+
+def test_a_flaw_that_briefly_outlasts_the_spares_return_adds_no_message(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert run(pair, 60, "unprotected", "not_following") == ["A: raised not_following"]
+    lingering = pair.verdict("A") | {"text": NOT_FULLY_PROTECTED, "alarm": "scopes_differ"}
+    with monkeypatch.context() as patch:
+        patch.setattr(pair, "verdict", lambda _name: lingering)
+        sent = run(pair, 12, "unprotected")
+    assert sent + run(pair, 90, "protected") == ["A: over not_following"]
+    assert HEADLINES["protected"] in pair.post.subjects[-1]
 
 
 def test_a_planned_failover_is_one_message(pair: Pair) -> None:
