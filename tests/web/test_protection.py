@@ -128,6 +128,7 @@ def test_an_alarm_that_costs_no_rows_leaves_the_pair_protected(
     ("failing", "headline"),
     [
         (["data_equal"], NOT_FULLY_PROTECTED),
+        (["database_tables"], NOT_FULLY_PROTECTED),
         (["kept_local"], NOT_FULLY_PROTECTED),
         (["data_equal", "health"], HEADLINES["unprotected"]),
     ],
