@@ -292,24 +292,38 @@ def test_filled_table_that_is_attached_to_one_without_a_key_keeps_its_equal_rows
     assert both.b.execute("SELECT line, count(*) FROM log GROUP BY 1 ORDER BY 1") == [("0", 3), ("1", 3)]
 
 
-@pytest.mark.parametrize(
-    "cure", ["DROP TABLE sale_2", "ALTER TABLE sale ATTACH PARTITION sale_2 FOR VALUES FROM (20) TO (30)"]
-)
-def test_table_that_was_shared_by_itself_gets_its_rows_as_a_partition(both: Partitioned, cure: str) -> None:
+ATTACH_2 = "ALTER TABLE sale ATTACH PARTITION sale_2 FOR VALUES FROM (20) TO (30)"
+
+
+@pytest.mark.parametrize("on_spare", ["SELECT", "DROP TABLE sale_2", ATTACH_2], ids=["left", "dropped", "attached"])
+def test_table_that_was_shared_by_itself_gets_its_rows_as_a_partition(both: Partitioned, on_spare: str) -> None:
     """The passive gateway has made it too, and has yet to copy it."""
+    alone = Scope((*SCOPE.tables, TableScope("public", "sale_2", "shared")))
     for each in (both.b, both.a):
         both.write("CREATE TABLE sale_2 (LIKE sale INCLUDING ALL)", on=each)
     both.write("INSERT INTO sale_2 VALUES (20, 2)")
-    alone = Scope((*SCOPE.tables, TableScope("public", "sale_2", "shared")))
-    publish(both.a.connection, alone)
-    write_fence.arm(both.a.connection, alone)
-    both.write("ALTER TABLE sale ATTACH PARTITION sale_2 FOR VALUES FROM (20) TO (30)")
+    for each in (both.b, both.a):
+        publish(each.connection, alone)
+        write_fence.arm(each.connection, alone)
+    both.write(ATTACH_2)
     publish(both.a.connection, SCOPE)
-    assert not both.follow_once()
-    assert [finding.key for finding in both.follower.findings] == ["schema_partition"]
-    both.write(cure, on=both.b)
+    both.write(on_spare, on=both.b)
     both.follow()
     assert both.b.execute("SELECT id FROM sale ORDER BY 1") == [(1,), (2,)]
+    assert both.read_archive() == []
+
+
+@pytest.mark.parametrize("own_rows", [0, 1])
+def test_table_that_both_have_made_is_attached_on_both_and_the_spares_rows_are_archived(
+    both: Partitioned, own_rows: int
+) -> None:
+    for each, rows in ((both.b, own_rows), (both.a, 2)):
+        fill = f"INSERT INTO sale_2 SELECT 20, n, '{each is both.a}' FROM generate_series(2, {1 + rows}) AS n"
+        both.write("CREATE TABLE sale_2 (LIKE sale INCLUDING ALL)", fill, on=each)
+    both.write(ATTACH_2, "INSERT INTO sale VALUES (20, 9)")
+    both.follow()
+    both.assert_alike()
+    assert len(both.read_archive()) == own_rows
 
 
 @pytest.mark.parametrize(

@@ -45,6 +45,14 @@ _ON_CONFLICT: Final = """SELECT CASE
     ELSE (SELECT ' ON CONFLICT ON CONSTRAINT ' || quote_ident(conname) || ' DO NOTHING' FROM pg_constraint
         WHERE conrelid = target AND contype IN ('p', 'u') AND NOT condeferrable ORDER BY contype LIMIT 1)
 END FROM CAST(%s AS regclass) AS target"""
+#: Selects whether there is a plain table of this name with a parent's columns, which was never a partition.
+_IS_LOOSE: Final = f"""
+SELECT count(DISTINCT names) = 1 FROM pg_class c, LATERAL (
+    SELECT array_agg(attname ORDER BY attname) AS names FROM pg_attribute
+    WHERE attrelid IN (c.oid, %s::regclass) AND attnum > 0 AND NOT attisdropped GROUP BY attrelid) AS each_table
+WHERE c.oid = to_regclass(%s) AND relkind = 'r' AND NOT relispartition
+    AND NOT EXISTS (SELECT FROM {partition_register.TABLE} WHERE relation = c.oid)"""
+_IS_SHARED: Final = "SELECT %s::regclass::oid IN (SELECT member FROM hsmx_cluster.publication_row)"
 _MAY_CREATE: Final = "SELECT has_schema_privilege(%s::oid, %s, 'CREATE')"
 _MAY: Final = "SELECT has_table_privilege(%s::oid, %s::regclass, %s)"
 _INHERITED: Final = "INCLUDING ALL EXCLUDING INDEXES EXCLUDING IDENTITY EXCLUDING STATISTICS EXCLUDING COMMENTS"
@@ -110,8 +118,9 @@ class PartitionChanges:
         with owner_rights.transaction(self._own, as_replica=True):
             for schema in {self._split(each.peer.name)[0] for each in tree}:
                 self._provide_schema(schema)
-            for each in filter(_is_reused, tree):  # attaching needs one owner; `complete` gives it back
-                self._set_owner(each.peer.name, fetch_first_value(self._own, _OWNER_NAME, missing.parent))
+            for each in tree:  # attaching needs one owner; `complete` gives it back
+                if _is_reused(each) or self._has_loose_table(each, missing.parent):
+                    self._set_owner(each.peer.name, fetch_first_value(self._own, _OWNER_NAME, missing.parent))
             with self._as_owner_of(missing.parent, [each.peer.name for each in tree]) as run:
                 self._build(run, missing, missing.parent, ancestors)
                 self._take_rows_from_default(run, missing, ancestors)
@@ -142,6 +151,10 @@ class PartitionChanges:
         name = missing.peer.name
         if _is_reused(missing):
             self._reuse(run, missing.peer, ancestors)
+        elif self._has_loose_table(missing, model):
+            if not fetch_first_value(self._own, _IS_SHARED, name) and run(f"SELECT FROM {name} LIMIT 1"):
+                self.keep(name)
+                run(f"DELETE FROM {name}")
         else:
             key = self._ask_peer("SELECT ' PARTITION BY ' || pg_get_partkeydef(%s::regclass)", name)
             place = fetch_first_value(self._own, _TABLESPACE, model)
@@ -150,6 +163,10 @@ class PartitionChanges:
             oid = fetch_first_value(self._own, "SELECT %s::regclass::oid", name)
             self._build(run, child, model, [oid, *ancestors])
             run(f"ALTER TABLE {name} ATTACH PARTITION {child.peer.name} {child.peer.bound}")
+
+    def _has_loose_table(self, missing: Missing, model: str) -> bool:
+        """Return whether both gateways have made the table, and only the peer has attached its own."""
+        return not missing.children and bool(fetch_first_value(self._own, _IS_LOOSE, model, missing.peer.name))
 
     def _reuse(self, run: _Runner, entry: Partition, ancestors: list[int]) -> None:
         """Prepare a detached table for its return. Its bounds and its own partitions may have changed meanwhile."""
