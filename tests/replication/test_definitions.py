@@ -6,17 +6,23 @@ from collections.abc import Iterator
 from unittest.mock import Mock
 
 import pytest
+from psycopg.errors import StringDataRightTruncation
 
+from flask_hsmx_cluster.replication.checks.schema_comparison import compare_schemas
 from flask_hsmx_cluster.replication.definitions import catalog, manager, reader
 from flask_hsmx_cluster.replication.definitions.catalog import read_definitions
-from flask_hsmx_cluster.replication.definitions.comparison import Comparison, Definitions, compare
-from flask_hsmx_cluster.replication.definitions.worker_api import Definition, Summarize, Summary, SummaryReply
+from flask_hsmx_cluster.replication.definitions.comparison import Comparison, compare
+from flask_hsmx_cluster.replication.definitions.differences import TIME_ZONE, Difference, list_differences
+from flask_hsmx_cluster.replication.definitions.listing import Definitions, Entry, make_digest
+from flask_hsmx_cluster.replication.definitions.time_zone import read_time_zone
+from flask_hsmx_cluster.replication.definitions.worker_api import Summarize, Summary, SummaryReply
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.postgres import old_rows
 from flask_hsmx_cluster.replication.postgres.catalog import TableSpec, describe_tables
 from flask_hsmx_cluster.replication.postgres.connections import Connection, connect
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.streams.publications import publish
 
 from .conftest import Pair
 from .gateways import Gateway, TwoGateways
@@ -105,15 +111,52 @@ def gateways(pair: Pair) -> Iterator[TwoGateways]:
     both.close()
 
 
+def read(gateway: Gateway, version: int = 15, is_member: bool = True, url: str = "") -> tuple[Summary, Definitions]:
+    found = Definitions(catalog.read_definitions(gateway.connection, is_member))
+    summary = Summary(
+        major_version=version, revision="", is_migrating=False, digests=found.digests, portable=found.portable
+    )
+    if is_member:
+        summary |= {"layouts": found.layouts, "time_zone": read_time_zone(gateway.connection, url)}
+    return summary, found
+
+
 def compare_gateways(gateways: TwoGateways, version: int = 15, is_member: bool = True) -> Comparison:
     """Compare ``b`` with ``a``, which counts as PostgreSQL 15."""
-    own = Definitions(catalog.read_definitions(gateways.b.connection, is_member))
-    peer = Definitions(catalog.read_definitions(gateways.a.connection))
-    own_summary, peer_summary = (
-        Summary(major_version=major, revision="", is_migrating=False, digests=each.digests, portable=each.portable)
-        for each, major in ((own, version), (peer, 15))
-    )
+    (own_summary, own), (peer_summary, peer) = read(gateways.b, version, is_member), read(gateways.a)
     return compare(own_summary, peer_summary, own.get_page, peer.get_page)
+
+
+def explain(gateways: TwoGateways, urls: tuple[str, str] = ("", "")) -> list[Difference]:
+    """Return the differences as ``a`` lists them."""
+    (own_summary, own), (peer_summary, peer) = read(gateways.a, url=urls[0]), read(gateways.b, url=urls[1])
+    comparison = compare(own_summary, peer_summary, own.get_page, peer.get_page)
+    return list_differences((own_summary, peer_summary), comparison, (own.get_details, peer.get_details))
+
+
+def paste(gateway: Gateway, sql: str) -> None:
+    """Run SQL in a new session, as an administrator does."""
+    with gateway.server.connect() as connection:
+        connection.execute(sql.encode())
+
+
+def run_shown_sql(gateways: TwoGateways, gateway: Gateway, urls: tuple[str, str] = ("", "")) -> None:
+    """Run all the SQL for one gateway from the top, and see that no difference is left."""
+    for each in explain(gateways, urls):
+        paste(gateway, each.changes[gateway is gateways.b])
+    assert explain(gateways, urls) == []
+
+
+def end_in_both_directions(gateways: TwoGateways, hotfix: str) -> list[Difference]:
+    """Take a hotfix of ``a`` back. Then make it again, and bring it to ``b``. Return the differences that it makes."""
+    version = catalog.read_version(gateways.a.connection)
+    paste(gateways.a, hotfix)
+    assert catalog.read_version(gateways.a.connection) != version
+    differences = explain(gateways)
+    run_shown_sql(gateways, gateways.a)
+    paste(gateways.a, hotfix)
+    run_shown_sql(gateways, gateways.b)
+    return differences
 
 
 def test_each_hotfix_is_named_and_its_sql_ends_the_difference(gateways: TwoGateways) -> None:
@@ -121,13 +164,256 @@ def test_each_hotfix_is_named_and_its_sql_ends_the_difference(gateways: TwoGatew
         version = catalog.read_version(gateways.a.connection)
         gateways.a.execute(statement)
         assert catalog.read_version(gateways.a.connection) != version, name
-    differences = compare_gateways(gateways).differences
+    differences = explain(gateways)
     assert {each.name for each in differences} == HOTFIXES.keys()
+    assert {each.name for each in differences if each.can_stop} == {
+        *("function is_known(text)", "CHECK ((hours > 0)) of charge", "unique index on room (hotel)")
+    }
     assert {each.name for each in differences if each.is_index} == {name for name in HOTFIXES if name[:5] == "index"}
-    for each in differences:
-        assert each.peer
-        gateways.b.execute(each.peer["sql"])
-    assert compare_gateways(gateways).differences == []
+    run_shown_sql(gateways, gateways.b)
+
+
+def test_each_hotfix_can_be_taken_back(gateways: TwoGateways) -> None:
+    gateways.a.execute(";".join(HOTFIXES.values()))
+    run_shown_sql(gateways, gateways.a)
+
+
+STATE = """CREATE TYPE state AS ENUM ('new', 'used');
+ALTER TABLE room ADD state state DEFAULT 'new' CHECK (state <> 'used' OR id > 0), ADD past state[];
+CREATE VIEW used AS SELECT id FROM room WHERE state = 'used'; CREATE INDEX ON room (id) WHERE state = 'new'"""
+KINDS = """CREATE VIEW kinds AS SELECT kind FROM room; GRANT SELECT ON kinds TO clerk;
+CREATE MATERIALIZED VIEW all_kinds AS TABLE kinds; CREATE UNIQUE INDEX ON all_kinds (kind)"""
+RATE = """CREATE FUNCTION rate() RETURNS {} LANGUAGE sql AS 'SELECT 6'; REVOKE ALL ON FUNCTION rate FROM PUBLIC;
+ALTER FUNCTION rate OWNER TO clerk; ALTER TABLE charge ALTER net SET DEFAULT rate();
+CREATE VIEW taxed AS SELECT id FROM charge WHERE net > rate(); GRANT SELECT ON taxed TO clerk"""
+#: What both gateways have, the hotfix, and whether each of its differences can stop replication.
+CHANGES = {
+    "wider column": ("", "ALTER TABLE room ALTER kind TYPE varchar(40)", {"column room.kind": True}),
+    "column under views": (
+        KINDS,
+        f"DROP VIEW kinds CASCADE; ALTER TABLE room ALTER kind TYPE text; {KINDS}",
+        {"column room.kind": True},
+    ),
+    "column of another family": (
+        "ALTER TABLE room ADD floor text",
+        "ALTER TABLE room ALTER floor TYPE int USING floor::int",
+        {"column room.floor": True},
+    ),
+    "wider key": ("", "ALTER TABLE charge ALTER id TYPE bigint", {"column charge.id": True}),
+    "column of a partitioned table": ("", "ALTER TABLE log ALTER line TYPE varchar(80)", {"column log.line": True}),
+    "required column": ("", "ALTER TABLE room ALTER kind SET NOT NULL", {"column room.kind": True}),
+    "new columns": (
+        "",
+        """ALTER TABLE room ADD "Beds; <b>" int NOT NULL DEFAULT 2, ADD n serial; CREATE INDEX ON room (n)""",
+        {'column room."Beds; <b>"': True, "column room.n": True, "index on room (n)": False},
+    ),
+    "stored instead of generated": (
+        "ALTER TABLE charge ADD days int GENERATED ALWAYS AS (hours / 24) STORED",
+        "ALTER TABLE charge ALTER days DROP EXPRESSION",
+        {"column charge.days": True},
+    ),
+    "other expression": (
+        "ALTER TABLE charge ADD days int GENERATED ALWAYS AS (hours / 24) STORED; CREATE INDEX ON charge (days)",
+        """ALTER TABLE charge DROP days, ADD days int GENERATED ALWAYS AS (hours / 12) STORED;
+        CREATE INDEX ON charge (days)""",
+        {"generated column charge.days": False},
+    ),
+    "new enum values": (
+        STATE,
+        "ALTER TYPE state ADD VALUE 'it''s' BEFORE 'new'; ALTER TYPE state ADD VALUE 'lost'",
+        {"enum state": True},
+    ),
+    "renamed enum value": (
+        "CREATE TYPE state AS ENUM ('new', 'used'); ALTER TABLE room ADD state state",
+        "ALTER TYPE state RENAME VALUE 'used' TO 'old'",
+        {"enum state": True},
+    ),
+    "column of a new enum": (
+        "",
+        "CREATE TYPE state AS ENUM ('new'); ALTER TABLE room ADD state state",
+        {"enum state": True, "column room.state": True},
+    ),
+    "enum of a local table": (
+        "CREATE TYPE state AS ENUM ('new'); ALTER TABLE licence ADD state state",
+        "ALTER TYPE state ADD VALUE IF NOT EXISTS 'used'; ALTER TABLE licence ALTER id TYPE bigint",
+        {},
+    ),
+    "return type": (
+        RATE.format("int"),
+        f"DROP FUNCTION rate CASCADE; {RATE.format('smallint')}",
+        {"function rate()": False},
+    ),
+    "body with tabs": (
+        "",
+        "CREATE FUNCTION f() RETURNS text LANGUAGE sql AS $$\r\n\tSELECT '\\' $$",
+        {"function f()": False},
+    ),
+    "function in a new schema": (
+        "",
+        "CREATE SCHEMA IF NOT EXISTS tax; CREATE FUNCTION tax.f() RETURNS int RETURN 1",
+        {"function tax.f()": False},
+    ),
+    "view's columns": ("", "CREATE OR REPLACE VIEW open_room AS SELECT id, kind FROM room", {"view open_room": False}),
+    "check under its name": (
+        "ALTER TABLE charge ADD CONSTRAINT sane CHECK (hours > 0)",
+        "ALTER TABLE charge DROP CONSTRAINT sane, ADD CONSTRAINT sane CHECK (hours > 1)",
+        {"CHECK ((hours > 0)) of charge": True, "CHECK ((hours > 1)) of charge": True},
+    ),
+    "index under its name": (
+        "CREATE INDEX fast ON charge (hours)",
+        "DROP INDEX fast; CREATE INDEX fast ON charge (net)",
+        {"index on charge (hours)": False, "index on charge (net)": False},
+    ),
+    "equal indexes": ("", "CREATE INDEX ON room (kind); CREATE INDEX ON room (kind)", {"index on room (kind)": False}),
+    "primary key": (
+        "",
+        "ALTER TABLE charge DROP CONSTRAINT charge_pkey, ADD CONSTRAINT k PRIMARY KEY (id) INCLUDE (net)",
+        {"PRIMARY KEY (id) of charge": True, "PRIMARY KEY (id) INCLUDE (net) of charge": True},
+    ),
+    "exclusion": (
+        "",
+        "ALTER TABLE room ADD EXCLUDE USING hash (kind WITH =)",
+        {"EXCLUDE USING hash (kind WITH =) of room": True},
+    ),
+    "domain's check": ("", "ALTER DOMAIN price ADD CHECK (VALUE < 999)", {"domain price": True}),
+    "domain's default": ("", "ALTER DOMAIN price SET DEFAULT 1", {"domain price": False}),
+    "domain's base": (
+        "",
+        """ALTER TABLE charge ALTER net TYPE int; DROP DOMAIN price; CREATE DOMAIN price AS bigint;
+        ALTER TABLE charge ALTER net TYPE price""",
+        {"domain price": True},
+    ),
+    "unused domain": ("CREATE DOMAIN d AS int", "ALTER DOMAIN d ADD CHECK (VALUE > 0)", {"domain d": False}),
+    "changed policy": (
+        "CREATE POLICY own ON room USING (id > 0)",
+        "ALTER POLICY own ON room USING (id > 1)",
+        {"policy own on room": False},
+    ),
+    "grant option": ("", "GRANT SELECT ON room TO clerk WITH GRANT OPTION", {"rights on room": False}),
+    "revoked right": ("", "REVOKE ALL ON FUNCTION add_tax FROM PUBLIC", {"rights on add_tax()": False}),
+    "kind of identity": (
+        "ALTER TABLE room ALTER id ADD GENERATED BY DEFAULT AS IDENTITY",
+        "ALTER TABLE room ALTER id SET GENERATED ALWAYS",
+        {"default of room.id": False},
+    ),
+    "renamed sequence": ("", "ALTER SEQUENCE charge_id_seq RENAME TO numbers", {"default of charge.id": False}),
+    "new sequence": (
+        "",
+        "CREATE SEQUENCE IF NOT EXISTS invoice; ALTER TABLE room ALTER id SET DEFAULT nextval('invoice')",
+        {"default of room.id": False},
+    ),
+    "partition's bounds": (
+        "",
+        "ALTER TABLE log DETACH PARTITION log_1; ALTER TABLE log ATTACH PARTITION log_1 FOR VALUES IN (1, 2)",
+        {"table log_1": True},
+    ),
+}
+
+
+@pytest.mark.parametrize(("before", "hotfix", "expected"), CHANGES.values(), ids=CHANGES)
+def test_shown_sql_ends_a_difference_on_either_gateway(
+    gateways: TwoGateways, before: str, hotfix: str, expected: dict[str, bool]
+) -> None:
+    for gateway in (gateways.b, gateways.a):
+        gateway.execute(before or "SELECT")
+    differences = end_in_both_directions(gateways, hotfix)
+    assert {each.name: each.can_stop for each in differences} == expected
+    assert all(sql.replace("\n", "").isprintable() for each in differences for sql in each.changes)
+
+
+def test_sql_keeps_the_rows_and_cuts_no_value(gateways: TwoGateways) -> None:
+    for gateway in (gateways.b, gateways.a):
+        gateway.execute(STATE)
+    gateways.a.execute("INSERT INTO room VALUES (1, 'north', 'suite', 'used', '{new}')")
+    gateways.a.execute("ALTER TYPE state ADD VALUE 'lost'")
+    run_shown_sql(gateways, gateways.a)
+    assert gateways.a.execute("SELECT state::text, past::text FROM room") == [("used", "{new}")]
+    gateways.a.execute("ALTER TABLE room ALTER kind TYPE text; UPDATE room SET kind = 'presidential suite'")
+    with pytest.raises(StringDataRightTruncation):
+        run_shown_sql(gateways, gateways.a)
+
+
+def test_constraint_whose_name_is_taken_gets_another(gateways: TwoGateways) -> None:
+    gateways.a.execute("ALTER TABLE charge ADD CHECK (hours > 0); ALTER TABLE charge ADD CHECK (hours < 99)")
+    gateways.b.execute("ALTER TABLE charge ADD CHECK (hours < 99)")
+    run_shown_sql(gateways, gateways.b)
+
+
+@pytest.mark.parametrize("is_created_again", [False, True])
+def test_dropped_table_is_named_and_its_sql_ends_the_difference(gateways: TwoGateways, is_created_again: bool) -> None:
+    for gateway in (gateways.b, gateways.a):
+        gateway.execute(
+            """ALTER TABLE charge ADD UNIQUE (net), ADD CHECK (hours > 0), ADD FOREIGN KEY (room_id) REFERENCES room;
+            CREATE INDEX ON charge (hours); GRANT SELECT ON charge TO clerk; GRANT USAGE ON charge_id_seq TO clerk"""
+        )
+    gateways.a.execute("DROP TABLE charge")
+    [difference] = explain(gateways)
+    assert (difference.name, difference.can_stop, difference.has_schema_alarm) == ("table charge", True, (True, False))
+    run_shown_sql(gateways, gateways.a if is_created_again else gateways.b)
+    if is_created_again:
+        publish(gateways.a.connection, gateways.scope)
+        assert explain(gateways) == []
+
+
+def test_table_that_is_not_shared_yet_is_no_difference(gateways: TwoGateways) -> None:
+    gateways.a.execute("CREATE TABLE waiting (id int)")
+    publish(gateways.b.connection, Scope((*SCOPE.tables, TableScope("public", "licence", "shared"))))
+    assert explain(gateways) == []
+
+
+@pytest.mark.parametrize(
+    ("hotfix", "has_alarm"),
+    [
+        ("ALTER TABLE room ALTER kind TYPE text", (True, True)),
+        ("ALTER TABLE room ALTER kind SET NOT NULL", (True, False)),
+        ("ALTER TABLE room ADD CHECK (id > 0)", (True, False)),
+        ("ALTER TABLE room ADD EXCLUDE USING hash (kind WITH =)", (False, False)),
+    ],
+)
+def test_difference_knows_in_which_role_the_schema_alarm_tells_of_it(
+    gateways: TwoGateways, hotfix: str, has_alarm: tuple[bool, bool]
+) -> None:
+    gateways.a.execute(hotfix)
+    [difference] = explain(gateways)
+    a, b = gateways.a.connection, gateways.b.connection
+    found = tuple(bool(compare_schemas(passive, active, SCOPE, "", "")) for passive, active in ((a, b), (b, a)))
+    assert difference.has_schema_alarm == found == has_alarm
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "ALTER DATABASE {database} SET timezone = 'Asia/Dubai'",
+        "ALTER ROLE clerk SET timezone = 'America/New_York'",
+        "ALTER SYSTEM SET timezone = 'Europe/London'",
+    ],
+)
+def test_time_zone_of_the_app_is_compared_and_its_sql_ends_the_difference(gateways: TwoGateways, setting: str) -> None:
+    urls = ("postgresql+psycopg://clerk@/app",) * 2
+    for gateway in (gateways.a, gateways.b):
+        gateway.execute("ALTER SYSTEM SET timezone = 'UTC'")
+    gateways.a.execute(setting.format(database=gateways.a.connection.info.dbname))
+    [difference] = explain(gateways, urls)
+    assert (difference.name, difference.can_stop) == (TIME_ZONE, False)
+    run_shown_sql(gateways, gateways.a, urls)
+    gateways.a.execute(difference.changes[0].replace("'UTC'", "'Asia/Tokyo'"))
+    run_shown_sql(gateways, gateways.b, urls)
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "differs"),
+    [("UTC", "Etc/UTC", False), ("Europe/Prague", "Europe/Bratislava", False), ("Europe/Rome", "Africa/Lagos", True)],
+)
+def test_time_zones_differ_only_by_their_offsets(gateways: TwoGateways, one: str, other: str, differs: bool) -> None:
+    urls = f"postgresql:///app?options=-c%20timezone%3D{one}", f"postgresql:///app?options=--TimeZone%3D{other}"
+    assert bool(explain(gateways, urls)) == differs
+
+
+def test_names_and_digests_stay_those_that_acceptances_were_stored_with(gateways: TwoGateways) -> None:
+    gateways.a.execute('ALTER TABLE room ADD "user" text; CREATE INDEX ON room ("user");' + ";".join(HOTFIXES.values()))
+    gateways.b.execute('ALTER TABLE room ADD "user" text')
+    found = sorted(each.printed_name + "".join(each.digests) for each in explain(gateways))
+    assert make_digest(*found) == "DIGEST"  # as 0.13.0 reads them
 
 
 @pytest.mark.parametrize(
@@ -174,13 +460,7 @@ def test_hotfix_of_a_dependent_object_is_named_and_its_sql_ends_the_difference(
 ) -> None:
     for gateway in (gateways.a, gateways.b):
         gateway.execute(before)
-    version = catalog.read_version(gateways.a.connection)
-    gateways.a.execute(hotfix)
-    assert catalog.read_version(gateways.a.connection) != version
-    [difference] = compare_gateways(gateways).differences
-    assert difference.name == name and difference.peer
-    gateways.b.execute(difference.peer["sql"])
-    assert compare_gateways(gateways).differences == []
+    assert [each.name for each in end_in_both_directions(gateways, hotfix)] == [name]
 
 
 def test_the_way_in_which_a_partition_was_made_is_no_difference(gateways: TwoGateways) -> None:
@@ -217,15 +497,12 @@ def test_names_local_tables_and_what_the_cluster_adds_make_no_difference(gateway
         f"""CREATE UNIQUE INDEX ON room (hotel); ALTER TABLE room ADD {restored};
         CREATE INDEX ON charge (net); ALTER TABLE charge ADD FOREIGN KEY (room_id) REFERENCES room NOT VALID"""
     )
-    assert compare_gateways(gateways) == Comparison([], [])
+    assert explain(gateways) == []
 
 
 def test_sql_that_postgresql_parses_into_another_form_ends_the_difference(gateways: TwoGateways) -> None:
     gateways.a.execute(UNSTEADY)
-    for each in compare_gateways(gateways).differences:
-        assert each.peer
-        gateways.b.execute(each.peer["sql"])
-    assert compare_gateways(gateways).differences == []
+    run_shown_sql(gateways, gateways.b)
 
 
 def test_database_from_a_dump_has_the_same_definitions(pair: Pair) -> None:
@@ -266,9 +543,10 @@ class SlowCatalog:
         monkeypatch.setattr(reader, "PATIENCE_S", 0.0)
         monkeypatch.setattr(manager, "READ_POLL_INTERVAL_S", 0.01)
         databases = Mock(connection=lambda: gateway.connection, open=lambda _name: connect(gateway.server.dsn))
+        databases.setup.host_url = ""
         self.reader = reader.DefinitionReader(databases)
 
-    def _read(self, connection: Connection) -> list[Definition]:
+    def _read(self, connection: Connection) -> list[Entry]:
         self._may_end.clear()
         self.readings += 1
         definitions = list(read_definitions(connection))

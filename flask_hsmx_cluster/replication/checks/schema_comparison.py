@@ -27,9 +27,13 @@ def compare_schemas(connection: Connection, peer: Connection, scope: Scope, name
         sent = read_published_tables(peer, PUBLICATIONS, scope)
         declared = {(table.schema, table.table): table for table in table_checks.build_table_specs(scope)}
         local_tables = [declared.get((table.schema, table.table)) or replace(table, columns=None) for table in sent]
-        return compare_layouts(
+        findings = compare_layouts(
             table_checks.read_layouts(peer, sent), table_checks.read_layouts(connection, local_tables), peer_name, name
         )
+    hotfix = Sentence(
+        "If the change was made by hand, `hsmx-cluster definitions` has the SQL that ends the difference."
+    )
+    return [replace(each, remedy=join_sentences([each.remedy, hotfix])) for each in findings]
 
 
 def require_compatible_schema(

@@ -1,6 +1,6 @@
 """The requests about the definitions that differ between the two databases, and their alarms."""
 
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from ...core.health.alarm_kinds import AlarmKind, declare_alarms
 from ...core.i18n.sentence import Sentence
@@ -17,6 +17,10 @@ class Difference(TypedDict):
     name: str
     sql: dict[str, str]  #: by the gateway's name; empty where it lacks the object
     is_accepted: bool
+    # Only for 0.13: its agent doesn't send these.
+    id: NotRequired[str]  #: changes with either definition
+    changes: NotRequired[dict[str, str]]  #: by the gateway's name: the SQL that makes it like the other one
+    can_stop_replication: NotRequired[bool]  #: if so, it can't be accepted
 
 
 class Differences(TypedDict):
@@ -34,16 +38,19 @@ class GetDifferences(ControlRequest[Differences], name="definitions", timeout_s=
 
 
 class AcceptDifferences(ControlRequest[Differences], name="accept_definitions", changes=True, timeout_s=60, slow=True):
-    """Accept the present differences, on both gateways."""
+    """Accept differences, on both gateways. Those that can stop replication stay open."""
 
     digest: Text = ""  #: that of the list which the operator has seen. If it has changed, nothing is accepted.
+    ids: tuple[Text, ...] = ()  #: those to accept; by default all
 
 
-_EXPLAINED = ("schema_constraint_more", "peer_schema_constraint_more")
+#: A table that only one gateway has raises these too, unless both declare it by a pattern.
+_EXPLAINED = ("table_missing", "peer_table_missing", "scopes_differ")
 declare_alarms(
     COVERAGE_TOPIC.name,
     #: A function, view, trigger or other definition has differed for two minutes, so a failover would change what the
-    #: database does. Fix: Make the same change on both gateways, or accept the difference.
+    #: database does, or a row could stop replication. Fix: Make the same change on both gateways. A difference that
+    #: can't stop replication may be accepted instead.
     AlarmKind(
         "definitions_differ", Sentence("definitions differ"), risk="behaviour", caused_by=_EXPLAINED, is_shared=True
     ),

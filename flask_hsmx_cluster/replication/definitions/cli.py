@@ -9,14 +9,20 @@ from .wording import format_differences
 
 
 @command()
-@click.option("--accept", is_flag=True, help="Accept the present differences, until either definition changes.")
-def definitions(accept: bool) -> Output:
+@click.option("--accept", is_flag=True, help="Accept the differences with these IDS, or all that may be accepted.")
+@click.argument("ids", nargs=-1)
+def definitions(accept: bool, ids: tuple[str, ...]) -> Output:
     """Compare the definitions of both databases.
 
-    These are functions, views, domains and extensions, and the triggers, defaults, indexes, rights and the like of
-    shared tables. Exits with 1 unless they are equal, or every difference is accepted.
+    These are functions, views, domains, extensions and the app's time zone, and the columns, enums, constraints,
+    triggers, indexes, rights and the like of shared tables. Each difference has an id, and the SQL that ends it. An
+    acceptance holds until either definition changes. A difference that can stop replication can't be accepted.
+
+    Exits with 1 unless the definitions are equal, or every difference is accepted.
     """
-    reply = send(api.AcceptDifferences() if accept else api.GetDifferences())
+    if ids and not accept:
+        raise click.UsageError("IDS need --accept.")
+    reply = send(api.AcceptDifferences(ids=ids) if accept else api.GetDifferences())
     if reply["obstacle"]:
         raise RequestRefused(reply["obstacle"], "`hsmx-cluster status` shows the state of both gateways.")
     return Output(reply, _print_differences, failed=bool(reply["open"]))

@@ -34,7 +34,7 @@ def list_findings(comparison: Comparison, joiner: str, inviter: str, is_same_fir
                 "%(name)s and %(peer)s differ in these definitions: %(names)s.",
                 name=joiner,
                 peer=inviter,
-                names=join_names([each.name for each in comparison.differences]),
+                names=join_names(comparison.differences),
             ),
             Sentence(
                 "After the join, the page “What is shared” has the SQL. Make the same change on both gateways, or run "

@@ -15,6 +15,7 @@ from ...core.linux import file_io
 from ...core.linux.clock import boot_time_s, poll
 from ...core.node.manager import Manager
 from ...core.node.part import AgentCore, AgentPart
+from ...core.node.peer import UnreadableReply
 from ...core.node.scheduler import Periodic
 from ...core.rpc.dispatch import handles
 from ...errors import ClusterError, RequestRefused, cause_of
@@ -23,9 +24,12 @@ from ..config import NOT_PREPARED
 from ..manager import ReplicationManager
 from ..process import ReplicatorProcess
 from . import api, peer_api, worker_api
-from .comparison import MAX_PAGE_BYTES, Comparison, Difference, Lister, compare, make_digest
+from .comparison import Comparison, Lister, compare
+from .dependencies import cut_sql
+from .differences import Difference, list_differences
+from .listing import MAX_PAGE_BYTES, make_digest
 from .wording import join_names
-from .worker_api import Page, Summary, SummaryReply
+from .worker_api import DetailsPage, Page, Summary, SummaryReply
 
 log = logging.getLogger(__name__)
 FILE_NAME: Final = "definitions.json"
@@ -62,6 +66,19 @@ def await_summary(ask: Summarizer) -> Summary:
         if summary := ask(boot_time_s() - began_at)["summary"]:
             return summary
     raise RequestRefused(_NOT_YET, Sentence("Try again in a moment."))
+
+
+def _require_acceptable(key: str, difference: Difference | None) -> None:
+    if difference is None:
+        raise RequestRefused(Sentence("No present difference has the id %(id)s.", id=key), Sentence("Reload the list."))
+    if difference.can_stop:
+        raise RequestRefused(
+            Sentence(
+                "This difference can stop replication, so it cannot be accepted: %(name)s.",
+                name=join_names([difference]),
+            ),
+            Sentence("Make the same change on both gateways. The page “What is shared” has the SQL."),
+        )
 
 
 class DefinitionsManager(AgentPart, Manager):
@@ -115,18 +132,24 @@ class DefinitionsManager(AgentPart, Manager):
             return different
         if (own, theirs) == self._result.summaries:
             return self._result
-        found = compare(
-            own,
-            theirs,
-            self.list_definitions,
-            lambda buckets: self._rpc.send(peer_api.PeerListDefinitions(buckets=buckets)),
-        ).differences
+        found = self._list_differences(own, theirs)
         now = boot_time_s()
         differences = {self._make_fingerprint(each, peer.node_id): each for each in found}
         # An accepted object that changes again gets the whole delay.
-        waiting = {each.name for key, each in self._result.differences.items() if key not in self._accepted}
+        waiting = {each.name for each in self._select_open(self._result).values()}
         since = {each.name: self._result.since[each.name] if each.name in waiting else now for each in found}
         return _Result("", (own, theirs), differences, since)
+
+    def _list_differences(self, own: Summary, theirs: Summary) -> list[Difference]:
+        send = self._rpc.send
+        comparison = compare(
+            own, theirs, self.list_definitions, lambda buckets: send(peer_api.PeerListDefinitions(buckets=buckets))
+        )
+        describers = self._get_details, lambda names: send(peer_api.PeerGetDetails(names=names))
+        try:
+            return list_differences((own, theirs), comparison, describers)
+        except KeyError, ValueError:
+            raise UnreadableReply() from None
 
     def compare_before_joining(self, summarize_peer: Summarizer, list_peer: Lister) -> Comparison:
         worker = self._worker
@@ -141,8 +164,12 @@ class DefinitionsManager(AgentPart, Manager):
 
     def _make_fingerprint(self, difference: Difference, peer_id: str) -> str:
         """Return a value that is the same on both gateways, until either definition changes."""
-        sides = (self._cluster.node_id, difference.own), (peer_id, difference.peer)
-        return make_digest(difference.name, *sorted(node + (each["digest"] if each else "") for node, each in sides))
+        own, peer = difference.digests
+        return make_digest(difference.printed_name, *sorted([self._cluster.node_id + own, peer_id + peer]))
+
+    def _select_open(self, result: _Result) -> dict[str, Difference]:
+        """Return the differences that aren't accepted. 0.13.0 may have stored one that can stop replication."""
+        return {key: each for key, each in result.differences.items() if each.can_stop or key not in self._accepted}
 
     def summarize(self, waited_s: float) -> SummaryReply:
         if self._worker is None or self._replication is None or self._replication.supervisor.applied is None:
@@ -162,24 +189,42 @@ class DefinitionsManager(AgentPart, Manager):
     def list_definitions_for_peer(self, request: peer_api.PeerListDefinitions) -> Page:
         return self.list_definitions(request.buckets)
 
+    def _get_details(self, names: list[str]) -> DetailsPage:
+        if self._worker is None:
+            raise RequestRefused(NOT_PREPARED)
+        return self._worker.send(worker_api.GetDetails(names=names))
+
+    @handles(peer_api.PeerGetDetails)
+    def get_details_for_peer(self, request: peer_api.PeerGetDetails) -> DetailsPage:
+        return self._get_details(request.names)
+
     # -- telling ------------------------------------------------------------------------------------------------
 
     def alarms(self) -> Iterator[Alarm]:
         result, now = self._result, boot_time_s()
+        passive = 1 if self._cluster.role() == "active" else 0
         lasting = [
             each
-            for fingerprint, each in result.differences.items()
-            if fingerprint not in self._accepted and now - result.since[each.name] >= ALARM_DELAY_S
+            for each in self._select_open(result).values()
+            if not each.has_schema_alarm[passive] and now - result.since[each.name] >= ALARM_DELAY_S
         ]
         if not lasting:
             return
-        names = join_names([each.name for each in sorted(lasting, key=lambda each: each.is_index)])
+        names = join_names(sorted(lasting, key=lambda each: (not each.can_stop, each.is_index)))
         remedy = Sentence(
             "Make the same change on both gateways. The page “What is shared” has the SQL. If the difference is "
             "intended, accept it there, or run `%(command)s`.",
             command=api.ACCEPT_COMMAND,
         )
-        if all(each.is_index for each in lasting):
+        if any(each.can_stop for each in lasting):
+            text = Sentence(
+                "A row could stop replication, now or after a failover, because the gateways differ in these: "
+                "%(names)s.",
+                names=names,
+            )
+            remedy = Sentence("Make the same change on both gateways. The page “What is shared” has the SQL.")
+            yield Alarm("definitions_differ", "warning", text, remedy)
+        elif all(each.is_index for each in lasting):
             text = Sentence(
                 "Queries may be slower after a failover, because only one gateway has these: %(names)s.", names=names
             )
@@ -201,17 +246,24 @@ class DefinitionsManager(AgentPart, Manager):
         peer = self._cluster.peer()
         listed: list[api.Difference] = []
         size = 0
-        for fingerprint, each in sorted(result.differences.items(), key=lambda item: item[0] in self._accepted):
-            sides = (self._config.node_name, each.own), (peer.name if peer else "", each.peer)
-            sql = {gateway: definition["sql"] if definition else "" for gateway, definition in sides}
-            entry = api.Difference(name=each.name, sql=sql, is_accepted=fingerprint in self._accepted)
+        gateways = self._config.node_name, peer.name if peer else ""
+        unaccepted = self._select_open(result)
+        for fingerprint, each in sorted(result.differences.items(), key=lambda item: item[0] not in unaccepted):
+            entry = api.Difference(
+                id=fingerprint,
+                name=each.name,
+                sql=dict(zip(gateways, each.sql, strict=True)),
+                changes=dict(zip(gateways, map(cut_sql, each.changes), strict=True)),
+                can_stop_replication=each.can_stop,
+                is_accepted=fingerprint not in unaccepted,
+            )
             size += len(json.dumps(entry))
             if listed and size > MAX_PAGE_BYTES:
                 break
             listed.append(entry)
         return api.Differences(
             differences=listed,
-            open=len(result.differences.keys() - self._accepted),
+            open=len(unaccepted),
             more=len(result.differences) - len(listed),
             digest=make_digest(*result.differences),
             obstacle=result.obstacle,
@@ -227,12 +279,18 @@ class DefinitionsManager(AgentPart, Manager):
             raise RequestRefused(result.obstacle, Sentence("Try again later."))
         if request.digest not in ("", make_digest(*result.differences)):
             raise RequestRefused(Sentence("The differences have changed meanwhile."), Sentence("Reload the list."))
-        names = [each.name for key, each in result.differences.items() if key not in self._accepted]
-        fingerprints = list(result.differences)[: peer_api.MAX_ACCEPTED]
+        for key in request.ids:
+            _require_acceptable(key, result.differences.get(key))
+        unaccepted = self._select_open(result)
+        chosen = {key: unaccepted[key] for key in request.ids or unaccepted if key in unaccepted}
+        new = {key: each for key, each in chosen.items() if not each.can_stop}
+        fingerprints = [key for key in result.differences if key in new or key not in unaccepted]
+        fingerprints = fingerprints[: peer_api.MAX_ACCEPTED]
         self._rpc.send(peer_api.PeerAccept(fingerprints=fingerprints))
         self._save(fingerprints)
-        if names:
-            text = Sentence("These definitions may differ between the gateways: %(names)s.", names=join_names(names))
+        if new:
+            names = join_names(list(new.values()))
+            text = Sentence("These definitions may differ between the gateways: %(names)s.", names=names)
             self._store.record("definitions_accepted", "info", text)
         return self._describe(result)
 

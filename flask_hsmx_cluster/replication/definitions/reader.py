@@ -15,8 +15,9 @@ from ..postgres.connections import Connection, connect, nonblocking_transaction
 from ..postgres.failures import translate_errors
 from ..storage import migration_state
 from . import catalog, worker_api
-from .comparison import Definitions
-from .worker_api import Page, Summary, SummaryReply
+from .listing import Definitions
+from .time_zone import read_time_zone
+from .worker_api import DetailsPage, Page, Summary, SummaryReply
 
 log = logging.getLogger(__name__)
 #: A request waits this many seconds for the catalog. Other requests queue behind it.
@@ -53,7 +54,11 @@ class DefinitionReader:
             return {"summary": None}
         with nonblocking_transaction(connection, lock_timeout_ms=50):
             state = migration_state.read_state(connection)
-        return {"summary": self._sum_up(connection, state.revision, state.running or state.migrated)}
+        summary = self._sum_up(connection, state.revision, state.running or state.migrated)
+        summary["layouts"] = self._last.definitions.layouts
+        summary["details"] = self._last.definitions.details_digest
+        summary["time_zone"] = read_time_zone(connection, self._databases.setup.host_url)
+        return {"summary": summary}
 
     def _refresh(self, connection: Connection) -> bool:
         """Start a reading if the catalog has changed. Return whether the last one is up to date."""
@@ -90,3 +95,7 @@ class DefinitionReader:
     @handles(worker_api.ListDefinitions)
     def list_definitions(self, request: worker_api.ListDefinitions) -> Page:
         return self._last.definitions.get_page(request.buckets)
+
+    @handles(worker_api.GetDetails)
+    def get_details(self, request: worker_api.GetDetails) -> DetailsPage:
+        return self._last.definitions.get_details(request.names)

@@ -1,4 +1,4 @@
-"""Adds the differing definitions, and the button that accepts them, to the page *What is shared*."""
+"""Adds the differing definitions, and the buttons that accept them, to the page *What is shared*."""
 
 from contextlib import suppress
 
@@ -10,7 +10,7 @@ from ...core.web.access import requires_permission
 from ...core.web.page import PageResponse, require_valid_form, send, show_message
 from ...errors import ClusterError
 from ..web import add_coverage_context
-from . import api
+from . import api, wording
 
 
 def register(blueprint: Blueprint) -> None:
@@ -20,14 +20,19 @@ def register(blueprint: Blueprint) -> None:
 
 def _build_context() -> dict[str, object]:
     with suppress(ClusterError):  # without the agent, the page shows the declarations
-        return {"definitions": send(api.GetDifferences(is_fresh=False))}
+        return {"definitions": send(api.GetDifferences(is_fresh=False)), "definition_words": wording}
     return {"definitions": None}
 
 
 @requires_permission("administer")
 def accept_definitions() -> PageResponse:
-    """Accept the differences that the page has shown."""
+    """Accept one of the differences that the page has shown, or all that may be accepted."""
     require_valid_form(forms.ActionForm())
-    send(api.AcceptDifferences(digest=request.form.get("digest") or "none"))
-    show_message(_("The differences are accepted, until either definition changes."))
+    if chosen := request.form.get("id"):
+        send(api.AcceptDifferences(ids=(chosen,)))
+        show_message(_("The difference is accepted, until either definition changes."))
+    elif send(api.AcceptDifferences(digest=request.form.get("digest") or "none"))["open"]:
+        show_message(_("The differences are accepted, except for those that can stop replication."))
+    else:
+        show_message(_("The differences are accepted, until either definition changes."))
     return redirect(url_for(".coverage"), 303)

@@ -1,8 +1,8 @@
 """The words for differing definitions, in alarms and on the command line."""
 
+import re
 from collections.abc import Iterator, Sequence
-from textwrap import shorten
-from typing import Final
+from typing import Final, Protocol
 
 from ...core.i18n.sentence import Sentence
 from . import api
@@ -12,23 +12,61 @@ MAX_NAMED: Final = 8
 MAX_NAME_SHOWN: Final = 80
 
 
-def join_names(names: Sequence[str]) -> str:
-    first = "; ".join(shorten(name, MAX_NAME_SHOWN, placeholder=" …") for name in names[:MAX_NAMED])
-    more = len(names) - MAX_NAMED
+class Named(Protocol):
+    @property
+    def name(self) -> str: ...
+    @property
+    def table(self) -> str: ...
+
+
+def join_names(objects: Sequence[Named]) -> str:
+    first = "; ".join(map(_shorten_name, objects[:MAX_NAMED]))
+    more = len(objects) - MAX_NAMED
     return Sentence("%(names)s and %(n)s more", names=first, n=more) if more > 0 else first
 
 
+def _shorten_name(each: Named) -> str:
+    """Cut a long name, but keep its table. That of a constraint comes last."""
+    if len(each.name) <= MAX_NAME_SHOWN:
+        return each.name
+    start = f"{each.name[:MAX_NAME_SHOWN].rstrip()}…"
+    is_named = re.search(rf" (on|of|column|table) {re.escape(each.table)}[ .]", start)
+    return f"{start} of {each.table}" if each.table and not is_named else start
+
+
 def format_differences(reply: api.Differences, with_accepted: bool) -> Iterator[str]:
-    """Yield the lines that show both gateways' definitions, each under a comment that names it."""
+    """Yield the lines that show each difference, with the SQL for either gateway. The other lines are comments."""
     for each in reply["differences"]:
         if with_accepted or not each["is_accepted"]:
-            for gateway, sql in sorted(each["sql"].items()):
-                state = ("" if sql else ": missing") + (" (accepted)" if each["is_accepted"] else "")
-                yield f"-- {each['name']}, on {gateway}{state}"
-                yield from sql.expandtabs().splitlines()
+            yield f"-- {each['name']} ({_describe_state(each)})"
+            for gateway, other, sql in list_changes(each):
+                yield f"-- To make {gateway} like {other}, run on {gateway}:"
+                yield from sql.split("\n")
             yield ""
     if reply["more"] and (with_accepted or reply["open"]):
         yield f"-- and {reply['more']} more"
     if reply["open"]:
         yield f"Definitions that differ: {reply['open']}."
-        yield f"Make the same change on both gateways, or run `{api.ACCEPT_COMMAND}`."
+        yield "For each, run the SQL of one gateway only."
+        if list_acceptable(reply):
+            yield f"To accept one instead, run `{api.ACCEPT_COMMAND} ID`. Without an id, it accepts all that it may."
+
+
+def _describe_state(difference: api.Difference) -> str:
+    if difference["is_accepted"]:
+        return "accepted"
+    return "can stop replication" if difference.get("can_stop_replication") else f"id {difference.get('id', 'unknown')}"
+
+
+def list_changes(difference: api.Difference) -> list[tuple[str, str, str]]:
+    """Return each gateway with the other one, and the SQL that makes it like that."""
+    gateways = sorted(difference["sql"])
+    changes = difference.get("changes", {})  # Only for 0.13: its agent sends none.
+    return [
+        (gateway, other, changes.get(gateway, difference["sql"][other]))
+        for gateway, other in zip(gateways, reversed(gateways), strict=True)
+    ]
+
+
+def list_acceptable(reply: api.Differences) -> list[api.Difference]:
+    return [each for each in reply["differences"] if not (each["is_accepted"] or each.get("can_stop_replication"))]

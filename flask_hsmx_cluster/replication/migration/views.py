@@ -16,6 +16,7 @@ from ...errors import ClusterError, Finding, RequestRefused
 from ..postgres import search_path
 from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.failures import translate_errors
+from ..postgres.time_zone import select_time_zone
 from ..task import BackgroundTask, Failure
 
 VIEWS_SESSION: Final = "hsmx_cluster views"
@@ -42,14 +43,10 @@ SELECT relispopulated AND has_database_privilege(relowner, current_database(), '
     SELECT FROM pg_index WHERE indrelid = c.oid AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL)
 FROM pg_class c WHERE oid = %s"""
 # The view's query must mean what it means in the host's sessions.
-_HOST_SETTINGS: Final = b"""
-SELECT set_config('row_security', 'on', true), set_config('TimeZone', coalesce(
-    (SELECT substr(setting, length('TimeZone=') + 1) FROM pg_db_role_setting, unnest(setconfig) AS setting
-     WHERE setting ^@ 'TimeZone=' AND setrole IN (0, (SELECT relowner FROM pg_class WHERE oid = %s))
-         AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
-     ORDER BY setrole = 0, setdatabase = 0 LIMIT 1),
-    (SELECT setting FROM pg_file_settings WHERE lower(name) = 'timezone' ORDER BY seqno DESC LIMIT 1), 'UTC'), true)
-"""
+_HOST_SETTINGS: Final = f"""
+SELECT set_config('row_security', 'on', true), set_config('TimeZone', zone, true)
+FROM ({select_time_zone("(SELECT relowner FROM pg_class WHERE oid = %s)")}) AS configured
+""".encode()
 
 
 class ViewRefresher(BackgroundTask[Failure]):

@@ -26,6 +26,8 @@ _TOKEN: Final = re.compile(
     rf"""'[^']*'|"[^"]*"|(?P<quote>\$[a-z]*\$).*?(?:(?P=quote)|\Z)|{_CAST.pattern}|ARRAY\[|\w+| AND | OR |, |.""",
     re.DOTALL,
 )
+_PLAIN_NAME: Final = re.compile(r'"[a-z_][a-z0-9_]*"')
+_QUOTED: Final = re.compile(r"""'[^']*'|(?:"[^"]*")+|(?P<quote>\$[a-z]*\$).*?(?:(?P=quote)|\Z)""", re.DOTALL)
 #: A definition without any of these has only one form.
 _SIGNS: Final = (" AND ", " OR ", "ARRAY[", " AS ")
 #: A cast labels its column with the type's internal name. These differ from the printed ones.
@@ -69,6 +71,16 @@ def normalize_expressions(definition: str) -> str:
             elif tokens[start - 1] == "(" and tokens[position + 1] == brackets.operator:
                 tokens[start] = tokens[position] = ""
     return "".join(tokens)
+
+
+def unquote_keywords(definition: str) -> str:
+    """Return a text without the quotes that a name only has for being a keyword. It is only for comparing.
+
+    Each major version has new keywords: PostgreSQL 17 prints ``"json"`` where 15 prints ``json``.
+    """
+    if '"' not in definition:
+        return definition
+    return _QUOTED.sub(lambda each: each[0][1:-1] if _PLAIN_NAME.fullmatch(each[0]) else each[0], definition)
 
 
 def _drop_implied_label(token: re.Match[str]) -> str:

@@ -12,7 +12,7 @@ from ...core.values import write
 from ...errors import RequestRefused
 from ...replication import api, inventory_api, worker_api
 from ...replication.definitions import worker_api as definitions_api
-from ...replication.definitions.comparison import Definitions
+from ...replication.definitions.listing import Definitions
 from ...replication.failover.condition import DatabaseCondition
 from ...replication.peer_api import ServerInfo
 from ...replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
@@ -117,12 +117,17 @@ class Replicator:
                 is_migrating=False,
                 digests=found.digests,
                 portable=found.portable,
+                layouts=found.layouts,
             )
         }
 
     @handles(definitions_api.ListDefinitions)
     def list_definitions(self, request: definitions_api.ListDefinitions) -> definitions_api.Page:
         return Definitions(self._server.definitions).get_page(request.buckets)
+
+    @handles(definitions_api.GetDetails)
+    def get_definition_details(self, request: definitions_api.GetDetails) -> definitions_api.DetailsPage:
+        return Definitions(self._server.definitions).get_details(request.names)
 
     @handles(worker_api.CountRows)
     def count_rows(self) -> worker_api.RowCounts:

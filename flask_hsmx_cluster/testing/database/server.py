@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from sqlalchemy import Connection, Engine
 
-from ...replication.definitions.worker_api import Definition
+from ...replication.definitions.listing import Entry
 from ..machine.machine import Machine
 from .quarantine import Quarantine
 from .tables import RowChange, SharedTable
@@ -50,7 +50,7 @@ class Server:
     follows: bool = False
     is_streaming: bool = False
     unreplicated: list[Transaction] = field(default_factory=list)
-    definitions: list[Definition] = field(default_factory=list)
+    definitions: list[Entry] = field(default_factory=list)
     quarantine: Quarantine = field(default_factory=Quarantine)
 
     @property

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flask_hsmx_cluster.replication.scope.expressions import normalize_expressions
+from flask_hsmx_cluster.replication.scope.expressions import normalize_expressions, unquote_keywords
 
 
 @pytest.mark.parametrize(
@@ -46,3 +46,9 @@ def test_text_whose_form_has_a_meaning_is_kept(text: str) -> None:
 def test_deep_nesting_is_flattened() -> None:
     depth = 50_000
     assert normalize_expressions("(" * depth + "a" + " OR b)" * depth) == "(a" + " OR b" * depth + ")"
+
+
+def test_only_the_quotes_of_a_keyword_are_dropped() -> None:
+    assert unquote_keywords('CHECK (("json" <> t."system_user"))') == "CHECK ((json <> t.system_user))"
+    kept = """"Json" "a b" "a""b" '"json"' $function$ "json" $function$"""
+    assert unquote_keywords(kept) == kept

@@ -1,6 +1,7 @@
 """What one gateway writes can be stored on the other one, or it is said beforehand why not."""
 
 import json
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -8,7 +9,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication.scope.table_schema import ColumnLayout, Layout, compare_layouts, type_fits_into
+from flask_hsmx_cluster.replication.scope.table_schema import (
+    ColumnLayout,
+    Layout,
+    compare_layouts,
+    list_differing_columns,
+    type_fits_into,
+)
 
 ID = ColumnLayout("id", "bigint", required=True)
 CODE = ColumnLayout("code", "character varying(20)")
@@ -167,3 +174,15 @@ def test_malformed_table_layouts_are_refused_or_parsed_without_a_crash(changes: 
         return
     table.digest()
     compare_layouts({table.name: table}, {table.name: layout(ID)}, "gw-a", "gw-b")
+
+
+def test_word_that_only_one_version_quotes_is_no_difference() -> None:
+    plain, quoted = (layout(ID, constraints=(f"CHECK (({name} > 0))",)) for name in ("json", '"json"'))
+    assert finding_keys(plain, quoted) == finding_keys(quoted, plain) == []
+
+
+def test_each_column_differs_that_either_role_objects_to() -> None:
+    note = ColumnLayout("note", "text", travels=False)
+    one = layout(ID, CODE, ColumnLayout("price", "integer"), note)
+    other = layout(ID, replace(CODE, required=True), replace(note, type="integer"))
+    assert list_differing_columns(one, other) == list_differing_columns(other, one) == ["code", "price"]

@@ -1,0 +1,85 @@
+"""Writes the SQL that gives one gateway the other one's definition. Nothing here reads a database.
+
+In each function, ``old`` is the object on the gateway where the SQL runs, and ``new`` is what it is to become. Either
+is None where a gateway lacks the object.
+"""
+
+import re
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from .worker_api import Details, TimeZone
+
+_TEXT_TYPES: Final = ("text", "character", "bpchar")
+
+
+def write_change(old: Details | None, new: Details | None, taken: Collection[str] = ()) -> str:
+    """:param taken: the names of the table's constraints and indexes, where the SQL runs."""
+    if old and new and "shape" in old and old["shape"] == new.get("shape"):
+        clear, fill = old.get("clear", ""), new.get("fill", new["create"])
+        return _join(clear, fill) if clear.endswith(";") or not clear else f"{clear} {fill}"
+    create = new["create"] if new else ""
+    if new and (label := new.get("label")) and label in taken and label != (old and old.get("label")):
+        create = re.sub(rf"( CONSTRAINT)? {re.escape(label)}(?= )", "", create, count=1)  # PostgreSQL chooses a name
+    removal = [old["detach"], old.get("drop", "")] if old else []
+    return _join(*removal, create, new["attach" if old else "finish"] if new else "")
+
+
+def write_table_change(old: Details | None, new: Details | None) -> str:
+    if old and new and ("shape" not in old or old["shape"] != new.get("shape")):
+        return f"-- No statement changes how a table is partitioned. Move its rows to a new one:\n-- {new['create']!r}"
+    return write_change(old, new)
+
+
+def write_column_change(old: Details | None, new: Details | None) -> str:
+    if not (old and new) or (new["is_generated"] and not old["is_generated"]):
+        return write_change(old, new)
+    head = f"ALTER TABLE {old['table']} ALTER {old['label']}"
+    statements = [f"{head} DROP EXPRESSION;"] if old["is_generated"] and not new["is_generated"] else []
+    if old["type"] != new["type"]:
+        statements += [old["detach"], *_retype(head, old, new), new["attach"]]
+    if old["is_required"] != new["is_required"]:
+        statements.append(f"{head} {'SET' if new['is_required'] else 'DROP'} NOT NULL;")
+    return _join(*statements)
+
+
+def _retype(head: str, old: Details, new: Details) -> Iterator[str]:
+    change = f"{head} TYPE {new['type']}"
+    # Without a cast, a value that is too long is refused. With one, it would be cut.
+    is_same_base = old["type"].partition("(")[0] == new["type"].partition("(")[0]
+    if is_same_base or new["type"].startswith(_TEXT_TYPES) or new["is_generated"]:
+        yield f"{change};"
+    else:
+        if "default" in old:
+            yield f"{head} DROP DEFAULT;"
+        if old["enums"]:  # no cast leads from one enum to another
+            yield f"{head} TYPE text;"
+        yield f"{change} USING {old['label']}::{new['type']};"
+    if "default" in new and "default" in old:  # it is printed with its type
+        yield f"{head} SET DEFAULT {old['default'] if old['default'].startswith('nextval(') else new['default']};"
+
+
+def write_enum_change(old: Details | None, new: Details | None) -> str:
+    """Add or rename values. PostgreSQL can't remove one, so the type is then made anew."""
+    if old and new:
+        head, before, after = f"ALTER TYPE {old['label']}", old["values"], new["values"]
+        if set(before) <= set(after):
+            places = [f" BEFORE {before[0]}" if before else "", *(f" AFTER {each}" for each in after)]
+            added = [(each, place) for each, place in zip(after, places, strict=False) if each not in before]
+            return _join(*(f"{head} ADD VALUE {each}{place};" for each, place in added))
+        renamed = [(one, other) for one, other in zip(before, after, strict=False) if one != other]
+        if len(before) == len(after) and not any(one in after or other in before for one, other in renamed):
+            return _join(*(f"{head} RENAME VALUE {one} TO {other};" for one, other in renamed))
+    return write_change(old, new)
+
+
+def write_time_zone_change(old: TimeZone, new: TimeZone) -> str:
+    if not old["setter"]:
+        return f"-- The app's database URL sets the time zone. Write {new['name']} there."
+    return f"{old['setter']} TO '{new['name'].replace("'", "''")}';"
+
+
+def _join(*statements: str) -> str:
+    """Return SQL that changes all or nothing."""
+    sql = "\n".join(filter(None, statements))
+    return f"BEGIN;\n{sql}\nCOMMIT;" if ";\n" in sql or "; " in sql else sql
