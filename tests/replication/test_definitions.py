@@ -1,8 +1,10 @@
 """Which differences between two real databases are named, and that their SQL makes the databases alike."""
 
 import subprocess
+import sys
 import threading
 from collections.abc import Iterator
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -13,7 +15,7 @@ from flask_hsmx_cluster.replication.definitions import catalog, manager, reader
 from flask_hsmx_cluster.replication.definitions.catalog import read_definitions
 from flask_hsmx_cluster.replication.definitions.comparison import Comparison, compare
 from flask_hsmx_cluster.replication.definitions.differences import TIME_ZONE, Difference, list_differences
-from flask_hsmx_cluster.replication.definitions.listing import Definitions, Entry, make_digest
+from flask_hsmx_cluster.replication.definitions.listing import Definitions, Entry
 from flask_hsmx_cluster.replication.definitions.time_zone import read_time_zone
 from flask_hsmx_cluster.replication.definitions.worker_api import Summarize, Summary, SummaryReply
 from flask_hsmx_cluster.replication.failover import write_fence
@@ -23,6 +25,8 @@ from flask_hsmx_cluster.replication.postgres.connections import Connection, conn
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.streams.publications import publish
+from sample_app.lab.privileges import REPOSITORY
+from tests.compatibility.installation import extract_last_release
 
 from .conftest import Pair
 from .gateways import Gateway, TwoGateways
@@ -409,11 +413,24 @@ def test_time_zones_differ_only_by_their_offsets(gateways: TwoGateways, one: str
     assert bool(explain(gateways, urls)) == differs
 
 
-def test_names_and_digests_stay_those_that_acceptances_were_stored_with(gateways: TwoGateways) -> None:
-    gateways.a.execute('ALTER TABLE room ADD "user" text; CREATE INDEX ON room ("user");' + ";".join(HOTFIXES.values()))
-    gateways.b.execute('ALTER TABLE room ADD "user" text')
-    found = sorted(each.printed_name + "".join(each.digests) for each in explain(gateways))
-    assert make_digest(*found) == "DIGEST"  # as 0.13.0 reads them
+LIST_DIGESTS = """
+import json, sys
+from flask_hsmx_cluster.replication.definitions.catalog import read_definitions
+from flask_hsmx_cluster.replication.postgres.connections import connect
+found = [each for each in read_definitions(connect(sys.argv[1])) if each["kind"] != "unlisted"]
+print(json.dumps({each.get("printed_name", each["name"]): each["digest"] for each in found}, indent=0, sort_keys=True))
+"""
+
+
+def test_names_and_digests_are_those_with_which_the_last_release_has_stored_acceptances(
+    gateways: TwoGateways, tmp_path: Path
+) -> None:
+    gateways.a.execute(f'{UNSTEADY}; ALTER TABLE room ADD "user" text UNIQUE; {";".join(HOTFIXES.values())}')
+    former, present = (
+        subprocess.check_output([sys.executable, "-c", LIST_DIGESTS, gateways.a.server.dsn], cwd=tree, text=True)
+        for tree in (extract_last_release(tmp_path), REPOSITORY)
+    )
+    assert former == present
 
 
 @pytest.mark.parametrize(

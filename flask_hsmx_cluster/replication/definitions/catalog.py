@@ -10,16 +10,18 @@ An accepted difference is stored as a digest of its name and of the first text. 
 
 import re
 from collections.abc import Iterator
+from itertools import batched
 from typing import Any, Final, cast
 
 from ...core.i18n.sentence import replace_unprintable
-from ..postgres.catalog import read_published_tables
+from ..postgres.catalog import REMEMBERED_ABOVE, read_published_tables
 from ..postgres.catalog_version import read_catalog_version
 from ..postgres.connections import Connection
 from ..postgres.names import PUBLICATIONS
 from ..postgres.search_path import HOST_ONLY
 from ..prepare.table_checks import read_layouts
 from ..scope.expressions import normalize_expressions, unquote_keywords
+from ..scope.table_schema import Layout
 from .dependencies import Node, cut_sql
 from .listing import Entry, make_digest
 from .worker_api import DIGEST_LENGTH, MAX_NAME
@@ -215,6 +217,7 @@ FROM pg_rewrite w JOIN relations r ON r.oid = ev_class WHERE rulename <> '_RETUR
 """
 #: A partition's defaults depend on how it was made, and the passive gateway's always get their table's. A sequence
 #: that has only another name is renamed, and an identity is altered, so that their numbers go on.
+#: ``OFFSET 0`` makes each join a lookup in an index, also while the statistics don't know many new tables yet.
 _DEFAULTS: Final = f"""
 SELECT 'other', format('%s %s.%I', CASE attgenerated WHEN '' THEN 'default of' ELSE 'generated column' END,
     name, attname), place, format('ALTER TABLE %s %s;', name, CASE
@@ -233,7 +236,8 @@ SELECT 'other', format('%s %s.%I', CASE attgenerated WHEN '' THEN 'default of' E
         'drop', head || 'DROP DEFAULT;', 'shape', CASE WHEN owned IS NOT NULL THEN 'serial' END,
         'clear', 'ALTER SEQUENCE ' || owned,
         'fill', 'RENAME TO ' || (SELECT quote_ident(relname) FROM pg_class WHERE oid = owned::regclass) || ';') END
-FROM relations r JOIN pg_attribute ON attrelid = r.oid LEFT JOIN pg_attrdef d ON (adrelid, adnum) = (attrelid, attnum),
+FROM relations r CROSS JOIN LATERAL (SELECT * FROM pg_attribute WHERE attrelid = r.oid OFFSET 0) AS a
+    LEFT JOIN LATERAL (SELECT * FROM pg_attrdef WHERE (adrelid, adnum) = (attrelid, attnum) OFFSET 0) AS d ON true,
     format('ALTER TABLE %s ALTER %I ', name, attname) AS head, LATERAL (SELECT (
         SELECT objid::regclass::text FROM pg_depend
         WHERE (refclassid, refobjid, refobjsubid, classid) = ('pg_class'::regclass, attrelid, attnum, refclassid)
@@ -331,7 +335,7 @@ FROM (
 #: What each of the host's objects depends on. Lower oids are PostgreSQL's own.
 _NEEDS: Final = b"""
 SELECT concat_ws(' ', classid::regclass, objid, nullif(objsubid, 0)),
-    array_agg(concat_ws(' ', refclassid::regclass, refobjid, nullif(refobjsubid, 0)) ORDER BY refobjid, refobjsubid)
+    string_agg(DISTINCT concat_ws(' ', refclassid::regclass, refobjid, nullif(refobjsubid, 0)), ',')
 FROM pg_depend WHERE objid >= 16384 AND refobjid >= 16384 AND deptype IN ('n', 'a') GROUP BY classid, objid, objsubid
 """
 _QUERIES: Final = (
@@ -354,10 +358,13 @@ def read_definitions(connection: Connection, is_member: bool = True) -> Iterator
     :param is_member: whether the database is set up for a cluster. Otherwise all its tables count as shared.
     """
     head = _HEAD.replace("{}", _SHARED if is_member else _RELATIONS)
-    needs: dict[str, list[str]] = dict(connection.execute(_NEEDS).fetchall())
-    layouts = read_layouts(connection, read_published_tables(connection, PUBLICATIONS)) if is_member else {}
+    layouts: dict[str, Layout] = {}
+    published = read_published_tables(connection, PUBLICATIONS) if is_member else []
+    for batch in batched(published, REMEMBERED_ABOVE, strict=False):  # all at once would enlarge the process for good
+        layouts |= read_layouts(connection, batch)
+    needs: dict[str, str] = dict(connection.execute(_NEEDS).fetchall())
     for query in _QUERIES:  # each releases its locks before the next
-        for kind, name, table, text, compared, portable, more in connection.execute((head + query).encode()):
+        for kind, name, table, text, compared, portable, more in connection.cursor().stream((head + query).encode()):
             if name is None or text is None:  # it has just been dropped
                 continue
             sql = _PINNED.sub("", text)
@@ -374,7 +381,7 @@ def read_definitions(connection: Connection, is_member: bool = True) -> Iterator
             )
             if '"' in printed_name:
                 entry["printed_name"] = _shorten(printed_name)
-            if kind == "table" and (layout := layouts.get(more["label"])):
+            if kind == "table" and (layout := layouts.pop(more["label"], None)):
                 entry["node"]["layout"] = layout.to_dict()
                 entry["layout"] = make_digest(layout.digest(), *sorted(map(repr, layout.columns)))
             yield entry
@@ -388,12 +395,12 @@ def _make_portable_digest(parts: list[str]) -> str:
     return make_digest(*sorted(map(unquote_keywords, parts)))
 
 
-def _build_node(selected: dict[str, Any], sql: str, needs: dict[str, list[str]]) -> Node:
+def _build_node(selected: dict[str, Any], sql: str, needs: dict[str, str]) -> Node:
     """:param selected: has ``rules`` if the object can refuse a row."""
     node = {key: value for key, value in selected.items() if value is not None}
     node.setdefault("create", _BODY.sub(_escape_body, sql))
     node["addresses"] = [each for each in node.get("addresses", ()) if each]
-    node.setdefault("needs", [other for each in node["addresses"] for other in needs.get(each, ())])
+    node.setdefault("needs", [other for each in node["addresses"] if each in needs for other in needs[each].split(",")])
     if rules := node.pop("rules", None):
         node["limits"] = _make_portable_digest(_list_parts(rules))
     return cast("Node", node)

@@ -19,9 +19,12 @@ def write_change(old: Details | None, new: Details | None, taken: Collection[str
         clear, fill = old.get("clear", ""), new.get("fill", new["create"])
         return _join(clear, fill) if clear.endswith(";") or not clear else f"{clear} {fill}"
     create = new["create"] if new else ""
-    if new and (label := new.get("label")) and label in taken and label != (old and old.get("label")):
-        create = re.sub(rf"( CONSTRAINT)? {re.escape(label)}(?= )", "", create, count=1)  # PostgreSQL chooses a name
     removal = [old["detach"], old.get("drop", "")] if old else []
+    if new and (label := new.get("label")) and label != (old and old.get("label")):
+        if label in taken:  # PostgreSQL chooses another name
+            create = re.sub(rf"( CONSTRAINT)? {re.escape(label)}(?= )", "", create, count=1)
+        elif old:  # a replaced key is listed twice, so this may have run already
+            removal.append(new["drop"])
     return _join(*removal, create, new["attach" if old else "finish"] if new else "")
 
 

@@ -36,10 +36,11 @@ class Definitions:
 
     def __init__(self, entries: Iterable[Entry]) -> None:
         listed: dict[str, Definition] = {}
-        nodes = []
+        # The nodes are needed only while something differs, and thousands of tables would take many megabytes.
+        compressor, nodes = zlib.compressobj(1), bytearray()
         for entry in entries:
             node = entry.get("node") or Node(create=entry["sql"], shape="")
-            nodes.append(json.dumps([entry["name"], entry["table"], node]))
+            nodes += compressor.compress(f"{json.dumps([entry['name'], entry['table'], node])}\n".encode())
             if entry["kind"] != "unlisted":
                 listed[entry["name"]] = cast("Definition", {key: each for key, each in entry.items() if key != "node"})
         self._buckets: list[list[Definition]] = [[] for _ in range(BUCKETS)]
@@ -48,8 +49,7 @@ class Definitions:
         self.digests = self._join_digests("digest")
         self.portable = self._join_digests("portable")
         self.layouts = self._join_digests("layout")
-        # They are needed only while something differs, and thousands of tables would take many megabytes.
-        self._nodes = zlib.compress(f"[{','.join(sorted(nodes))}]".encode(), 1)
+        self._nodes = nodes + compressor.flush()
         self.details_digest = hashlib.sha256(self._nodes).hexdigest()[:DIGEST_LENGTH]
 
     def _join_digests(self, key: Literal["digest", "portable", "layout"]) -> str:
@@ -69,7 +69,7 @@ class Definitions:
         return page
 
     def get_details(self, names: list[str]) -> DetailsPage:
-        dependencies = Dependencies(json.loads(zlib.decompress(self._nodes)))
+        dependencies = Dependencies(map(json.loads, zlib.decompress(self._nodes).splitlines()))
         page = DetailsPage(details={}, names=0)
         size = 0
         for name in names:
