@@ -203,6 +203,11 @@ CHANGES = {
         "ALTER TABLE room ALTER floor TYPE int USING floor::int",
         {"column room.floor": True},
     ),
+    "text instead of an enum": (
+        "CREATE TYPE state AS ENUM ('new'); ALTER TABLE room ADD state state DEFAULT 'new'",
+        "ALTER TABLE room ALTER state TYPE text, ALTER state SET DEFAULT 'new'",
+        {"column room.state": True, "default of room.state": True},
+    ),
     "wider key": ("", "ALTER TABLE charge ALTER id TYPE bigint", {"column charge.id": True}),
     "column of a partitioned table": ("", "ALTER TABLE log ALTER line TYPE varchar(80)", {"column log.line": True}),
     "required column": ("", "ALTER TABLE room ALTER kind SET NOT NULL", {"column room.kind": True}),
@@ -357,6 +362,16 @@ def test_dropped_table_is_named_and_its_sql_ends_the_difference(gateways: TwoGat
     if is_created_again:
         publish(gateways.a.connection, gateways.scope)
         assert explain(gateways) == []
+
+
+def test_local_column_counts_only_where_it_could_refuse_a_row(gateways: TwoGateways) -> None:
+    scope = Scope((TableScope("public", "charge", "shared", columns=("id", "net")), SCOPE.tables[0], SCOPE.tables[2]))
+    for gateway in (gateways.a, gateways.b):
+        publish(gateway.connection, scope)
+        paste(gateway, "ALTER TABLE charge ALTER hours SET NOT NULL")
+    paste(gateways.a, "ALTER TABLE charge ALTER room_id TYPE bigint, ALTER hours DROP DEFAULT")
+    assert [(each.name, each.can_stop) for each in explain(gateways)] == [("default of charge.hours", True)]
+    run_shown_sql(gateways, gateways.a)
 
 
 def test_table_that_is_not_shared_yet_is_no_difference(gateways: TwoGateways) -> None:

@@ -52,13 +52,13 @@ def _retype(head: str, old: Details, new: Details) -> Iterator[str]:
     is_same_base = old["type"].partition("(")[0] == new["type"].partition("(")[0]
     if is_same_base or new["type"].startswith(_TEXT_TYPES) or new["is_generated"]:
         yield f"{change};"
-    else:
-        if "default" in old:
-            yield f"{head} DROP DEFAULT;"
-        if old["enums"]:  # no cast leads from one enum to another
-            yield f"{head} TYPE text;"
-        yield f"{change} USING {old['label']}::{new['type']};"
-    if "default" in new and "default" in old:  # it is printed with its type
+        return
+    if "default" in old:  # it may have no cast to the new type
+        yield f"{head} DROP DEFAULT;"
+    if old["enums"]:  # no cast leads from one enum to another
+        yield f"{head} TYPE text;"
+    yield f"{change} USING {old['label']}::{new['type']};"
+    if "default" in old and "default" in new:  # a sequence stays this gateway's own
         yield f"{head} SET DEFAULT {old['default'] if old['default'].startswith('nextval(') else new['default']};"
 
 

@@ -4,6 +4,7 @@ Columns and enums come from the comparison of layouts (:mod:`..scope.table_schem
 In each pair of values, this gateway's comes first.
 """
 
+import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Final
@@ -13,7 +14,7 @@ from ..scope.table_schema import Layout
 from . import changes
 from .comparison import Comparison, Mismatch
 from .listing import make_digest
-from .worker_api import MAX_NAMES, Details, DetailsPage, Summary
+from .worker_api import MAX_NAMES, Definition, Details, DetailsPage, Summary
 
 type Both[T] = tuple[T, T]
 #: Returns the details of the first of some objects.
@@ -78,17 +79,11 @@ class _Explanation:
         for table in comparison.reshaped:
             self._compare_layouts(table)
         self._fetch([*self._columns, *self._relabelled])
+        columns = [self._explain_unlisted(*each, changes.write_column_change) for each in self._columns.items()]
         found = [
-            *(
-                self._explain_unlisted(name, table, changes.write_column_change)
-                for name, table in self._columns.items()
-            ),
+            *(each for each in columns if any(each.changes)),  # otherwise only its default or its declaration differs
             *self._explain_listed(),
-            *(
-                self._explain_missing_table(each["name"], each["table"])
-                for each in single
-                if self._is_lacked(each["name"])
-            ),
+            *(self._explain_missing_table(each) for each in single if None in self._get(each["name"])),
         ]
         found += self._explain_enums([each.name for each in found])
         return sorted(found, key=lambda each: self._get_place(each.name))
@@ -108,9 +103,6 @@ class _Explanation:
 
     def _get_label(self, name: str) -> str:
         return next((each.get("label", "") for each in self._get(name) if each), "")
-
-    def _is_lacked(self, name: str) -> bool:
-        return None in self._get(name)
 
     def _get_place(self, name: str) -> tuple[bool, int, bool, str]:
         """Sort by what PostgreSQL knows to depend on what. A function's body and rights may name new columns too."""
@@ -139,9 +131,9 @@ class _Explanation:
         both = write(own, peer), write(peer, own)
         return Difference(name, table, name, digests, sql, both, can_stop=bool(table), has_schema_alarm=alarms)
 
-    def _explain_missing_table(self, name: str, table: str) -> Difference:
-        own, peer = self._get(name)
-        difference = self._explain_unlisted(name, table, changes.write_table_change)
+    def _explain_missing_table(self, table: Definition) -> Difference:
+        own, peer = self._get(table["name"])
+        difference = self._explain_unlisted(table["name"], table["table"], changes.write_table_change)
         return replace(difference, has_schema_alarm=(own is None, peer is None))
 
     def _explain_enums(self, differing: list[str]) -> Iterator[Difference]:
@@ -166,8 +158,7 @@ class _Explanation:
         )
         for each in mismatches:
             own, peer = self._get(each.name)
-            can_stop = (own and own.get("limits")) != (peer and peer.get("limits"))
-            can_stop = can_stop or any(side.get("is_checked") for side in (own, peer) if side)
+            can_stop = self._can_stop(each.name)
             own, peer = own or namesakes[0].get(self._get_slot(each)), peer or namesakes[1].get(self._get_slot(each))
             listed = [side for side in (each.own, each.peer) if side]
             yield Difference(
@@ -182,13 +173,22 @@ class _Explanation:
                 self._alarms.get(each.table, (False, False)) if can_stop else (False, False),
             )
 
+    def _can_stop(self, name: str) -> bool:
+        own, peer = (each or Details() for each in self._get(name))
+        is_checked = own.get("is_checked") or peer.get("is_checked")
+        return bool(own.get("limits") != peer.get("limits") or is_checked or self._find_differing_column(name))
+
+    def _find_differing_column(self, name: str) -> str | None:
+        """Return the column of a default or of an expression, if the comparison of layouts objects to it."""
+        column = re.sub(r"^(default of|generated column) ", "column ", name)
+        return column if column in self._columns else None
+
     def _changes_with_column(self, name: str) -> bool:
         """Return whether this is a default or an expression that the SQL of its column adds or removes."""
-        for prefix in ("default of ", "generated column "):
-            if name.startswith(prefix) and (column := f"column {name.removeprefix(prefix)}") in self._columns:
-                own, peer = self._get(column)
-                return not (own and peer) or own["is_generated"] != peer["is_generated"]
-        return False
+        if not (column := self._find_differing_column(name)):
+            return False
+        own, peer = self._get(column)
+        return not (own and peer) or own["is_generated"] != peer["is_generated"]
 
     def _get_slot(self, mismatch: Mismatch) -> tuple[str, str]:
         """Return what two objects can't both have in one database."""
