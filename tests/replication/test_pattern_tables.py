@@ -85,6 +85,16 @@ def test_no_planned_handover_leaves_a_table_behind_that_is_a_moment_old(begin: B
     pair.fail_over()
 
 
+def test_new_table_is_noticed_at_once_but_is_no_change_of_the_shared_tables(begin: Begin) -> None:
+    """That would end "protected" until they have been checked."""
+    pair = begin()
+    before = pair.a.gateway.ask("look")
+    create(pair.a)
+    after = pair.a.gateway.ask("look")
+    assert after["names_digest"] != before["names_digest"]
+    assert after["outgoing"]["tables_digest"] == before["outgoing"]["tables_digest"]
+
+
 def test_failover_shares_a_table_first_that_both_have_just_created(begin: Begin) -> None:
     pair = begin()
     create(pair.b)

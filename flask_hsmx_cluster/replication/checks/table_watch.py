@@ -20,7 +20,6 @@ from ..postgres.catalog_version import read_catalog_version
 from ..postgres.connections import Connection, fetch_first_value, nonblocking_transaction
 from ..postgres.names import PUBLICATIONS
 from ..prepare import table_checks
-from ..scope.patterns import get_literal_prefix
 from ..scope.scope import MIRROR_TRIGGER, Scope
 from ..storage import event_triggers
 from ..streams import publications
@@ -32,8 +31,7 @@ INSPECTION_INTERVAL_S: Final = 60.0
 _DIGEST: Final = b"""
 WITH watched AS (
     SELECT oid, relname, relreplident, relpersistence FROM pg_class
-    WHERE relpersistence <> 't'
-        AND (relname = ANY(%s::name[]) OR relkind IN ('r', 'p') AND NOT relispartition AND relname ^@ ANY(%s::text[]))
+    WHERE relname = ANY(%s::name[]) AND relpersistence <> 't'
     UNION SELECT oid, relname, relreplident, relpersistence
     FROM hsmx_cluster.publication_row JOIN pg_class ON oid = member)
 SELECT sum(hashtext(line)) FROM (
@@ -46,7 +44,9 @@ SELECT sum(hashtext(line)) FROM (
     UNION ALL SELECT relation::oid::text FROM hsmx_cluster.new_table
     UNION ALL SELECT revision FROM hsmx_cluster.migration_step) AS lines (line)
 """
-#: What the digest reads.
+_NAMES_DIGEST: Final = """SELECT sum(hashtext((oid, relnamespace, relname, relnatts)::text)) FROM pg_class
+WHERE relkind IN ('r', 'p') AND relpersistence = 'p' AND NOT relispartition"""
+#: What the digests read.
 _DIGESTED: Final = (
     *("pg_class", "pg_attribute", "pg_trigger", "pg_event_trigger"),
     *("hsmx_cluster.publication_row", "hsmx_cluster.new_table", "hsmx_cluster.migration_step"),
@@ -60,12 +60,13 @@ _MIRRORS: Final = "SELECT count(*) FROM pg_trigger WHERE tgname = %s AND tgenabl
 class TableWatch:
     """Notices that a migration, a restore or an operator has changed what the cluster has set up.
 
-    :ivar digest: changes when somebody alters a shared table, or creates one that a pattern may match.
+    :ivar digest: changes when somebody alters a shared table.
+    :ivar names_digest: if a pattern shares tables, it changes when any table is created, renamed or dropped.
     :ivar needs_repair: whether the last inspection has found damage. The repair resets it.
     """
 
     def __init__(self) -> None:
-        self.digest = 0
+        self.digest = self.names_digest = 0
         self.needs_repair = False
         self._digested: object = None  # what the digest was made from
         self._inspected: int | None = None  # the digest at the last inspection
@@ -76,8 +77,8 @@ class TableWatch:
         source = declared, read_catalog_version(connection, *_DIGESTED)
         if source != self._digested:
             names = [table.table for table in declared.shared()]
-            prefixes = [get_literal_prefix(pattern.table) for pattern in declared.sharing_patterns()]
-            self.digest = connection.execute(_DIGEST, (names, prefixes), prepare=False).fetchall()[0][0]
+            self.digest = connection.execute(_DIGEST, (names,), prepare=False).fetchall()[0][0]
+            self.names_digest = fetch_first_value(connection, _NAMES_DIGEST) if declared.sharing_patterns() else 0
             self._digested = source
         is_due = self.digest != self._inspected or boot_time_s() >= self._due_at
         if is_due and not fetch_first_value(connection, _IS_RESTORING):

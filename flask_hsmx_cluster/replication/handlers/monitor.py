@@ -137,6 +137,7 @@ class Monitor:
             "stall": self._follower.stalls.stall,
             "following": following,
             "outgoing": outgoing,
+            "names_digest": self._installer.tables.names_digest,
             "quarantined": quarantine_store.count_waiting_changes(connection),
             "kept_last": quarantine_store.read_newest_id(connection),
             "verify": self._comparison.state(),

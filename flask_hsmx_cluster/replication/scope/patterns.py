@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 from dataclasses import replace
 from fnmatch import fnmatchcase
-from itertools import takewhile
 
 from ..rules import Local, rules_where
 from .scope import Scope, TableScope
@@ -20,11 +19,6 @@ _PROTECTING_RULES = [
 def is_pattern(name: str) -> bool:
     """Return whether a declared name has a wildcard."""
     return any(wildcard in name for wildcard in _WILDCARDS)
-
-
-def get_literal_prefix(glob: str) -> str:
-    """Return what each matching name begins with."""
-    return "".join(takewhile(lambda character: character not in _WILDCARDS, glob))
 
 
 def matches(pattern: TableScope, schema: str, table: str) -> bool:
