@@ -17,7 +17,7 @@ from psycopg import sql
 from ..postgres import owner_rights
 from ..postgres.catalog import Name
 from ..postgres.connections import Connection, fetch_first_value
-from ..scope.expressions import normalize_expressions
+from ..scope.expressions import normalize_expressions, unquote_keywords
 from ..storage import partition_register
 from ..storage.partition_register import Partition
 from .plan import Missing
@@ -361,7 +361,10 @@ def _translate_oids(condition: str, lineage: Sequence[int], other_lineage: Seque
 
 def _read_own_parts(connection: Connection, name: str) -> dict[str, tuple[str, str, bool]]:
     parts = connection.execute(_OWN_PARTS, {"name": name})
-    return {normalize_expressions(addition): (addition, removal, is_index) for addition, removal, is_index in parts}
+    return {
+        unquote_keywords(normalize_expressions(addition)): (addition, removal, is_index)
+        for addition, removal, is_index in parts
+    }
 
 
 def walk(missing: Missing) -> Iterator[Missing]:
