@@ -1,4 +1,4 @@
-"""The manual's one command installs two releases, while guests buy vouchers."""
+"""The manual's one command installs two releases, while guests buy vouchers. Then an older backup is restored."""
 
 import shlex
 import subprocess
@@ -10,6 +10,7 @@ from tests.machines.guides import guided
 from tests.machines.observation import no_sale_lost
 from tests.machines.page import with_values
 from tests.machines.pair import Gateway, Pair
+from tests.support.waiting import within
 
 MIGRATION = """
 def upgrade():
@@ -24,8 +25,17 @@ db.metadata.tables["voucher"].append_column(db.Column("colour", db.Text, info={{
 BARE_ROOT = "env -i PATH=/usr/bin:/bin"
 #: As an update button of the app does it. The restart of that unit ends the shell.
 IN_APP = "echo 0 >/sys/fs/cgroup/system.slice/firmware.service/cgroup.procs; "
+BACKUP = "/var/backups/firmware/hotel.dump"
 LOG = "/var/lib/hsmx-cluster-upgrade/log"
 COMPLETE = "the pair is upgraded and protected.\n"
+#: The app takes its database from its unit, as most do.
+USE_VARIABLE = """set -e
+cd /opt/firmware
+echo 'import os; SQLALCHEMY_DATABASE_URI = os.getenv("DATABASE_URL", SQLALCHEMY_DATABASE_URI)' >>settings.py
+sed -i '/^User=/a Environment=DATABASE_URL=postgresql+psycopg://firmware@/firmware?host=/run/postgresql' \\
+    /etc/systemd/system/firmware.service
+systemctl daemon-reload
+"""
 
 
 def query(gateway: Gateway, statement: str) -> str:
@@ -45,6 +55,22 @@ def run_loop(pair: Pair, wheel: str) -> str:
     return done.stderr
 
 
+def restore_older_backup(pair: Pair, sold: set[str]) -> None:
+    """Follow the manual's recipe for the backup that has these vouchers, and lacks the migration."""
+    _backup, restore, recipe = pair.operating.blocks("Backup and restore")
+    active = pair.active
+    assert "For an older backup" in active.run(restore.text, check=False).stderr
+    for caller in ("", "runuser -u firmware --"):
+        for command in ("backup /tmp/scratch.dump", f"restore {BACKUP} --yes"):
+            typed = f"DATABASE_URL=postgresql:///scratch {caller} flask cluster database {command}"
+            refused = active.run(f"cd /opt/firmware; {typed}", check=False)
+            assert refused.returncode and "DATABASE_URL names the database scratch" in refused.stderr, refused
+    assert active.sold() != sold
+    assert "In the database firmware:" in active.run(recipe.text, timeout=300).stdout
+    assert active.sold() == sold
+    assert within(5, lambda: pair.passive.sold() == sold)
+
+
 def test_one_command_installs_a_migration_and_then_a_release_that_shares_more(
     pair: Pair, tmp_path: Path, report: Callable[[str], None]
 ) -> None:
@@ -53,10 +79,14 @@ def test_one_command_installs_a_migration_and_then_a_release_that_shares_more(
         for version, kind in ((2, "local"), (3, "shared"))
     )
     sharing = pair.build_upgrade_command(wheel)
+    pair.wait_until_whole()
+    query(pair.active, "INSERT INTO voucher (code, seller_id) SELECT 'before the release', min(id) FROM operator")
+    backed_up = pair.active.sold()
+    pair.active.run(pair.operating.blocks("Backup and restore")[0].text)  # that gateway is active again in the end
 
     with guided(pair, "firmware"):
         for gateway in pair.gateways.values():
-            gateway.run(USE_WHEEL)
+            gateway.run(USE_VARIABLE + USE_WHEEL)
         first, second = pair.passive, pair.active
         for title, pauses in (("upgrade with a migration", 1), ("the same upgrade again", 0)):
             with no_sale_lost(pair, title, report):
@@ -78,3 +108,4 @@ def test_one_command_installs_a_migration_and_then_a_release_that_shares_more(
         assert log.endswith(f"Run the command on gateway-{second.name}: {sharing}"), log
         assert second.run(sharing, timeout=300).stdout.endswith(COMPLETE)
     assert (pair.active, query(first, read), query(second, read)) == (first, hotels, hotels)
+    restore_older_backup(pair, backed_up)

@@ -726,8 +726,10 @@ def test_commands_work_under_an_sql_commenter_and_with_a_date_as_name(
     monkeypatch.setattr(psycopg, "connect", partial(psycopg.connect, cursor_factory=Commenting))
     monkeypatch.chdir(tmp_path)
     command = make_command(get_url(gateways.a.server))
-    assert command("backup", "20261230").exit_code == 0
-    assert "those of the backup already" in command("restore", "20261230", "--yes").stdout
+    assert f"of the database {DATABASE}." in command("backup", "20261230").stdout
+    restored = command("restore", "20261230", "--yes").stdout
+    assert f"In the database {DATABASE}:" in restored
+    assert "those of the backup already" in restored
     connect(gateways.a.server.dsn).close()  # as `database prepare` does
 
 
@@ -896,7 +898,8 @@ def test_commands_log_in_with_the_apps_password_and_keep_it_out_of_arguments(
     monkeypatch.setattr(subprocess, "Popen", lambda words, **options: started.append(words) or popen(words, **options))
     assert "as the app's system user" in make_command(get_url(a.server))("backup", file).stderr
     command = make_command(get_url(a.server, login=f"{OWNER}:p%40ss%20word"))
-    assert json.loads(command("backup", file, "--json").stdout) == {"file": str(file), "bytes": file.stat().st_size}
+    reply = json.loads(command("backup", file, "--json").stdout)
+    assert reply == {"file": str(file), "bytes": file.stat().st_size, "database": DATABASE}
     a.execute("UPDATE voucher SET price = 2")
 
     assert command("restore", file, input="n\n").exit_code == 1

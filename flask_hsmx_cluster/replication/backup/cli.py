@@ -16,7 +16,7 @@ from flask.cli import ScriptInfo
 
 from ...core.cli import stdout
 from ...core.cli.app_use import needs_app
-from ...core.cli.base import AS_APP_KEY, Output, echo, send, subcommand
+from ...core.cli.base import AS_APP_KEY, WEB_APP, Output, echo, send, subcommand
 from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
 from ..api import GetScope
 from ..cli import database
@@ -25,6 +25,7 @@ from ..scope.coverage import apply_running_scope
 from ..scope.host_app import host_database
 from ..scope.scope import Scope
 from ..storage.migration_config import RENEW_INTERVAL_S
+from .typed_database import require_apps_database
 
 if TYPE_CHECKING:
     from .login import Login
@@ -61,7 +62,10 @@ def backup(file: str, force: bool) -> Output:
             size = path.stat().st_size
     for note in notes:
         echo(note, err=True)
-    return Output({"file": str(path), "bytes": size}, f"The backup is in {place} ({size:,} bytes).")
+    return Output(
+        {"file": str(path), "bytes": size, "database": login.database},
+        f"The backup is in {place} ({size:,} bytes). It is of the database {login.database}.",
+    )
 
 
 def _take_standard_output() -> IO[bytes]:
@@ -85,7 +89,8 @@ def restore_file(file: str, local: bool, skip_missing: bool, confirmed: bool) ->
     with _log_in(f"{path or 'The backup'} cannot be restored") as login:
         if not confirmed:
             rows = "all shared rows, and this gateway's local data," if local else "all shared rows"
-            click.confirm(f"Replace {rows} by those of {file}? Later changes are lost.", abort=True, err=True)
+            question = f"In the database {login.database}, replace {rows} by those of {file}? Later changes are lost."
+            click.confirm(question, abort=True, err=True)
         report = restore_backup(
             login,
             path,
@@ -96,7 +101,8 @@ def restore_file(file: str, local: bool, skip_missing: bool, confirmed: bool) ->
             skip_missing=skip_missing,
             has_model=models.__contains__,
         )
-    return Output({"file": str(path or file), "local": local, **asdict(report)}, lambda _reply: _print_report(report))
+    reply = {"file": str(path or file), "local": local, "database": login.database, **asdict(report)}
+    return Output(reply, lambda _reply: _print_report(login.database, report))
 
 
 def _read_scope(login: Login) -> Scope:
@@ -132,7 +138,8 @@ def report_restore_to_agent() -> Iterator[None]:
         thread.join()
 
 
-def _print_report(report: Report) -> None:
+def _print_report(database_name: str, report: Report) -> None:
+    echo(f"In the database {database_name}:")
     for line in report.describe():
         echo(line)
 
@@ -144,8 +151,11 @@ def _log_in(failure: str) -> Iterator[Login]:
 
     from .login import Login
 
-    as_app = click.get_current_context().ensure_object(ScriptInfo).data.get(AS_APP_KEY, nullcontext)
-    with closing(Login(host_database().url(), as_app)) as login:
+    context, url = click.get_current_context(), host_database().url()
+    if url and WEB_APP in context.meta and (footprint := context.meta[WEB_APP]().footprint):
+        require_apps_database(url, footprint.variables)
+    as_app = context.ensure_object(ScriptInfo).data.get(AS_APP_KEY, nullcontext)
+    with closing(Login(url, as_app)) as login:
         try:
             yield login
         except OSError as error:

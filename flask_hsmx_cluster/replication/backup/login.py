@@ -93,6 +93,7 @@ class Login:
                 "Check that PostgreSQL is running, and run the command as the app's system user.",
             ) from None
         use_plain_cursors(self.connection)
+        self.database = self.connection.info.dbname
         #: The name of ``pg_dump``'s session. It differs from that of any other backup.
         self.dump_session = f"flask cluster database backup {self.connection.info.backend_pid}"
         self.connection.execute(_APPLY_SETTINGS, (list(_SETTINGS), list(_SETTINGS.values())))

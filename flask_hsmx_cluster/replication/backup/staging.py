@@ -227,5 +227,5 @@ def _build_refusal(difference: str, other_way: str = "") -> RequestRefused:
     return RequestRefused(
         difference,
         "Nothing was changed. The backup needs this database's shared tables and revision. For an older backup, load "
-        f"it into an empty database, migrate that, and back it up again.{other_way}",
+        f"it into an empty database, migrate that, and restore a pg_dump of it.{other_way}",
     )

@@ -1,0 +1,76 @@
+"""Refuses a backup or a restore whose caller has named another database than the app's.
+
+The commands load the app with the variables of its unit, so the caller's own would be ignored without a word.
+"""
+
+import os
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from importlib import import_module
+from typing import Final
+
+from ...core.database_address import SOCKET_DIRECTORY, DatabaseAddress, parse_database_url
+from ...errors import RequestRefused
+
+#: These mean the app's database even if the unit leaves them out, because the app may have a default.
+_USUAL_VARIABLES: Final = ("DATABASE_URL", "SQLALCHEMY_DATABASE_URI", "FLASK_SQLALCHEMY_DATABASE_URI")
+#: Matches a variable for a database's bare name. The value cannot tell, because the app's user often has that name too.
+_NAME_VARIABLE: Final = re.compile(r"(.*_|PG)?(DB|DATABASE)(_?NAME)?")
+_LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
+
+
+def require_apps_database(url: str, apps_variables: Mapping[str, str]) -> None:
+    """Check the variables that the caller has set, and that the app did not get.
+
+    :param url: the database that the app uses.
+    :raises RequestRefused: one that chooses the app's database names another one.
+    """
+    used = _locate(url)
+    if used is None:
+        return
+    for name, typed in _read_typed_variables().items():
+        apps = apps_variables.get(name)
+        if typed in ("", apps):
+            continue
+        if apps == used.database and _NAME_VARIABLE.fullmatch(name):
+            other = f"the database {typed}" if re.fullmatch(r"[\w.-]+", typed) else _describe(typed)
+        elif (name in _USUAL_VARIABLES if apps is None else _locate(apps) == used) and _locate(typed) != used:
+            other = _describe(typed)
+        else:
+            continue
+        raise RequestRefused(
+            f"Your {name} names {other}, but the app's unit uses {_describe(url)}.",
+            f"Nothing was changed. This command works only on the app's database. For that one, unset {name}. "
+            "For another one, use pg_dump or pg_restore.",
+        )
+
+
+def _read_typed_variables() -> dict[str, str]:
+    """Return this process's variables, without those that ``flask`` has added from a developer's files."""
+    added: set[tuple[str, str]] = set()
+    with suppress(ImportError, OSError):
+        dotenv = import_module("dotenv")
+        for file in (".env", ".flaskenv"):
+            added.update(dotenv.dotenv_values(dotenv.find_dotenv(file, usecwd=True)).items())
+    return {name: value for name, value in os.environ.items() if (name, value) not in added}
+
+
+def _locate(url: str) -> DatabaseAddress | None:
+    """Return an address that is equal for all usual ways to write it, or None if the text is no URL."""
+    try:
+        backend, host, port, database = parse_database_url(url)
+    except ValueError:
+        return None
+    host = SOCKET_DIRECTORY if host in _LOOPBACK else host
+    host = os.path.realpath(host) if host.startswith("/") else host
+    return DatabaseAddress("postgresql" if backend == "postgres" else backend, host, port, database)
+
+
+def _describe(url: str) -> str:
+    address = _locate(url)
+    if address is None or url.count("@") > 1:  # a part of the password may have been taken for the host
+        return "a database that is not shown, because its text may have a password"
+    if address.backend != "postgresql":
+        return f"the {address.backend} database {address.database}".rstrip()
+    return f"the database {address.database} (at {parse_database_url(url).host}, port {address.port})"
