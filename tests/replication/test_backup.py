@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -420,6 +421,36 @@ def test_restore_moves_sequences_past_the_drawn_numbers_but_not_into_imported_on
 def dump(gateway: Gateway, file: Path, *options: str) -> Path:
     run_program(gateway, "pg_dump", f"--file={file}", *options)
     return file
+
+
+def test_database_from_a_plain_dump_says_how_to_make_it_writable(gateways: TwoGateways, file: Path) -> None:
+    def read_hint(gateway: Gateway, database: str, statement: str) -> str:
+        with gateway.server.connect(dbname=database, user=OWNER) as app, pytest.raises(psycopg.Error) as refused:
+            app.execute(statement)
+        return refused.value.diag.message_hint or ""
+
+    a = gateways.a
+    writes = (
+        "UPDATE voucher SET price = 7",
+        "UPDATE setting SET value = 'x'",
+        "ALTER TABLE note ALTER text TYPE int USING length(text)",
+    )
+    assert "virtual IP" in read_hint(gateways.b, DATABASE, writes[0])
+    # A dump has the write lease too. A real one lasts seconds, so it has ended when the dump is loaded.
+    write_fence.grant_lease(a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) - 1)
+    for source, loader in product((a, gateways.b), ("postgres", OWNER)):
+        dump(source, file)
+        a.execute(f"CREATE DATABASE copy OWNER {OWNER}")
+        try:
+            run_program(a, "psql", "--no-psqlrc", f"--username={loader}", "--dbname=copy", f"--file={file}")
+            # Only a superuser can load the event triggers, which refuse a migration.
+            [hint] = {read_hint(a, "copy", each) for each in (writes if loader == "postgres" else writes[:2])}
+            statements = hint.partition("superuser: ")[2]
+            assert statements and statements in (Path(__file__).parents[2] / "docs/data.md").read_text()
+            run_program(a, "psql", "--username=postgres", "--dbname=copy", f"--command={statements}")
+            run_program(a, "psql", "--dbname=copy", f"--command={'; '.join(writes)}")
+        finally:
+            a.execute("DROP DATABASE copy WITH (FORCE)")
 
 
 def test_dump_of_any_format_restores_and_none_of_its_sql_runs(gateways: TwoGateways, file: Path) -> None:

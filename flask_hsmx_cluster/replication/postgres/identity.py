@@ -8,11 +8,15 @@ import secrets
 from typing import Final
 
 from .connections import Connection, fetch_first_value
+from .names import PUBLICATIONS, SCHEMA
 
 #: SQL for a fingerprint that changes when the server, the database or the cluster's schema is recreated.
 #: A restart or a disk copy does not change the fingerprint.
 _FINGERPRINT: Final = """(SELECT concat_ws('/', system_identifier, oid, to_regclass('hsmx_cluster.node')::oid)
     FROM pg_control_system(), pg_database WHERE datname = current_database())"""
+_IS_COPY: Final = f"NOT EXISTS (SELECT FROM hsmx_cluster.identity WHERE fingerprint = {_FINGERPRINT})"
+#: The statements that make a database writable which was loaded from a plain ``pg_dump``.
+REMOVE_FROM_COPY: Final = f"DROP SCHEMA {SCHEMA} CASCADE; DROP PUBLICATION IF EXISTS {', '.join(PUBLICATIONS)};"
 # The identity record is created outside the versioned schema upgrades, so that a downgrade stays possible.
 _INSTALL: Final = f"""
 CREATE TABLE IF NOT EXISTS hsmx_cluster.identity (
@@ -30,7 +34,19 @@ BEGIN
     IF NOT (SELECT rolsuper FROM pg_roles WHERE rolname = session_user) THEN
         RETURN false;
     END IF;
-    RETURN NOT EXISTS (SELECT FROM hsmx_cluster.identity WHERE fingerprint = {_FINGERPRINT});
+    RETURN {_IS_COPY};
+END
+$$;
+
+-- Returns the hint of a refusal. The usual one cannot help in a database that no agent has recorded.
+CREATE OR REPLACE FUNCTION hsmx_cluster.choose_hint(usual text) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF {_IS_COPY} THEN
+        RETURN 'This database is a copy of a gateway''s. Only if it is outside a cluster, make it writable as a '
+            'superuser: {REMOVE_FROM_COPY}';
+    END IF;
+    RETURN usual;
 END
 $$;
 

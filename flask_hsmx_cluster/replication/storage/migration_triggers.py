@@ -163,7 +163,8 @@ $$;
 CREATE OR REPLACE FUNCTION hsmx_cluster.refuse_by_hand(why text, hint text DEFAULT NULL) RETURNS void {_HELPER} AS $$
 BEGIN
     RAISE EXCEPTION 'This migration cannot be run by hand in a cluster: %', why USING ERRCODE = 'feature_not_supported',
-        HINT = coalesce(hint, 'Run it with `hsmx-cluster migrate`, on the passive gateway first.');
+        HINT = hsmx_cluster.choose_hint(
+            coalesce(hint, 'Run it with `hsmx-cluster migrate`, on the passive gateway first.'));
 END
 $$;
 
@@ -171,7 +172,7 @@ $$;
 CREATE OR REPLACE FUNCTION hsmx_cluster.refuse_paused() RETURNS trigger {_HELPER} AS $$
 BEGIN
     RAISE EXCEPTION '{PAUSED_MESSAGE}'
-        USING ERRCODE = 'read_only_sql_transaction', HINT = 'Try again in a moment.';
+        USING ERRCODE = 'read_only_sql_transaction', HINT = hsmx_cluster.choose_hint('Try again in a moment.');
 END
 $$;
 

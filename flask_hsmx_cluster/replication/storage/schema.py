@@ -161,6 +161,9 @@ _SAME_SERVER = f"""pg_catalog.pg_sequence_last_value('hsmx_cluster.lease_server'
 # The wall clock is not used, because setting it back would extend a write lease (hard case ``database_lease``).
 _BOOT_CS = """pg_catalog.replace(pg_catalog.split_part(pg_catalog.pg_read_file('/proc/uptime', 0, 32), ' ', 1), '.', '')
         ::pg_catalog.int8"""
+# False if an ordinary role has loaded a dump, and so owns the functions. Reading the clock would fail without a hint.
+_MAY_READ_CLOCK = """pg_catalog.has_function_privilege(
+        'pg_catalog.pg_read_file(pg_catalog.text, bigint, bigint)'::pg_catalog.regprocedure, 'EXECUTE')"""
 
 
 _WALL_US = """pg_catalog.date_part('epoch', pg_catalog.clock_timestamp())
@@ -219,12 +222,13 @@ DECLARE
     until_cs pg_catalog.int8 := {_UNTIL_CS};
     -- The middle of the 10 ms in which other commits reuse this reading.
     seen pg_catalog.int8 := ({_WALL_US} OPERATOR(pg_catalog.+) 5000::pg_catalog.float8)::pg_catalog.int8;
-    left_cs pg_catalog.int8 := until_cs OPERATOR(pg_catalog.-) {_BOOT_CS};
+    left_cs pg_catalog.int8;
 BEGIN
     -- The lease ends with the server.
-    IF ({_SAME_SERVER}) IS NOT TRUE THEN
+    IF ({_SAME_SERVER} AND {_MAY_READ_CLOCK}) IS NOT TRUE THEN
         RETURN false;
     END IF;
+    left_cs := until_cs OPERATOR(pg_catalog.-) {_BOOT_CS};
     -- A transaction that became read-only after writing cannot cache the reading, but may still commit.
     IF left_cs OPERATOR(pg_catalog.>) 25::pg_catalog.int8
         AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'
@@ -243,7 +247,8 @@ BEGIN
     END IF;
     RAISE EXCEPTION 'This gateway is not the active one: % is shared data and cannot be changed here', what
         USING ERRCODE = 'read_only_sql_transaction',
-            HINT = 'Write through the virtual IP of the cluster. Run migrations with `hsmx-cluster migrate`.';
+            HINT = hsmx_cluster.choose_hint(
+                'Write through the virtual IP of the cluster. Run migrations with `hsmx-cluster migrate`.');
 END
 $$;
 
@@ -263,6 +268,10 @@ $$;
 CREATE OR REPLACE FUNCTION hsmx_cluster.hinder(what text) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER AS $$
 BEGIN
+    IF NOT {_MAY_READ_CLOCK} THEN
+        PERFORM hsmx_cluster.refuse(what);
+        RETURN;
+    END IF;
     IF ({_TO_BE_CHECKED}) IS NOT TRUE AND {_GRANTED}
         AND pg_catalog.pg_sequence_last_value('hsmx_cluster.brake_until_cs'::pg_catalog.regclass)
             OPERATOR(pg_catalog.>) {_BOOT_CS}
