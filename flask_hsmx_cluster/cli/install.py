@@ -83,7 +83,7 @@ def _install(environment_files: tuple[str, ...], pppoe: bool) -> Output:
 def _uninstall(purge: bool, force: bool) -> Output:
     """Stop the agent and remove its unit.
 
-    Run this as root.
+    Run this as root. If this gateway has left its cluster, the agent's packet rules are removed too.
     """
     installer = machine.Installer(extension.state().config)
     installer.uninstall(purge, force)

@@ -21,8 +21,9 @@ from ..core.linux.nftables import ToolFailed, run
 from ..core.linux.ports import write_sysctl
 from ..core.node.api import GetStatus
 from ..dhcp.config import get_script_path
-from ..errors import AgentUnavailable, ConfigError, RequestRefused, cause_of
+from ..errors import AgentUnavailable, ClusterError, ConfigError, RequestRefused, cause_of
 from ..files.config import ARCHIVES
+from ..firewall.rules import OWN_TABLES
 from ..pppoe import pppd
 from . import environment_file, unit
 from .processes import find_entry
@@ -44,6 +45,8 @@ NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
 #: Longer than the 90 s after which systemd gives a start up, so that its verdict is the one that counts.
 START_TIMEOUT_S = 100.0
 _SYNC_TIMEOUT_S = 600.0
+#: To list the tables, nft reads the elements of all sets, such as a site's block lists.
+_LIST_TABLES_TIMEOUT_S = 120.0
 
 #: pppd is setuid root. Each setting that is reset here implies NoNewPrivileges, which disables setuid.
 PPPOE_TEXT = """\
@@ -185,6 +188,8 @@ class Installer:
     def uninstall(self, purge: bool = False, force: bool = False) -> None:
         """Stop the agent and remove the files that :meth:`install` and ``hsmx-cluster upgrade`` wrote.
 
+        Outside a cluster, the agent's packet rules are removed too. A member's rules still protect the pair.
+
         :param purge: True also removes the agent's user, group and state directory. Archived files are kept.
         :param force: purge even if this gateway is still in a cluster, which it then cannot resume.
         :raises ClusterError: the gateway is still in a cluster, or a program failed.
@@ -196,6 +201,9 @@ class Installer:
                 "Run `flask cluster leave` while the agent is running. If the agent can no longer "
                 "run: `flask cluster agent uninstall --purge --force`.",
             )
+        has_left = False
+        with contextlib.suppress(ClusterError):  # a damaged node store may be a member's
+            has_left = not is_member(self._config)
         started = (unit.INSTALLED, unit.APP_SOCKET, unit.get_shutdown_service())
         for path in filter(Path.exists, started):
             self._run("systemctl", "disable", "--now", path.name, timeout_s=START_TIMEOUT_S)
@@ -213,8 +221,24 @@ class Installer:
         with contextlib.suppress(OSError):  # the directory is missing, or holds the site's own settings
             PPPOE.parent.rmdir()
         self._run("systemctl", "daemon-reload")
+        if has_left:
+            self._remove_packet_rules()
         if purge:
             self._purge_user_and_state()
+
+    def _remove_packet_rules(self) -> None:
+        """Remove what a stopped agent leaves in the kernel. A failure is only reported, because a boot does it too."""
+        from ..network.proxy_guard import set_routing_rules  # imported late, because pyroute2 is slow to load
+
+        try:
+            for device in sorted(set_routing_rules(set(), self._run)):
+                self._record_change(f"routing rule for {device}", "removed")
+            for table in self._run("nft", "list", "tables", timeout_s=_LIST_TABLES_TIMEOUT_S).splitlines():
+                if table.rpartition(" ")[2] in OWN_TABLES:
+                    self._run("nft", "delete", *table.split())
+                    self._record_change(f"nftables {table}", "removed")
+        except ToolFailed as error:
+            self._record_change("packet rules", f"some may stay until the next boot, because: {error.message}")
 
     def _purge_user_and_state(self) -> None:
         state_dir = Path(self._config.state_dir)

@@ -6,7 +6,7 @@ other addresses needs a permit that expires, like the lease of an address.
 """
 
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import closing, suppress
 
 from pyroute2.netlink import NLM_F_DUMP
@@ -107,25 +107,30 @@ class ProxyGuard:
         nftables.run("nft", "-f", "-", stdin="\n".join(commands))
 
     def _set_routing_rules(self, devices: set[str]) -> bool:
-        """Maintain one routing rule per device.
-
-        A single rule for all devices would also affect reverse-path filtering.
-        """
-        try:
-            rules = json.loads(nftables.run("ip", "-json", "rule", "show") or "[]", strict=False)
-        except ValueError:
-            raise ToolFailed(Sentence("The routing rules printed by `ip` cannot be parsed.")) from None
-        present = {rule.get("iif", "") for rule in rules if rule.get("fwmark") == f"{PROXY_MARK:#x}"}
-        priority = 1 + max((rule["priority"] for rule in rules if rule.get("table") == "local"), default=0)
-        for device in present - devices:
-            nftables.run("ip", "rule", "del", "fwmark", str(PROXY_MARK), "iif", device)
-        for device in devices - present:
-            nftables.run(
-                "ip", "rule", "add", "priority", str(priority), "fwmark", str(PROXY_MARK), "iif", device, "blackhole"
-            )
+        present = set_routing_rules(devices, nftables.run)
         restored = devices == self._ruled and not devices <= present
         self._ruled = devices
         return restored
+
+
+def set_routing_rules(devices: set[str], run: Callable[..., str]) -> set[str]:
+    """Maintain one routing rule per device, and return the devices that had one.
+
+    A single rule for all devices would also affect reverse-path filtering.
+
+    :raises ToolFailed: the rules cannot be read or changed.
+    """
+    try:
+        rules = json.loads(run("ip", "-json", "rule", "show") or "[]", strict=False)
+    except ValueError:
+        raise ToolFailed(Sentence("The routing rules printed by `ip` cannot be parsed.")) from None
+    present = {rule.get("iif", "") for rule in rules if rule.get("fwmark") == f"{PROXY_MARK:#x}"}
+    priority = 1 + max((rule["priority"] for rule in rules if rule.get("table") == "local"), default=0)
+    for device in present - devices:
+        run("ip", "rule", "del", "fwmark", str(PROXY_MARK), "iif", device)
+    for device in devices - present:
+        run("ip", "rule", "add", "priority", str(priority), "fwmark", str(PROXY_MARK), "iif", device, "blackhole")
+    return present
 
 
 def _is_proxy_arp_enabled(devices: Sequence[str]) -> bool:

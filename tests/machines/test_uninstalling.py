@@ -10,6 +10,7 @@ runuser -u postgres -- psql -Atc "SELECT rolname FROM pg_roles WHERE rolname LIK
 runuser -u postgres -- psql -Atc "SELECT name FROM pg_file_settings WHERE sourcefile LIKE '%.auto.conf'"
 grep -il hsmx /etc/postgresql/*/main/*.conf /etc/passwd /etc/group /etc/shadow
 nft list tables | grep hsmx
+ip rule show | grep fwmark
 """
 
 
