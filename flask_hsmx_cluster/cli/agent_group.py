@@ -59,15 +59,7 @@ def _restart(within_s: int | None) -> Output:
     Use it after an upgrade, for example. The virtual IPs stay in place.
     """
     requested_at = boot_time_s()
-    timeout_s = send(RestartAgent() if within_s is None else RestartAgent(within_s=within_s))["within_s"]
-    status = _wait_for_new_agent(requested_at, timeout_s)
-    # Wait for the app too, so that the next command is not interrupted by another restart.
-    for _attempt in poll(timeout_s, POLL_INTERVAL_S):
-        if not is_agent_waiting_for_app(status):
-            break
-        status = _wait_for_new_agent(requested_at, MAX_RESTART_S)
-    if is_agent_waiting_for_app(status):
-        echo("The app is still loading. The agent restarts once more if its configuration has changed.", err=True)
+    status = restart_and_wait(RestartAgent() if within_s is None else RestartAgent(within_s=within_s))
     took_s = boot_time_s() - requested_at
     role = status["node"]["role"]
     message = _(
@@ -76,6 +68,24 @@ def _restart(within_s: int | None) -> Output:
         role=describe_role(role),
     )
     return Output({"took_s": round(took_s, 2), "role": role}, message)
+
+
+def restart_and_wait(request: RestartAgent) -> Status:
+    """Restart the agent, and return the new one's status.
+
+    :raises ClusterError: the agent refuses, or does not come back in time.
+    """
+    requested_at = boot_time_s()
+    timeout_s = send(request)["within_s"]
+    status = _wait_for_new_agent(requested_at, timeout_s)
+    # Wait for the app too, so that the next command is not interrupted by another restart.
+    for _attempt in poll(timeout_s, POLL_INTERVAL_S):
+        if not is_agent_waiting_for_app(status):
+            break
+        status = _wait_for_new_agent(requested_at, MAX_RESTART_S)
+    if is_agent_waiting_for_app(status):
+        echo("The app is still loading. The agent restarts once more if its configuration has changed.", err=True)
+    return status
 
 
 def _wait_for_new_agent(started_after: float, timeout_s: float) -> Status:

@@ -37,7 +37,7 @@ def _print_changes(installer: machine.Installer) -> None:
     if installer.restart_web:
         echo(_("If the web app is running, restart it now so that it gets its new group."))
     if installer.renewed:
-        echo(_("The agent uses the old unit until you run: systemctl reload hsmx-cluster-agent"))
+        echo(_("The agent uses the old unit until you run: flask cluster agent restart --within-s 60"))
 
 
 environment_file_option = click.option(

@@ -329,7 +329,7 @@ class Setup:
 
     def _update_agent(self) -> Iterator[str]:
         yield from self._install_agent(machine.Installer(self._config, run))
-        yield "A changed unit takes effect when you run: systemctl reload hsmx-cluster-agent"
+        yield "A changed unit takes effect when you run: flask cluster agent restart --within-s 60"
 
     # ---- replication ----
 

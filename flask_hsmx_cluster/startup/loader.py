@@ -35,8 +35,8 @@ AWAITS_COPY = "waits until this gateway is passive and has the data"
 REFUSED_WRITE_REMEDY = Sentence(
     "In the app on both gateways, put that write under `if flask_hsmx_cluster.may_write(db.session):`. Or, if each "
     'gateway may keep such rows for itself, add `cluster.scope("TABLE", "local")` on both. They then do not survive a '
-    "failover. After either change, run `flask cluster agent restart` on the active gateway, then on the passive one. "
-    "When the alarm has ended, restart the passive gateway's web app."
+    "failover. After either change, run `flask cluster agent restart --within-s 60` on the active gateway, then on "
+    "the passive one. When the alarm has ended, restart the passive gateway's web app."
 )
 
 

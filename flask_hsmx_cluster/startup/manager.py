@@ -116,7 +116,10 @@ class StartupManager(Manager):
                 Sentence(
                     "The app's configuration has changed, and the agent waits to restart: %(why)s", why=refusal.message
                 ),
-                Sentence("The agent retries automatically. To restart it now, run `flask cluster agent restart`."),
+                Sentence(
+                    "The agent retries automatically. "
+                    "To restart it now, run `flask cluster agent restart --within-s 60`."
+                ),
             )
 
     def _restart_agent_once(self) -> None:

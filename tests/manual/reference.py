@@ -139,7 +139,7 @@ def render_configuration() -> str:
         "## Keys",
         """Keys are in each gateway's Flask configuration, or else in environment variables of the same name. Values may
         be strings, with a list as JSON. An invalid value stops `init_app`, and a misspelt key is logged. After a
-        change, restart the web app and run `systemctl reload hsmx-cluster-agent`.""",
+        change, restart the web app and [the agent](../installation.md#restarting-the-agent).""",
         render_table(["key", "meaning"], keys),
         "## Cluster settings",
         """These are [entered once](../operating.md#change-settings) for both gateways, on the page or with

@@ -14,7 +14,7 @@ from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.testing import SimulatedPair
 
-from .pages import PAGES, blocks, prose, spans
+from .pages import PACKAGE, PAGES, blocks, prose, spans
 
 #: Commands that a simulated pair can run. Any other command may change this machine, or never end, and is only parsed.
 RUNS = re.compile(r"(events|failover|network|notify add|rehearsal allow|settings|status)( |$)")
@@ -123,3 +123,13 @@ def test_manual_command_check_detects_a_misspelt_command_or_option(app: Flask) -
         parse(app, "database prepar")
     with pytest.raises(click.NoSuchOption):
         parse(app, "database prepare --lisen 192.0.2.1")
+
+
+def test_every_text_names_one_way_to_restart_the_agent() -> None:
+    """A reload, or a restart with the default time, can move the role on a busy machine."""
+    other_way = re.compile(
+        r"reload\s+(hsmx-cluster-agent|the\s+agent)|\"systemctl\", \"reload\""
+        r"|(?<!``)(flask |hsmx-)cluster\s+agent\s+restart(?!\s+--within-s\s+60)"
+    )
+    files = (*PAGES, *(path for path in PACKAGE.rglob("*") if path.suffix in (".py", ".html", ".po", ".service")))
+    assert [str(path) for path in files if other_way.search(path.read_text())] == []

@@ -260,6 +260,6 @@ declare_alarms(
     #: app. Elect only where ``FLASK_RUN_FROM_CLI`` is unset.
     AlarmKind("scheduler", Sentence("the app's jobs do not run"), risk=None),
     #: The app loads again, and its configuration has changed. The agent must restart to use it, but can't do so safely
-    #: now. Fix: Wait, or run ``flask cluster agent restart``.
+    #: now. Fix: Wait, or run ``flask cluster agent restart --within-s 60``.
     AlarmKind("app_changed", Sentence("the app's configuration has changed"), risk=None),
 )

@@ -46,6 +46,7 @@ def advise_sharing(names: Iterable[str]) -> str:
     value = json.dumps(tables, ensure_ascii=False) if re.search(r"[\s,\[]", "".join(tables)) else " ".join(tables)
     return Sentence(
         "Set `%(line)s` in the app's configuration on both gateways. Then restart the app on each, and run "
-        "`systemctl reload hsmx-cluster-agent` there.",
+        "`flask cluster agent restart --within-s 60` there. "
+        "Before the second gateway, wait until a failover would work again.",
         line=f"HSMX_CLUSTER_SHARED_TABLES={shlex.quote(value)}",
     )
