@@ -29,12 +29,14 @@ class Side(NamedTuple):
     :param declared: a digest of what it is to share, :data:`LOCAL`, or "" if nothing declares it.
     :param keeps: it does not publish all of that.
     :param is_new: it keeps a whole table that has appeared with its declaration, and so was never local before.
+    :param is_unserved: it is passive, and has not served since that table appeared.
     """
 
     declared: str
     keeps: bool = False
     is_new: bool = False
     exists: bool = True
+    is_unserved: bool = False
 
 
 class Facts(NamedTuple):
@@ -72,8 +74,7 @@ def find_state(facts: Facts, amounts: Sequence[Amount] = ()) -> State:
     is_agreed = active.declared == passive.declared or will_agree
     if facts.is_led:
         return State.SAFE if is_agreed else State.KEPT
-    is_unserved = facts.was_lacked and passive.is_new if passive.keeps else active.is_new or facts.was_lacked
-    if is_agreed and is_unserved:
+    if is_agreed and (passive.is_unserved or ((active.is_new or facts.was_lacked) and not passive.keeps)):
         return State.SAFE  # the passive gateway has only what its own migration or app has put there
     if not is_agreed and not active.keeps:
         return State.KEPT  # what only the passive gateway declares is not served yet

@@ -313,17 +313,19 @@ def test_table_that_was_shared_by_itself_gets_its_rows_as_a_partition(both: Part
     assert both.read_archive() == []
 
 
-@pytest.mark.parametrize("own_rows", [0, 1])
+@pytest.mark.parametrize(("own_rows", "is_published"), [(0, False), (3, False), (3, True)])
 def test_table_that_both_have_made_is_attached_on_both_and_the_spares_rows_are_archived(
-    both: Partitioned, own_rows: int
+    both: Partitioned, own_rows: int, is_published: bool
 ) -> None:
     for each, rows in ((both.b, own_rows), (both.a, 2)):
         fill = f"INSERT INTO sale_2 SELECT 20, n, '{each is both.a}' FROM generate_series(2, {1 + rows}) AS n"
         both.write("CREATE TABLE sale_2 (LIKE sale INCLUDING ALL)", fill, on=each)
+    if is_published:
+        publish(both.b.connection, Scope((*SCOPE.tables, TableScope("public", "sale_2", "shared"))))
     both.write(ATTACH_2, "INSERT INTO sale VALUES (20, 9)")
     both.follow()
     both.assert_alike()
-    assert len(both.read_archive()) == own_rows
+    assert len(both.read_archive()) == bool(own_rows)
 
 
 @pytest.mark.parametrize(

@@ -121,6 +121,27 @@ def test_rows_that_the_spare_has_put_there_are_a_question_only_if_it_has_served(
     assert (list(pair.a.list_alarms()), read(pair.b)) == expected
 
 
+def test_table_that_both_have_made_in_a_split_brain_is_a_question(begin: Begin) -> None:
+    """The gateway that stays active sees no change of its role."""
+    pair = begin()
+    create(pair.a, "of a")
+    create(pair.b, "of b")
+    for part in (pair.b.waiting, pair.b.sharing):
+        part.on_role_change()
+    pair.settle()
+    assert (list(pair.a.list_alarms()), read(pair.b)) == (["kept_local"], ["of b"])
+
+
+def test_jobs_table_waits_between_the_halves_of_a_release(form: Form, tmp_path: Path) -> None:
+    gateways, history = form('op.execute("CREATE TABLE other (id int)")')
+    pair = declare_pattern(SharingPair(gateways, tmp_path))
+    gateways.b.migrate(history)
+    create(pair.b, "first")
+    for agent in (pair.b, pair.a, pair.b):
+        agent.sharing.settle()
+    assert (list(pair.b.list_alarms()), is_published(pair.b)) == (["table_waits"], False)
+
+
 def test_table_that_is_loaded_and_attached_ends_its_alarm(begin: Begin) -> None:
     pair = begin()
     for agent in (pair.b, pair.a):
@@ -145,13 +166,16 @@ def test_detached_partition_is_not_shared_anew(begin: Begin) -> None:
     assert (is_published(pair.a), pair.a.ledger.kept.names, pair.a.list_alarms()) == (False, set(), {})
 
 
-def test_table_that_the_spare_still_shares_is_shared_as_soon_as_it_is_back(begin: Begin) -> None:
+@pytest.mark.parametrize("restarts", [False, True])
+def test_table_that_the_spare_still_shares_is_shared_as_soon_as_it_is_back(begin: Begin, restarts: bool) -> None:
     """A restore drops it for a while. Once neither gateway has it, the next table of that name is new."""
     pair = begin()
     for agent in (pair.b, pair.a):
         create(agent)
     pair.settle()
     pair.a.sql("DROP TABLE bill_1")
+    if restarts:
+        pair.a.restart()
     pair.a.ledger.review()
     pair.a.set_up()
     create(pair.a)

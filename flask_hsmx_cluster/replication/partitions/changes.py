@@ -152,7 +152,8 @@ class PartitionChanges:
         if _is_reused(missing):
             self._reuse(run, missing.peer, ancestors)
         elif self._has_loose_table(missing, model):
-            if not fetch_first_value(self._own, _IS_SHARED, name) and run(f"SELECT FROM {name} LIMIT 1"):
+            is_refilled = missing.peer.last_move and fetch_first_value(self._own, _IS_SHARED, name)
+            if not is_refilled and run(f"SELECT FROM {name} LIMIT 1"):
                 self.keep(name)
                 run(f"DELETE FROM {name}")
         else:
