@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from psycopg.errors import StringDataRightTruncation
+from psycopg.errors import CheckViolation, InvalidTextRepresentation, StringDataRightTruncation
 
 from flask_hsmx_cluster.replication.checks.schema_comparison import compare_schemas
 from flask_hsmx_cluster.replication.definitions import catalog, manager, reader
@@ -340,6 +340,40 @@ def test_sql_keeps_the_rows_and_cuts_no_value(gateways: TwoGateways) -> None:
     gateways.a.execute("ALTER TABLE room ALTER kind TYPE text; UPDATE room SET kind = 'presidential suite'")
     with pytest.raises(StringDataRightTruncation):
         run_shown_sql(gateways, gateways.a)
+
+
+@pytest.mark.parametrize("is_domain", [False, True], ids=["column", "domain"])
+@pytest.mark.parametrize(
+    ("wide", "narrow", "unfit", "fit"),
+    [
+        ("numeric(10,4)", "numeric(10,2)", "1.2345", "1.5"),
+        ("numeric", "int", "9.99", "9"),
+        ("text", "varchar(4)", "abcde", "ab"),
+    ],
+)
+def test_sql_that_narrows_a_type_changes_no_value(
+    gateways: TwoGateways, is_domain: bool, wide: str, narrow: str, unfit: str, fit: str
+) -> None:
+    for gateway, kind in ((gateways.b, narrow), (gateways.a, wide)):
+        gateway.execute(f"CREATE DOMAIN amount AS {kind}" if is_domain else "SELECT")
+        gateway.execute(f"ALTER TABLE room ADD extra {'amount' if is_domain else kind}")
+    gateways.a.execute(f"INSERT INTO room (id, hotel, extra) VALUES (77, 'north', '{unfit}')")
+    with pytest.raises((CheckViolation, InvalidTextRepresentation, StringDataRightTruncation)):
+        run_shown_sql(gateways, gateways.a)
+    gateways.a.execute(f"UPDATE room SET extra = '{fit}'")
+    run_shown_sql(gateways, gateways.a)
+
+
+def test_sql_for_a_renamed_column_keeps_its_values(gateways: TwoGateways) -> None:
+    gateways.b.execute("ALTER TABLE room ADD remark text")
+    gateways.a.execute(
+        "ALTER TABLE room ADD memo text; INSERT INTO room (id, hotel, memo) VALUES (77, 'north', 'kept')"
+    )
+    run_shown_sql(gateways, gateways.a)
+    assert gateways.a.execute("SELECT remark FROM room WHERE id = 77") == [("kept",)]
+    gateways.b.execute("ALTER TABLE room DROP remark")
+    [difference] = explain(gateways)
+    assert difference.changes[0].startswith("-- This deletes the column's values.")
 
 
 def test_constraint_whose_name_is_taken_gets_another(gateways: TwoGateways) -> None:

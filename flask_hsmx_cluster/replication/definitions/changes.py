@@ -8,6 +8,7 @@ import re
 from collections.abc import Collection, Iterator
 from typing import Final
 
+from ..scope.table_schema import type_fits_into
 from .worker_api import Details, TimeZone
 
 _TEXT_TYPES: Final = ("text", "character", "bpchar")
@@ -31,12 +32,23 @@ def write_change(old: Details | None, new: Details | None, taken: Collection[str
 def write_table_change(old: Details | None, new: Details | None) -> str:
     if old and new and ("shape" not in old or old["shape"] != new.get("shape")):
         return f"-- No statement changes how a table is partitioned. Move its rows to a new one:\n-- {new['create']!r}"
-    return write_change(old, new)
+    return write_change(old, new) if new or not old else f"-- This deletes the table's rows.\n{write_change(old, new)}"
+
+
+def write_rename(old: Details, new: Details) -> str:
+    return f"ALTER TABLE {old['table']} RENAME {old['label']} TO {new['label']};"
+
+
+def write_guard(table: str, condition: str) -> str:
+    """Return SQL that fails if a cast would cut or round a value. PostgreSQL would do either in silence."""
+    head, name = f"ALTER TABLE {table}", '"no value may change"'
+    return f"{head} ADD CONSTRAINT {name} CHECK ({condition});\n{head} DROP CONSTRAINT {name};"
 
 
 def write_column_change(old: Details | None, new: Details | None) -> str:
     if not (old and new) or (new["is_generated"] and not old["is_generated"]):
-        return write_change(old, new)
+        warning = "-- This deletes the column's values.\n" if old and not old["is_generated"] else ""
+        return warning + write_change(old, new)
     head = f"ALTER TABLE {old['table']} ALTER {old['label']}"
     statements = [f"{head} DROP EXPRESSION;"] if old["is_generated"] and not new["is_generated"] else []
     if old["type"] != new["type"]:
@@ -50,7 +62,11 @@ def _retype(head: str, old: Details, new: Details) -> Iterator[str]:
     change = f"{head} TYPE {new['type']}"
     # Without a cast, a value that is too long is refused. With one, it would be cut.
     is_same_base = old["type"].partition("(")[0] == new["type"].partition("(")[0]
-    if is_same_base or new["type"].startswith(_TEXT_TYPES) or new["is_generated"]:
+    is_text = new["type"].startswith(_TEXT_TYPES)
+    if not (is_text or new["is_generated"] or old["enums"] or type_fits_into(old["type"], new["type"])):
+        label = old["label"]
+        yield write_guard(old["table"], f"to_jsonb({label}::{new['type']}::{old['type']}) = to_jsonb({label})")
+    if is_same_base or is_text or new["is_generated"]:
         yield f"{change};"
         return
     if "default" in old:  # it may have no cast to the new type

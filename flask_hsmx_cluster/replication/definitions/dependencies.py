@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import Literal, cast
 
 from ..scope.table_schema import shorten_to_single_line
+from .changes import write_guard
 from .worker_api import MAX_SQL, Details
 
 
@@ -118,7 +119,13 @@ class Dependencies:
         node = self._nodes[name]
         if self._has_role(name, "column"):
             label, type_name = node["label"], node["type"]
-            return f"ALTER TABLE {node['table']} ALTER {label} TYPE {type_name} USING {label}::{type_name};"
+            cast = f"{label}::{type_name}"
+            is_same = (
+                f"CASE jsonb_typeof(to_jsonb({cast})) WHEN 'number' THEN to_jsonb({cast}) = {label}::jsonb "
+                f"ELSE {cast}::text = {label} END"
+            )
+            change = f"ALTER TABLE {node['table']} ALTER {label} TYPE {type_name} USING {cast};"
+            return f"{write_guard(node['table'], is_same)}\n{change}"
         return "" if self._has_role(name, "table") else node["create"]
 
 

@@ -5,6 +5,7 @@ In each pair of values, this gateway's comes first.
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Final
@@ -79,9 +80,8 @@ class _Explanation:
         for table in comparison.reshaped:
             self._compare_layouts(table)
         self._fetch([*self._columns, *self._relabelled])
-        columns = [self._explain_unlisted(*each, changes.write_column_change) for each in self._columns.items()]
         found = [
-            *(each for each in columns if any(each.changes)),  # otherwise only its default or its declaration differs
+            *(each for each in self._explain_columns() if any(each.changes)),  # else only a default differs, or a scope
             *self._explain_listed(),
             *(self._explain_missing_table(each) for each in single if None in self._get(each["name"])),
         ]
@@ -120,6 +120,23 @@ class _Explanation:
         self._columns |= {names[each]: table for each in differing if each in names}
         relabelled = table_schema.list_columns_with_other_labels(own, peer)
         self._relabelled |= {names[each]: table for each in relabelled if each in names}
+
+    def _explain_columns(self) -> Iterator[Difference]:
+        """Of two columns of one type, each gateway may lack one. That is taken for a rename, which keeps the values."""
+        lone: dict[tuple[str, str], Both[list[str]]] = defaultdict(lambda: ([], []))
+        for name, table in self._columns.items():
+            own, peer = self._get(name)
+            if (only := own or peer) and not (own and peer) and not only["is_generated"]:
+                lone[table, only["type"]][own is None].append(name)
+        renamed = {here[0]: there[0] for here, there in lone.values() if len(here) == len(there) == 1}
+        for name, table in self._columns.items():
+            difference = self._explain_unlisted(name, table, changes.write_column_change)
+            if name in renamed:
+                old, new = self._details[0][name], self._details[1][renamed[name]]
+                renames = changes.write_rename(old, new), changes.write_rename(new, old)
+                yield replace(difference, sql=(old["create"], new["create"]), changes=renames)
+            elif name not in renamed.values():
+                yield difference
 
     def _explain_unlisted(
         self, name: str, table: str, write: Callable[[Details | None, Details | None], str]
