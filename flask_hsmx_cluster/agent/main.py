@@ -35,6 +35,7 @@ from ..core.node.app_probe import Probe, probe_web_app
 from ..core.node.control_server import ControlServer
 from ..core.node.election import ElectionMonitor
 from ..core.node.health_checks import DISK_JOB
+from ..core.node.manager import hasten_delivery
 from ..core.node.readiness import ReadinessManager
 from ..core.node.recovery_mode import RecoveryDispatcher
 from ..core.node.scheduler import Jobs, Periodic
@@ -268,7 +269,8 @@ def run(
         left_s = loop.deliver_writes(
             lambda since: (
                 agent.newest_data.are_files_under_way(since) or any(each.is_copying() for each in agent.managers)
-            )
+            ),
+            lambda: hasten_delivery(agent.managers),
         )
         agent.newest_data.prepare_stop(left_s)
     jobs.begin_shutdown()

@@ -2,18 +2,20 @@
 
 A mode such as 0600 or 0755 lowers the mask of an ACL, and with it the agent's entry. Only the owner may raise the mask
 again. So this code runs in the web app, and the agent needs no right to change other users' files. Whenever the web app
-relays a request of the peer to the agent, the agent's reply lists the paths that are closed to it.
+relays a request of the peer to the agent, the agent's reply lists the paths that are closed to it, and those whose
+opening is to be undone (:mod:`.undo`).
 """
 
 import os
 import stat
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from urllib.parse import unquote_to_bytes
 
 from .config import Files, Tree, compile_exclusions
-from .disk import acl
+from .disk import acl, undo
 from .disk.entries import Entry, open_directory, open_entry
 
 
@@ -43,7 +45,8 @@ def _share(tree: Tree, names: list[bytes], agent: os.stat_result) -> None:
             return
         is_single_file = stat.S_ISREG(entry.status.st_mode) and entry.status.st_nlink == 1
         if entry.status.st_uid == os.geteuid() and (entry.is_directory or is_single_file):
-            _grant(entry, agent)
+            undo.restore(entry, agent.st_gid)
+            _grant(replace(entry, status=os.stat(entry.path)), agent)
 
 
 def _grant(entry: Entry, agent: os.stat_result) -> None:
@@ -52,10 +55,15 @@ def _grant(entry: Entry, agent: os.stat_result) -> None:
     entries = acl.read(path)
     # The tree's own directory keeps its group, or systemd would remove all ACLs below a StateDirectory=.
     status = entry.status if entries and not entry.parent else entry.leave_group(agent.st_gid)
+    witness = undo.prepare(entry, entries)
     if entries:
-        if (granted := acl.grant(acl.lift_group(entries), status, (acl.USER, agent.st_uid), rights)) != entries:
+        granted = acl.grant(acl.lift_group(entries), status, (acl.USER, agent.st_uid), rights) | witness
+        if granted != entries:
             acl.write(path, granted)
     elif status.st_gid == agent.st_gid:
-        os.chmod(path, stat.S_IMODE(status.st_mode) | rights << 3 | (stat.S_IRWXU if entry.is_directory else 0))
+        mode = stat.S_IMODE(status.st_mode) | rights << 3 | (stat.S_IRWXU if entry.is_directory else 0)
+        os.chmod(path, os.stat(path).st_mode & (stat.S_ISUID | stat.S_ISVTX) | mode)
+        if witness:  # on a file system without ACLs, this fails, and the opening is final
+            acl.write(path, acl.from_mode(mode) | witness)
     else:  # It was moved here, as from /tmp. The web server may rely on its group.
-        acl.write(path, acl.grant(acl.from_mode(status.st_mode), status, (acl.GROUP, agent.st_gid), rights))
+        acl.write(path, acl.grant(acl.from_mode(status.st_mode), status, (acl.GROUP, agent.st_gid), rights) | witness)

@@ -13,8 +13,9 @@ from contextlib import contextmanager, suppress
 from ..config import TEMPORARY, is_restricted
 from . import acl
 
-#: rsync's ``--chmod`` rule: owner and group may read and write each copy, and others may not write.
-RSYNC_CHMOD = "ug+rwX,o-w"
+#: rsync's ``--chmod`` rule: owner and group may read and write each copy, and others may not write. A copy
+#: lacks the marks of :mod:`.undo`.
+RSYNC_CHMOD = "ug+rwX,o-w,u-s,o-t"
 _NEW = b".hsmx-new"
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 

@@ -132,7 +132,13 @@ def test_private_entry_is_opened_to_the_agent_alone(portal: Path, mode: int, rig
     (portal / "scan").touch(mode) if mode == 0o600 else (portal / "scan").mkdir(mode)
     share_with_agent(portal, "scan")
     entries = {entry for entry in read_acl(portal / "scan") if not entry.startswith("user::")}
-    assert entries == {f"user:{AGENT}:{rights}", f"mask::{rights}", "group::---", "other::---"}
+    assert entries == {
+        f"user:{AGENT}:{rights}",
+        f"mask::{rights}",
+        "group::---",
+        "other::---",
+        f"user:{os.geteuid()}:---",
+    }
 
 
 @pytest.mark.parametrize("mode", [0o755, 0o555])

@@ -1,0 +1,104 @@
+"""Lets the web app undo the opening of a private entry, once the app has given that entry another mode.
+
+An opened file has the mode 0640 and no reader but the agent, so ``chmod 640`` would change nothing. It is therefore
+*marked* with a bit that Linux ignores: sticky for a file, and setuid for a folder. A new mode clears that bit, while a
+change such as ``chmod u+x`` keeps it. An extended attribute has the group and the ACL that the entry had before.
+"""
+
+import json
+import os
+import stat
+from contextlib import suppress
+
+from . import acl
+from .entries import Entry
+
+_FORMER = "user.hsmx.former"
+#: An opened folder has this mode, so setting it says nothing about the folder's readers.
+_OPENED_FOLDER = 0o770
+
+
+def prepare(entry: Entry, entries: acl.Acl) -> acl.Acl:
+    """Mark a private entry that is about to be opened, and return what its new ACL must have besides.
+
+    Where that fails, as under ``RestrictSUIDSGID=`` or without extended attributes, the opening is final.
+
+    :param entry: its status has the former group.
+    :param entries: its ACL; empty if it has none.
+    """
+    gid, status = entry.status.st_gid, os.stat(entry.path)
+    mode = stat.S_IMODE(status.st_mode)
+    if mode & stat.S_IRWXG or not entry.parent:
+        return {}
+    defaults = acl.read(entry.path, acl.DEFAULT)
+    # Without an ACL, the next mode alone would have decided about its group.
+    former = json.dumps([gid, _to_list(entries or {acl.OWNING_GROUP: acl.ALL}), _to_list(defaults)]).encode()
+    # Closed again with its mark, it has only the rights of the last opening. Those before that are recorded already.
+    flags = os.XATTR_CREATE if _get_witness(status) in entries else 0
+    try:
+        os.chmod(entry.path, mode | _get_mark(status) | stat.S_IWUSR)  # an attribute needs the right to write
+        with suppress(FileExistsError):
+            os.setxattr(entry.path, _FORMER, former, flags)
+    except OSError:
+        return {}
+    if mode & stat.S_ISGID and status.st_gid != gid and acl.MASK in defaults:
+        # The folder no longer gives its group to new files.
+        acl.write(entry.path, {(acl.GROUP, gid): defaults[acl.OWNING_GROUP]} | defaults, acl.DEFAULT)
+    return {_get_witness(status): 0}
+
+
+def is_due(entries: acl.Acl, status: os.stat_result) -> bool:
+    """Return whether the app has set the mode of an opened entry."""
+    is_as_opened = status.st_mode & _get_mark(status) or status.st_mode & 0o777 == _OPENED_FOLDER
+    return entries.get(_get_witness(status)) == 0 and not is_as_opened
+
+
+def restore(entry: Entry, agent_gid: int) -> None:
+    """Give an entry its former group and ACL if that is due. The app's mode stays."""
+    # The mode comes last. Without the mark it is the app's, even if another process is opening the entry right now.
+    entries, status = acl.read(entry.path), os.stat(entry.path)
+    if not is_due(entries, status):
+        return
+    del entries[_get_witness(status)]
+    try:
+        gid, former, defaults = _read_record(entry)
+    except OSError, ValueError, TypeError:  # as after a restore without attributes
+        acl.write(entry.path, entries)
+        return
+    entries = former | {who: rights for who, rights in entries.items() if who not in former}
+    if status.st_gid == agent_gid != gid:
+        try:
+            os.chown(entry.path, -1, gid)
+        except PermissionError:  # it came from a setgid folder, and the app is not in that group
+            entries[acl.GROUP, gid] = entries.get((acl.GROUP, gid), 0) | entries[acl.OWNING_GROUP]
+    status = os.stat(entry.path)
+    if not status.st_mode & _get_mark(status):
+        by_mode = acl.from_mode(status.st_mode)
+        acl.write(entry.path, entries | {who: by_mode[who] for who in (acl.OWNER, acl.MASK, acl.OTHERS)})
+        if defaults and not status.st_mode & stat.S_ISGID:
+            acl.write(entry.path, defaults, acl.DEFAULT)
+        with suppress(OSError):  # it is read-only, and the record means nothing without the witness
+            os.removexattr(entry.path, _FORMER)
+
+
+def _read_record(entry: Entry) -> tuple[int, acl.Acl, acl.Acl]:
+    gid, *lists = json.loads(os.getxattr(entry.path, _FORMER))
+    former, defaults = ({(tag, number): rights for tag, number, rights in each} for each in lists)
+    return gid, former, defaults
+
+
+def _to_list(entries: acl.Acl) -> list[tuple[int, int, int]]:
+    return [(*who, rights) for who, rights in entries.items()]
+
+
+def _get_mark(status: os.stat_result) -> int:
+    """A sticky folder would keep the agent from replacing the app's files."""
+    return stat.S_ISUID if stat.S_ISDIR(status.st_mode) else stat.S_ISVTX
+
+
+def _get_witness(status: os.stat_result) -> tuple[int, int]:
+    """Return the ACL entry that shows such an opening. It names the owner, so it has no effect.
+
+    An opening without a mark, as by version 0.13, drops it. So the mode that this leaves never counts as the app's.
+    """
+    return acl.USER, status.st_uid
