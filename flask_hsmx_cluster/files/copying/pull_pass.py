@@ -19,7 +19,8 @@ from ..transport.rsync import pull
 from ..transport.rsync_runner import FullPassNeeded
 from . import moves
 from .archive import create_private_directory
-from .sync_pass import SyncPass, remove_staging_directories, require_free_disk_space
+from .leftovers import remove_staging_directories
+from .sync_pass import SyncPass, require_free_disk_space
 
 #: Runs the command of a dry run with a scope as its input, and returns the changes that it lists.
 DryRun = Callable[[list[str], bytes], list[dry_run.RsyncItem]]

@@ -11,12 +11,12 @@ import pytest
 
 from flask_hsmx_cluster.core.rpc.worker import AgentSocket
 from flask_hsmx_cluster.files import participant, worker
-from flask_hsmx_cluster.files.config import HOLDING, STEPS_SOCKET, Files, Tree
+from flask_hsmx_cluster.files.config import HOLDING, STAGING, STEPS_SOCKET, TEMPORARY, Files, Tree
 from flask_hsmx_cluster.files.tracking.manifest import Manifest
 from flask_hsmx_cluster.files.worker import FilesWorker
 from flask_hsmx_cluster.files.worker_api import Configure, GetReport, PeerKeys
 from flask_hsmx_cluster.services.interface import Transition
-from tests.support.waiting import within
+from tests.support.waiting import wait_until, within
 
 
 class FakeSocket:
@@ -49,6 +49,21 @@ def test_counting_local_files_blocks_until_the_first_scan_has_finished(tmp_path:
     )
     threading.Thread(target=lambda: file_count.set_result(files_worker._count_files("portal")), daemon=True).start()
     assert file_count.result(timeout=30) == 3
+    files_worker._trackers["portal"].end()
+
+
+@pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
+@pytest.mark.own_process
+def test_active_gateway_removes_the_folders_of_earlier_passes(tmp_path_factory: pytest.TempPathFactory) -> None:
+    state, root = tmp_path_factory.mktemp("state"), tmp_path_factory.mktemp("portal")
+    for name in (TEMPORARY, HOLDING, f"photos/{STAGING}"):
+        (root / name).mkdir(parents=True)
+    files = Files((Tree("portal", str(root)),)).to_json()
+    files_worker = FilesWorker(cast(AgentSocket, FakeSocket()))
+    files_worker.configure(
+        Configure(files=files, state_dir=str(state), role="active", way="ssh", own=[], peer=PeerKeys())
+    )
+    wait_until(lambda: list(root.rglob("*")) == [root / "photos"])
     files_worker._trackers["portal"].end()
 
 
