@@ -12,10 +12,12 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Annotated
 
 from ...core import values
 from ...core.linux import file_io
 from ...core.logs import FailureLog
+from ...core.values import OMIT_DEFAULT
 from ...errors import cause_of
 from ..peer_api import TreeDetails
 from .sync_state import SyncState
@@ -39,6 +41,7 @@ class _Digests:
     :param is_offered: the changes are kept until the active gateway has fetched them.
     :param is_handed_over: this gateway gave up the active role in sync, so the peer has the rows that name these files.
     :param is_unfetched: this gateway has been active, and neither a fetch nor a complete pull has followed.
+    :param is_joining: the directory is as it was before the join, whose operator has agreed that it is archived.
     """
 
     common: str = ""
@@ -47,6 +50,7 @@ class _Digests:
     is_offered: bool = False
     is_handed_over: bool = False
     is_unfetched: bool = False
+    is_joining: Annotated[bool, OMIT_DEFAULT] = False
 
 
 class OwnChanges:
@@ -64,10 +68,15 @@ class OwnChanges:
         with suppress(OSError, ValueError, RecursionError):
             self._trees = values.read(dict[str, _Digests], json.loads(path.read_bytes()))
 
-    def record_no_peer(self, originals: Iterable[str]) -> None:
-        """Forget a former peer. ``originals`` names the directories that the next peer must copy from here."""
+    def record_no_peer(self, originals: Iterable[str], replaced: Iterable[str] = ()) -> None:
+        """Forget a former peer.
+
+        :param originals: the directories that the next peer must copy from here.
+        :param replaced: those that a join would replace.
+        """
         with self._lock:
-            self._store(dict.fromkeys(originals, _Digests(NO_COPY, _ANY)))
+            joining = dict.fromkeys(replaced, _Digests(is_joining=True))
+            self._store(joining | dict.fromkeys(originals, _Digests(NO_COPY, _ANY)))
 
     def record(self, state: SyncState, is_active: bool, is_alone: bool) -> None:
         """Record both gateways' latest digests.
@@ -90,7 +99,8 @@ class OwnChanges:
                 written = _ANY if is_alone or is_stuck or known.common == NO_COPY else own.digest
                 if is_active:
                     known = _Digests(known.common, written, known.common_ns)
-                trees[name] = replace(known, is_unfetched=is_unfetched)
+                is_joining = known.is_joining and name not in state.report.pulled_at
+                trees[name] = replace(known, is_unfetched=is_unfetched, is_joining=is_joining)
             self._store(trees)
 
     def record_end_of_term(self, state: SyncState, is_in_sync: bool) -> None:
@@ -154,6 +164,9 @@ class OwnChanges:
 
     def list_unfetched(self) -> tuple[str, ...]:
         return tuple(name for name, known in self._trees.items() if known.is_unfetched)
+
+    def list_joining(self) -> tuple[str, ...]:
+        return tuple(name for name, known in self._trees.items() if known.is_joining)
 
     def offer(self, own: Mapping[str, str]) -> None:
         """Keep the own changes until the active gateway has fetched them."""

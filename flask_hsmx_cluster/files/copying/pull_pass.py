@@ -79,12 +79,20 @@ class PullPass(SyncPass):
         return all(os.path.isdir(place) and not os.path.islink(place) for place in parents) and self._admit(path)
 
     def pull_tree(
-        self, repair: bool, local_files: int, common_ns: int, is_unfetched: bool, awaits_approval: bool, run_dry: DryRun
+        self,
+        repair: bool,
+        local_files: int,
+        common_ns: int,
+        is_unfetched: bool,
+        is_joining: bool,
+        awaits_approval: bool,
+        run_dry: DryRun,
     ) -> None:
         """Make the whole tree, or the scope, a copy of the peer's.
 
         :param common_ns: the latest ``ctime`` of the files that both gateways have had; 0 if that is unknown.
         :param is_unfetched: this gateway was active, and the peer has not fetched its last changes.
+        :param is_joining: the tree has had no pass since this gateway joined.
         :param awaits_approval: the last pass has left deletions for the operator to approve.
         :raises FullPassNeeded: a scoped pass has failed, or has found deletions that it must not make.
         """
@@ -100,7 +108,7 @@ class PullPass(SyncPass):
         self._files.forget_merge_base(self._tree.name)
         # Set the permissions first, so that no new content lands in a file that too many users may read.
         mode_problem = self._apply_file_permissions(self._tree, changes)
-        routine = self._list_routine_deletions(changes, common_ns)
+        routine = self._list_routine_deletions(changes, common_ns, is_joining)
         plan = dry_run.summarise_dry_run(changes, routine)
         require_free_disk_space(self._tree, plan.size)
         self._progress.of_files = plan.files
@@ -311,13 +319,18 @@ class PullPass(SyncPass):
         if deletions:
             yield _join_paths(select_outermost({item.path for item in changes if item.is_deleted})), deletions
 
-    def _list_routine_deletions(self, changes: Iterable[dry_run.RsyncItem], common_ns: int) -> set[bytes]:
+    def _list_routine_deletions(
+        self, changes: Iterable[dry_run.RsyncItem], common_ns: int, is_joining: bool
+    ) -> set[bytes]:
         """Return the files whose deletion needs no approval.
 
         In the first pass after a role change, those are the files that this gateway wrote while active and never
-        delivered. The peer lacks them although nobody has deleted them, and they are archived. In later passes, they
-        are the few files that have only just arrived, as in a log rotation.
+        delivered. After a join, they are all its own. The peer lacks them although nobody has deleted them, and they
+        are archived. In later passes, they are the few files that have only just arrived, as in a log rotation.
         """
+        if self._state.needs_first_pass and is_joining:
+            lacking = (item.path for item in changes if item.is_deleted)
+            return {path for path in lacking if not self._state.archive.is_replica(self._tree.path, path)}
         if self._state.needs_first_pass and common_ns:
             return self._list_undelivered(changes, common_ns)
         since = boot_time_s() - dry_run.DELETION_WINDOW_S

@@ -141,3 +141,17 @@ def test_term_counts_as_unfetched_until_a_fetch_or_a_complete_pull(tmp_path: Pat
     state.evidence["portal"].record_comparison(Comparison(0, complete=end == "pull"), 0)
     changes.record(state, is_active=False, is_alone=False)
     assert OwnChanges(tmp_path / "digests.json").list_unfetched() == expected
+
+
+@pytest.mark.parametrize("end", ["pulled", "equal", "active"])
+def test_directory_counts_as_joining_until_its_first_pass_even_after_a_restart(tmp_path: Path, end: str) -> None:
+    changes = OwnChanges(tmp_path / "digests.json")
+    assert changes.list_joining() == (), "a lost record must not lift the guard against mass deletions"
+    changes.record_no_peer((), replaced=["portal"])
+    changes.record(make_state("own", "theirs"), is_active=False, is_alone=False)
+    changes = OwnChanges(tmp_path / "digests.json")
+    assert changes.list_joining() == ("portal",)
+    state = make_state("own", "own" if end == "equal" else "theirs")
+    state.report.pulled_at = {"portal": 1.0} if end == "pulled" else {}
+    changes.record(state, is_active=end == "active", is_alone=False)
+    assert OwnChanges(tmp_path / "digests.json").list_joining() == ()
