@@ -5,7 +5,7 @@ The web app, the agent and the files worker all use it to validate paths, exclud
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from itertools import permutations
 from typing import Annotated, Literal
@@ -21,9 +21,10 @@ STAGING = ".hsmx-staging"
 HOLDING = ".hsmx-displaced.bak"
 #: Files that the active gateway fetches after a failover wait in this directory until they are moved into place.
 FETCHED = ".hsmx-fetched.bak"
+_OWN_DIRECTORIES = (TEMPORARY, STAGING, HOLDING, FETCHED)
 #: The archives of all trees, below the agent's state directory.
 ARCHIVES = "files/aside"
-#: Names that are never replicated: backups, certificates with their keys, and the licence belong to one gateway.
+#: Backups, certificates with their keys, and the licence belong to one gateway. Only a tree's ``include`` copies them.
 ALWAYS_EXCLUDED = (
     "backup",
     "backups",
@@ -52,14 +53,12 @@ ALWAYS_EXCLUDED = (
     "*.licence",
     "*.license",
     "lost+found",
-    TEMPORARY,
-    STAGING,
 )
 #: These names are as likely a guest's driving licence or gift certificate as the gateway's own. A path with one of
 #: them is *restricted*: it is replicated only if it is an *upload*, which is a picture or a PDF.
 UPLOADS_ONLY = ("licence", "license", "licence.*", "license.*", "certificates")
 _UPLOADS = ("*.jpg", "*.jpeg", "*.png", "*.gif", "*.webp", "*.heic", "*.pdf")
-#: The maximum number of replicated directories, and of exclusion patterns per directory.
+#: The maximum number of replicated directories, and of the patterns in each of a directory's lists.
 MAX_TREES = 16
 MAX_PATTERNS = 100
 #: Socket on which the files worker receives role changes, relative to the state directory.
@@ -115,14 +114,17 @@ def find_exclusion_pattern_problem(pattern: object) -> str:
     return ""
 
 
-def render_exclude_rules(patterns: Iterable[str]) -> str:
+def render_exclude_rules(patterns: Iterable[str], include: Sequence[str] = ()) -> str:
     """Return the text of a file for rsync's option ``exclude-from``.
 
     The first rule that matches decides, so rules for single paths must precede these.
     """
     rules = (
-        *(f"- {pattern}" for pattern in (*ALWAYS_EXCLUDED, *patterns)),
+        *(f"- {pattern}" for pattern in (*_OWN_DIRECTORIES, *patterns)),
+        *(f"+ {pattern}" for pattern in include),
+        *(f"- {pattern}" for pattern in ALWAYS_EXCLUDED),
         *(f"+ {pattern}" for pattern in ("*/", *_UPLOADS)),
+        *(f"+ {pattern}/**" for pattern in _select_restricted(include)),
         *(f"- {pattern}{below}" for pattern in UPLOADS_ONLY for below in ("", "/**")),
     )
     return "".join(f"{_make_case_insensitive(rule)}\n" for rule in rules)
@@ -136,14 +138,15 @@ def render_path_filter_rules(paths: Iterable[bytes], kind: bytes = b"-") -> byte
     return b"".join(b"%b /%b\n" % (kind, _escape_path_for_rsync(path)) for path in sorted(paths))
 
 
-def compile_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
+def compile_exclusions(patterns: Iterable[str], include: Sequence[str] = ()) -> re.Pattern[bytes]:
     """Return a regular expression that fully matches each excluded name. See also :func:`is_local_file`."""
-    return re.compile(_join_patterns((*ALWAYS_EXCLUDED, *patterns)), re.IGNORECASE | re.DOTALL)
+    parts = _join_patterns((*_OWN_DIRECTORIES, *patterns)), _join_patterns(include), _join_patterns(ALWAYS_EXCLUDED)
+    return re.compile(rb"%b|(?!(?:%b)\Z)(?:%b)" % parts, re.IGNORECASE | re.DOTALL)
 
 
 def compile_intended_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
     """Return a regular expression for the names that the host excludes, and those of the cluster's own directories."""
-    return re.compile(_join_patterns((*patterns, TEMPORARY, STAGING, HOLDING, FETCHED)), re.IGNORECASE | re.DOTALL)
+    return re.compile(_join_patterns((*patterns, *_OWN_DIRECTORIES)), re.IGNORECASE | re.DOTALL)
 
 
 def _join_patterns(patterns: Iterable[str]) -> bytes:
@@ -163,9 +166,24 @@ def is_restricted(path: bytes) -> bool:
     return _RESTRICTED_PATH.search(path) is not None
 
 
-def is_local_file(path: bytes) -> bool:
-    """Return whether a file stays on its gateway, because its path is restricted and it is no upload."""
-    return is_restricted(path) and not _UPLOAD_PATH.fullmatch(path)
+def is_local_file(path: bytes, include: Sequence[str]) -> bool:
+    """Return whether a file stays on its gateway, because its path is restricted and it is no upload.
+
+    :param include: may name the file, or the restricted folder that holds it.
+    """
+    if not is_restricted(path) or _UPLOAD_PATH.fullmatch(path):
+        return False
+    *folders, name = path.split(b"/")
+    return not _matches(name, include) and not any(_matches(each, _select_restricted(include)) for each in folders)
+
+
+def _select_restricted(patterns: Iterable[str]) -> list[str]:
+    """Only its exact name lifts a folder's restriction, because the gateway's keys may lie there."""
+    return [each for each in patterns if is_restricted(os.fsencode(each)) and not {"*", "?"} & set(each)]
+
+
+def _matches(name: bytes, patterns: Iterable[str]) -> bool:
+    return re.fullmatch(_join_patterns(patterns), name, re.IGNORECASE | re.DOTALL) is not None
 
 
 def list_parents(path: bytes) -> Iterator[bytes]:
@@ -198,12 +216,14 @@ class Tree:
     :param path: the absolute path of the directory, which may differ between the gateways.
     :param exclude: patterns of excluded names, in addition to :data:`ALWAYS_EXCLUDED`.
     :param file_mb: the size limit in MB. Larger files are not copied.
+    :param include: patterns of names that are copied although the built-in lists leave them out. ``exclude`` wins.
     """
 
     name: str
     path: str
     exclude: tuple[str, ...] = ()
     file_mb: int = FILE_MB
+    include: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()
 
     def __post_init__(self) -> None:
         if not isinstance(self.name, str) or not re.fullmatch("[a-z0-9][a-z0-9_-]{0,31}", self.name, re.ASCII):
@@ -213,13 +233,8 @@ class Tree:
         if self.name == "global":  # rsyncd.conf reserves this section name
             raise self._build_config_error("this name is reserved", "Choose another one.")
         self._check_path()
-        if not isinstance(self.exclude, tuple) or len(self.exclude) > MAX_PATTERNS:
-            raise self._build_config_error(
-                f"exclude must be a list of at most {MAX_PATTERNS} names", "For example ['*.tmp']."
-            )
-        for pattern in self.exclude:
-            if problem := find_exclusion_pattern_problem(pattern):
-                raise self._build_config_error(f"exclude: {pattern!r:.60} {problem}", "For example *.tmp")
+        self._check_patterns("exclude", self.exclude, "*.tmp")
+        self._check_patterns("include", self.include, "talk.key")
         if type(self.file_mb) is not int or not 1 <= self.file_mb <= MAX_FILE_MB:
             raise self._build_config_error(f"file_mb must be a whole number from 1 to {MAX_FILE_MB}", "It is in MB.")
 
@@ -228,7 +243,19 @@ class Tree:
 
         :raises ClusterError: a link leads to a place that cannot be replicated.
         """
-        return _ResolvedTree(self.name, os.path.realpath(self.path), self.exclude, self.file_mb)
+        return _ResolvedTree(self.name, os.path.realpath(self.path), self.exclude, self.file_mb, self.include)
+
+    def is_included(self, name: bytes) -> bool:
+        return _matches(name, self.include)
+
+    def _check_patterns(self, key: str, patterns: object, example: str) -> None:
+        if not isinstance(patterns, tuple) or len(patterns) > MAX_PATTERNS:
+            raise self._build_config_error(
+                f"{key} must be a list of at most {MAX_PATTERNS} names", f"For example ['{example}']."
+            )
+        for pattern in patterns:
+            if problem := find_exclusion_pattern_problem(pattern):
+                raise self._build_config_error(f"{key}: {pattern!r:.60} {problem}", f"For example {example}")
 
     def _check_path(self) -> None:
         path = self.path

@@ -72,7 +72,7 @@ def count_files(config: AgentConfig) -> int | None:
     """Return the number of files in the shared directories, without excluded ones; None if none is shared."""
     if not (trees := read_files_config(config.files).trees):
         return None
-    entries = (entry for tree in trees for _path, entry in walk_shared(tree.path, tree.exclude))
+    entries = (entry for tree in trees for _path, entry in walk_shared(tree.path, tree.exclude, tree.include))
     files = (entry for entry in entries if entry.is_file(follow_symlinks=False))
     return sum(1 for _file in islice(files, MAX_COUNTED_FILES))
 
@@ -81,12 +81,13 @@ def list_files_local_by_name(files: Files) -> list[str]:
     """Return the paths in the shared directories that only the built-in list of names leaves out."""
     found = []
     for tree in files.trees:
-        is_excluded = compile_exclusions(()).fullmatch
+        is_excluded = compile_exclusions((), tree.include).fullmatch
         entries = walk(tree.path, compile_intended_exclusions(tree.exclude).fullmatch, is_leaf=is_excluded)
         found += sorted(
             f"{tree.path}/{printable_path(path)}"
             for path, entry in islice(entries, MAX_COUNTED_FILES)
-            if is_excluded(entry.name) or (is_local_file(path) and not entry.is_dir(follow_symlinks=False))
+            if is_excluded(entry.name)
+            or (is_local_file(path, tree.include) and not entry.is_dir(follow_symlinks=False))
         )
     return found
 

@@ -26,7 +26,7 @@ def share_private_files(files: Files, paths: Mapping[str, Iterable[str]], state_
     :param state_dir: the agent's state directory, from which its user and group are read.
     """
     for tree in files.trees:
-        is_excluded = compile_exclusions(tree.exclude).fullmatch
+        is_excluded = compile_exclusions(tree.exclude, tree.include).fullmatch
         for path in paths.get(tree.name, ()):
             names = [] if path == "." else unquote_to_bytes(path).split(b"/")
             # The agent chooses the path. It must not get access to anything that is not to be copied.
@@ -41,7 +41,7 @@ def _share(tree: Tree, names: list[bytes], agent: os.stat_result) -> None:
     The agent can create links in the tree, so none is followed.
     """
     with open_directory(tree.path) as root, open_entry(root, names) as entry:
-        if entry.stays_local(names, agent.st_uid, [agent.st_gid]):
+        if entry.stays_local(names, agent.st_uid, [agent.st_gid], tree.include):
             return
         is_single_file = stat.S_ISREG(entry.status.st_mode) and entry.status.st_nlink == 1
         if entry.status.st_uid == os.geteuid() and (entry.is_directory or is_single_file):

@@ -267,15 +267,17 @@ class Setup:
     def _plan_files(self) -> Iterator[Step]:
         """This comes before the agent starts, because its unit can open only those directories that exist."""
         agent = self._options.site.account("User")
-        directories = {Path(tree.path).resolve(): tree.exclude for tree in self._config.files.trees}
+        directories = {Path(tree.path).resolve(): tree for tree in self._config.files.trees}
         if not directories or agent in ("", "root"):
             return
         web = self._options.web
         web_uid = web.uid or next(filter(None, self._config.allowed_uids), 0)
         commands = [
             command
-            for path, exclude in directories.items()
-            for command in file_access.list_commands(path, exclude, agent, web_uid, web.read_umask(), web.read_gid())
+            for path, tree in directories.items()
+            for command in file_access.list_commands(
+                path, tree.exclude, agent, web_uid, web.read_umask(), web.read_gid(), tree.include
+            )
         ]
         plan = [
             f"Let the user {agent} read and write the shared files:",

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Final
 
 from ..errors import ConfigError
-from ..files.config import MAX_PATTERNS, Tree, compile_exclusions, is_inside_directory, is_restricted
+from ..files.config import MAX_PATTERNS, Tree, compile_exclusions, is_inside_directory, is_local_file, is_restricted
 from ..files.disk.walk import walk_shared
 from ..replication.inventory_api import Amount
 from ..replication.scope.scope import digest
@@ -34,7 +34,8 @@ class DirectoryPart:
 
 def digest_declaration(tree: Tree) -> str:
     """The path is left out, because each gateway may have its own."""
-    return digest([sorted(tree.exclude), tree.file_mb])
+    include = [sorted(tree.include)] if tree.include else []  # without one, it is the digest of version 0.13
+    return digest([sorted(tree.exclude), tree.file_mb, *include])
 
 
 def record_tree(tree: Tree) -> DirectoryRecord:
@@ -62,7 +63,20 @@ def _intersect(tree: Tree, other: Tree) -> Tree:
     exclude = tuple(dict.fromkeys((*tree.exclude, *other.exclude))) if set(other.exclude) - set(tree.exclude) else None
     if exclude and len(exclude) > MAX_PATTERNS:
         exclude = other.exclude
-    return replace(tree, exclude=exclude or tree.exclude, file_mb=min(tree.file_mb, other.file_mb))
+    # A name stays shared if a pattern of the other declaration covers it.
+    include = (*_select_covered(tree.include, other), *_select_covered(other.include, tree))
+    if _select_covered(tree.include, other) == tree.include or len(include) > MAX_PATTERNS:
+        include = _select_covered(tree.include, other)
+    file_mb = min(tree.file_mb, other.file_mb)
+    return replace(tree, exclude=exclude or tree.exclude, file_mb=file_mb, include=tuple(dict.fromkeys(include)))
+
+
+def _select_covered(patterns: Iterable[str], tree: Tree) -> tuple[str, ...]:
+    return tuple(
+        each
+        for each in patterns
+        if each in tree.include or (not {"*", "?"} & set(each) and tree.is_included(os.fsencode(each)))
+    )
 
 
 def merge_parts(ours: DirectoryPart, theirs: DirectoryPart) -> DirectoryPart:
@@ -115,8 +129,8 @@ def _list_files(root: str, part: DirectoryPart) -> Iterator[tuple[bytes, os.stat
     :raises OSError: a directory cannot be read, so it may hide files.
     """
     shared = part.shared
-    was_excluded = compile_exclusions(shared.exclude if shared else ()).fullmatch
-    for path, entry in walk_shared(root, part.wanted.exclude):
+    was_excluded = compile_exclusions(shared.exclude if shared else (), shared.include if shared else ()).fullmatch
+    for path, entry in walk_shared(root, part.wanted.exclude, part.wanted.include):
         was_local = shared is None or any(map(was_excluded, path.split(b"/")))
         with suppress(FileNotFoundError):
             if was_local and entry.is_dir(follow_symlinks=False) and not is_restricted(path):
@@ -124,6 +138,7 @@ def _list_files(root: str, part: DirectoryPart) -> Iterator[tuple[bytes, os.stat
             elif entry.is_file(follow_symlinks=False):
                 status = entry.stat(follow_symlinks=False)
                 was_too_large = shared is not None and status.st_size > shared.file_mb * _MB
+                was_local = was_local or (shared is not None and is_local_file(path, shared.include))
                 if (was_local or was_too_large) and status.st_size <= part.wanted.file_mb * _MB:
                     yield path, status
 

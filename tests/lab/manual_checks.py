@@ -42,7 +42,11 @@ def never_sent(pair: Pair, path: str) -> None:
         file.write_text(f"of {gateway.name}")
     copied(pair, f"Foyer beside {path}")
     for gateway in (active, passive):
-        assert (gateway.files / "portal" / path).read_text() == f"of {gateway.name}"
+        file = gateway.files / "portal" / path
+        assert file.read_text() == f"of {gateway.name}"
+        file.unlink()  # or its warning would outlast this check
+        if "/" in path:
+            file.parent.rmdir()
 
 
 def let_in(pair: Pair, protocol: str, port: int, links: tuple[str, ...]) -> None:

@@ -22,7 +22,7 @@ HIDDEN_KINDS = {
     ("services",): ("service_*", "check_*", "guests_*", "standby_*", "hooks_app", "pppoe_*", "conntrack"),
     ("conntrack",): (*_CONNECTIONS, "conntrack_events", "conntrack_full"),
     ("conntrack_sync",): ("conntrack_link",),
-    ("files",): (*_COPYING, "files_absent_*", "files_skipped_*", "files_unreadable_*"),
+    ("files",): (*_COPYING, "files_absent_*", "files_left_out_*", "files_skipped_*", "files_unreadable_*"),
     ("files_failed_*",): ("files_behind_*", "files_unwritable_*"),
     ("missing_*",): ("carrier_*",),
     ("missing_*", "carrier_*"): ("unseen_*", "conflict_*", "other_router_*"),

@@ -16,7 +16,7 @@ from ..preflight import LOGIN_REMEDY, find_ssh_login_problem, host_key
 from ..state_files import StateFiles
 from .sync_state import SyncState
 from .transport import TransportChoice
-from .tree_alarms import build_archive_alarm, build_tree_alarms
+from .tree_alarms import build_archive_alarm, build_new_name_alarm, build_tree_alarms
 
 #: Once a copy has run for this many seconds, a failed readiness check is expected and raises no alarm.
 LONG_PASS_S = 5.0
@@ -26,6 +26,7 @@ class FileAlarms(AgentPart):
     def __init__(self, core: AgentCore, files: Files, state: SyncState) -> None:
         super().__init__(core)
         self.files = files
+        self._declared_includes = {tree.name: tree.include for tree in files.trees}
         self._state = state
         self._state_files = StateFiles(core.config.state_dir)
 
@@ -59,6 +60,8 @@ class FileAlarms(AgentPart):
         for tree in self.files.trees:
             alarms = list(build_tree_alarms(tree, self._cluster.role(), self._state))
             yield from alarms
+            if tree.include == self._declared_includes[tree.name]:  # or the line is there, and yet to take effect
+                yield from build_new_name_alarm(tree, self._state)
             yield from build_archive_alarm(tree.name, self._state, self._state_files.find_unfetched_archive(tree.name))
             yield from self._build_unverified_sync_alarm(
                 tree.name, by_key.get(f"files_{tree.name}"), bool(problem or alarms)

@@ -20,7 +20,7 @@ class Closing:
     def __init__(self, tree: Tree, withheld: Withheld | None) -> None:
         recorded = None if withheld is None else adopt_record(tree.path, withheld.get(RECORD, ()))
         self._readers = Readers(tree.path, recorded)
-        self._is_excluded = compile_exclusions(tree.exclude).fullmatch
+        self._is_excluded = compile_exclusions(tree.exclude, tree.include).fullmatch
         self._withheld = withheld
 
     @contextmanager

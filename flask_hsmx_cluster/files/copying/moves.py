@@ -36,7 +36,7 @@ def read_sizes(root: str, paths: Iterable[bytes]) -> dict[bytes, int]:
 
 def list_files_changed_since(tree: Tree, since_ns: int) -> Iterator[bytes]:
     """Yield the files whose ``ctime`` is later than a time."""
-    for path, entry in walk_shared(tree.path, tree.exclude):
+    for path, entry in walk_shared(tree.path, tree.exclude, tree.include):
         if not entry.is_dir(follow_symlinks=False) and read_ctime_ns(tree.path, path) > since_ns:
             yield path
 

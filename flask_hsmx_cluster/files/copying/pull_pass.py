@@ -73,7 +73,8 @@ class PullPass(SyncPass):
 
     def _is_reachable(self, path: bytes) -> bool:
         """rsync applies the rules to a named path, but not to its parents."""
-        if any(map(compile_exclusions(self._tree.exclude).fullmatch, path.split(b"/"))) or is_local_file(path):
+        is_excluded = compile_exclusions(self._tree.exclude, self._tree.include).fullmatch
+        if any(map(is_excluded, path.split(b"/"))) or is_local_file(path, self._tree.include):
             return False
         parents = (os.path.join(os.fsencode(self._tree.path), parent) for parent in list_parents(path))
         return all(os.path.isdir(place) and not os.path.islink(place) for place in parents) and self._admit(path)

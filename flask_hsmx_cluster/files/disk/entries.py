@@ -54,7 +54,7 @@ class Entry:
                 os.chown(self.path, -1, gid)
         return os.stat(self.path)
 
-    def stays_local(self, names: Sequence[bytes], uid: int, gids: Collection[int]) -> bool:
+    def stays_local(self, names: Sequence[bytes], uid: int, gids: Collection[int], include: Sequence[str]) -> bool:
         """Return whether a restricted path must not be opened: it is no upload, or a folder on it shuts the agent out.
 
         :param names: the components of this entry's path in its tree.
@@ -66,8 +66,8 @@ class Entry:
             entries = acl.read(self.path) or acl.from_mode(self.status.st_mode)
             is_local = not acl.allows(entries, self.status, uid, gids, acl.READ | acl.EXECUTE)
         else:
-            is_local = is_local_file(path)
-        return is_local or self.parent.stays_local(names[:-1], uid, gids)
+            is_local = is_local_file(path, include)
+        return is_local or self.parent.stays_local(names[:-1], uid, gids, include)
 
 
 @contextmanager

@@ -1,7 +1,7 @@
 """Lists the entries below a replicated directory. It uses no recursion, so that they may be nested to any depth."""
 
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from ..config import compile_exclusions, is_local_file
@@ -27,8 +27,10 @@ def walk(
                 yield path, entry
 
 
-def walk_shared(root: str, exclude: Iterable[str]) -> Iterator[tuple[bytes, os.DirEntry[bytes]]]:
-    """Yield the entries that neither the built-in names nor the patterns in ``exclude`` leave out."""
-    for path, entry in walk(root, compile_exclusions(exclude).fullmatch):
-        if entry.is_dir(follow_symlinks=False) or not is_local_file(path):
+def walk_shared(
+    root: str, exclude: Iterable[str], include: Sequence[str] = ()
+) -> Iterator[tuple[bytes, os.DirEntry[bytes]]]:
+    """Yield the entries that are shared, given a tree's own patterns."""
+    for path, entry in walk(root, compile_exclusions(exclude, include).fullmatch):
+        if entry.is_dir(follow_symlinks=False) or not is_local_file(path, include):
             yield path, entry

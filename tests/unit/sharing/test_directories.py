@@ -33,6 +33,23 @@ def test_files_that_a_changed_limit_lets_through_stay_local(films: Tree, change:
     assert directories.measure(part, takes_digest=False).count == files
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "shared", "files"),
+    [((), ("site.key",), (), 1), ((), ("license.dat",), (), 1), (("site.key",), ("*.key",), ("site.key",), 1)],
+)
+def test_files_that_include_begins_to_cover_stay_local(
+    films: Tree, before: tuple[str, ...], after: tuple[str, ...], shared: tuple[str, ...], files: int
+) -> None:
+    for name in ("talk.key", "license.dat"):
+        Path(films.path, name).touch()
+    narrow, wide = replace(films, include=before), replace(films, include=after)
+    part = find_part(narrow, wide)
+    assert part and part.shared and part.shared.include == shared
+    assert directories.measure(part, takes_digest=False).count == files
+    assert directories.digest_declaration(narrow) != directories.digest_declaration(wide)
+    assert find_part(wide, narrow) is None
+
+
 def test_sharing_less_or_under_another_name_keeps_nothing_local(films: Tree) -> None:
     assert find_part(films, replace(films, exclude=("*.log", *films.exclude))) is None
     assert find_part(films, replace(films, name="videos")) is None
