@@ -29,6 +29,7 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as 
 #: ``flask`` on a machine whose web server runs as nobody.
 PROGRAM = """
 import atexit, fcntl, os, pathlib, click, flask.cli
+import gzip  # while this is root, because Python may lie in root's home
 from concurrent.futures import ThreadPoolExecutor
 from flask_hsmx_cluster import HSMXCluster, signals
 from flask_hsmx_cluster.core.web.event_feed import EventFeed
