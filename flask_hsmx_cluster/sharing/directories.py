@@ -54,7 +54,9 @@ def _restrict(tree: Tree, records: Iterable[DirectoryRecord]) -> Tree | None:
         has_moved = former.name == tree.name and 0 != record.inode == _read_inode(tree.path)
         if has_moved or is_inside_directory(tree.path, former.path):
             below = tree.path.removeprefix(former.path).split("/") if not has_moved else []
-            is_excluded = any(compile_exclusions(former.exclude).fullmatch(os.fsencode(name)) for name in below)
+            is_excluded = any(
+                map(compile_exclusions(former.exclude, former.include).fullmatch, map(os.fsencode, below))
+            )
             return None if is_excluded else _intersect(tree, former)
     return None
 

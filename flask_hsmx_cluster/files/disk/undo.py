@@ -1,8 +1,9 @@
 """Lets the web app undo the opening of a private entry, once the app has given that entry another mode.
 
-An opened file has the mode 0640 and no reader but the agent, so ``chmod 640`` would change nothing. It is therefore
-*marked* with a bit that Linux ignores: sticky for a file, and setuid for a folder. A new mode clears that bit, while a
-change such as ``chmod u+x`` keeps it. An extended attribute has the group and the ACL that the entry had before.
+The mode of an opened entry shows rights for its group, which are the agent's alone. The app's own mode must be told
+from one that is derived from that, as by ``chmod go-w``, and which must open nothing. So the opening has two signs. The
+group's bits are ``rwx``, and the entry is *marked* with a bit that Linux ignores: sticky for a file, and setuid for a
+folder. A whole mode clears both. An extended attribute has the group and the ACL that the entry had before.
 """
 
 import json
@@ -14,8 +15,6 @@ from . import acl
 from .entries import Entry
 
 _FORMER = "user.hsmx.former"
-#: An opened folder has this mode, so setting it says nothing about the folder's readers.
-_OPENED_FOLDER = 0o770
 
 
 def prepare(entry: Entry, entries: acl.Acl) -> acl.Acl:
@@ -44,13 +43,16 @@ def prepare(entry: Entry, entries: acl.Acl) -> acl.Acl:
     if mode & stat.S_ISGID and status.st_gid != gid and acl.MASK in defaults:
         # The folder no longer gives its group to new files.
         acl.write(entry.path, {(acl.GROUP, gid): defaults[acl.OWNING_GROUP]} | defaults, acl.DEFAULT)
-    return {_get_witness(status): 0}
+    return {_get_witness(status): 0, acl.MASK: acl.ALL}
 
 
 def is_due(entries: acl.Acl, status: os.stat_result) -> bool:
     """Return whether the app has set the mode of an opened entry."""
-    is_as_opened = status.st_mode & _get_mark(status) or status.st_mode & 0o777 == _OPENED_FOLDER
-    return entries.get(_get_witness(status)) == 0 and not is_as_opened
+    if entries.get(_get_witness(status)) != 0 or status.st_mode & _get_mark(status):
+        return False
+    owner, group, others = (acl.from_mode(status.st_mode)[who] for who in (acl.OWNER, acl.MASK, acl.OTHERS))
+    # No app gives the group more than the owner, and few give it everything while others may not even read.
+    return not group & ~owner and (group != acl.ALL or bool(others & acl.READ))
 
 
 def restore(entry: Entry, agent_gid: int) -> None:

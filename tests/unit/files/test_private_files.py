@@ -31,7 +31,7 @@ def test_renamed_temporary_file_becomes_readable_for_the_agent(portal: Path, nam
     with tempfile.NamedTemporaryFile(dir=portal, delete=False) as file:
         os.replace(file.name, portal / name)
     share(portal, name)
-    assert (portal / name).stat().st_mode & 0o777 == 0o640
+    assert (portal / name).stat().st_mode & 0o7777 == 0o1670
 
 
 def test_file_that_another_group_may_read_keeps_that_group(portal: Path) -> None:
@@ -134,7 +134,7 @@ def test_private_entry_is_opened_to_the_agent_alone(portal: Path, mode: int, rig
     entries = {entry for entry in read_acl(portal / "scan") if not entry.startswith("user::")}
     assert entries == {
         f"user:{AGENT}:{rights}",
-        f"mask::{rights}",
+        "mask::rwx",
         "group::---",
         "other::---",
         f"user:{os.geteuid()}:---",
