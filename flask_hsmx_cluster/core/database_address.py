@@ -1,6 +1,7 @@
 """Finds the host's PostgreSQL from its SQLAlchemy URL."""
 
 import os
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from sqlalchemy.engine import URL, make_url
@@ -21,7 +22,7 @@ class DatabaseAddress(NamedTuple):
     database: str
 
 
-def parse_database_url(url: str | URL) -> DatabaseAddress:
+def parse_database_url(url: str | URL, variables: Mapping[str, str] = os.environ) -> DatabaseAddress:
     """Return the address that the driver tries first. The query wins over the URL, and that over the environment.
 
     :raises ValueError: the URL or its port is malformed.
@@ -31,12 +32,12 @@ def parse_database_url(url: str | URL) -> DatabaseAddress:
     except ArgumentError:
         raise ValueError("not an SQLAlchemy URL") from None
     query = {name: values[0].partition(",")[0] for name, values in parsed.normalized_query.items()}
-    host = query.get("host") or parsed.host or os.environ.get("PGHOST") or SOCKET_DIRECTORY
+    host = query.get("host") or parsed.host or variables.get("PGHOST") or SOCKET_DIRECTORY
     # SQLAlchemy also accepts ?host=NAME:PORT. An IPv6 address has more colons.
     host, port = host.split(":") if host.count(":") == 1 else (host, "")
     return DatabaseAddress(
         parsed.get_backend_name(),
         query.get("hostaddr") or host,
-        int(port or query.get("port") or parsed.port or os.environ.get("PGPORT") or DEFAULT_PORT),
+        int(port or query.get("port") or parsed.port or variables.get("PGPORT") or DEFAULT_PORT),
         query.get("dbname") or parsed.database or "",
     )

@@ -443,6 +443,8 @@ def test_database_from_a_plain_dump_says_how_to_make_it_writable(gateways: TwoGa
         a.execute(f"CREATE DATABASE copy OWNER {OWNER}")
         try:
             run_program(a, "psql", "--no-psqlrc", f"--username={loader}", "--dbname=copy", f"--file={file}")
+            with a.server.connect(dbname="copy", user=OWNER) as app:
+                assert app.execute("SELECT hsmx_cluster.writable()").fetchone() == (False,)
             # Only a superuser can load the event triggers, which refuse a migration.
             [hint] = {read_hint(a, "copy", each) for each in (writes if loader == "postgres" else writes[:2])}
             statements = hint.partition("superuser: ")[2]

@@ -70,7 +70,9 @@ class Login:
     """
 
     def __init__(self, url: str | None, as_app: Callable[[], AbstractContextManager[None]] = nullcontext) -> None:
-        if not url or (address := parse_database_url(url)).backend != "postgresql":
+        with as_app():  # the app's PGHOST and PGPORT count, not the caller's
+            address = parse_database_url(url) if url else None
+        if not (url and address and address.backend == "postgresql"):
             raise ConfigError("The app has no PostgreSQL database.", "Back up its database with that database's tools.")
         parsed = make_url(url)
         given = {**parsed.translate_connect_args(username="user", database="dbname"), **parsed.query}

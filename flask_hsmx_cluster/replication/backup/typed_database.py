@@ -17,6 +17,8 @@ from ...errors import RequestRefused
 _USUAL_VARIABLES: Final = ("DATABASE_URL", "SQLALCHEMY_DATABASE_URI", "FLASK_SQLALCHEMY_DATABASE_URI")
 #: Matches a variable for a database's bare name. The value cannot tell, because the app's user often has that name too.
 _NAME_VARIABLE: Final = re.compile(r"(.*_|PG)?(DB|DATABASE)(_?NAME)?")
+#: These fill in what a URL leaves out.
+_LIBPQ_VARIABLES: Final = ("PGHOST", "PGPORT", "PGDATABASE")
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 
 
@@ -26,21 +28,25 @@ def require_apps_database(url: str, apps_variables: Mapping[str, str]) -> None:
     :param url: the database that the app uses.
     :raises RequestRefused: one that chooses the app's database names another one.
     """
-    used = _locate(url)
+    used = _locate(url, apps_variables)
     if used is None:
         return
     for name, typed in _read_typed_variables().items():
         apps = apps_variables.get(name)
         if typed in ("", apps):
             continue
+        variables = {**apps_variables, name: typed}
+        names_app = name in _USUAL_VARIABLES if apps is None else _locate(apps, apps_variables) == used
         if apps == used.database and _NAME_VARIABLE.fullmatch(name):
-            other = f"the database {typed}" if re.fullmatch(r"[\w.-]+", typed) else _describe(typed)
-        elif (name in _USUAL_VARIABLES if apps is None else _locate(apps) == used) and _locate(typed) != used:
-            other = _describe(typed)
+            other = f"the database {typed}" if re.fullmatch(r"[\w.-]+", typed) else _describe(typed, variables)
+        elif name in _LIBPQ_VARIABLES and _locate(url, variables) != used:
+            other = _describe(url, variables)
+        elif names_app and _locate(typed, variables) != used:
+            other = _describe(typed, variables)
         else:
             continue
         raise RequestRefused(
-            f"Your {name} names {other}, but the app's unit uses {_describe(url)}.",
+            f"Your {name} names {other}, but the app's unit uses {_describe(url, apps_variables)}.",
             f"Nothing was changed. This command works only on the app's database. For that one, unset {name}. "
             "For another one, use pg_dump or pg_restore.",
         )
@@ -56,21 +62,22 @@ def _read_typed_variables() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if (name, value) not in added}
 
 
-def _locate(url: str) -> DatabaseAddress | None:
+def _locate(url: str, variables: Mapping[str, str]) -> DatabaseAddress | None:
     """Return an address that is equal for all usual ways to write it, or None if the text is no URL."""
     try:
-        backend, host, port, database = parse_database_url(url)
+        backend, host, port, database = parse_database_url(url, variables)
     except ValueError:
         return None
+    database = database or variables.get("PGDATABASE", "")
     host = SOCKET_DIRECTORY if host in _LOOPBACK else host
     host = os.path.realpath(host) if host.startswith("/") else host
     return DatabaseAddress("postgresql" if backend == "postgres" else backend, host, port, database)
 
 
-def _describe(url: str) -> str:
-    address = _locate(url)
+def _describe(url: str, variables: Mapping[str, str]) -> str:
+    address = _locate(url, variables)
     if address is None or url.count("@") > 1:  # a part of the password may have been taken for the host
         return "a database that is not shown, because its text may have a password"
     if address.backend != "postgresql":
         return f"the {address.backend} database {address.database}".rstrip()
-    return f"the database {address.database} (at {parse_database_url(url).host}, port {address.port})"
+    return f"the database {address.database} (at {parse_database_url(url, variables).host}, port {address.port})"

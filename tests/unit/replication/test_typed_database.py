@@ -7,6 +7,7 @@ from unittest import mock
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.replication.backup.login import Login
 from flask_hsmx_cluster.replication.backup.typed_database import require_apps_database
 
 URL = "postgresql+psycopg://hotel:secret@localhost/hotel"
@@ -58,6 +59,25 @@ def test_another_database_is_refused_with_both_names_and_no_password(name: str, 
 )
 def test_the_same_database_and_other_variables_refuse_nothing(typed: dict[str, str]) -> None:
     check(typed)
+
+
+@pytest.mark.parametrize(("name", "value"), [("PGHOST", "192.0.2.1"), ("PGPORT", "5432"), ("PGDATABASE", "scratch")])
+def test_libpqs_variable_is_refused_if_the_url_leaves_its_part_open(name: str, value: str) -> None:
+    unit = {"PGPORT": "5433", "PGDATABASE": "hotel"}
+    with mock.patch.dict(os.environ, {name: value}, clear=True):
+        require_apps_database("postgresql://localhost:5433/hotel", {})
+        with pytest.raises(RequestRefused, match=f"Your {name} names .*{value}.* uses the database hotel .*5433"):
+            require_apps_database("postgresql://", unit)
+
+
+def test_login_goes_to_the_port_of_the_apps_variables() -> None:
+    with (
+        mock.patch.dict(os.environ, {"PGPORT": "5434"}),
+        mock.patch("psycopg.connect", side_effect=LookupError) as connect,
+        pytest.raises(LookupError),
+    ):
+        Login("postgresql:///hotel", lambda: mock.patch.dict(os.environ, {"PGPORT": "5433"}))
+    assert "port=5433" in connect.call_args.args[0]
 
 
 def test_a_usual_variable_refuses_nothing_if_the_app_uses_it_for_another_database() -> None:
