@@ -3,21 +3,26 @@
 import contextlib
 import itertools
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
+from copy import deepcopy
 from dataclasses import dataclass, replace
+from functools import partial
 
 from flask_hsmx_cluster.errors import ClusterError
-from sample_app.lab import Gateway
+from sample_app.lab import Gateway, LabError
 from sample_app.lab.forming import join
 from sample_app.lab.gateway import CommandFailed
 
 from .audit import Rows, Sight, Violation, accept, list_violations
 from .guests import Guests
-from .hotel import LOG, SALES, Hotel, Release, Table
-from .site import TIMEOUT_S, TROUBLE, Site, define_partition, define_table, define_tax, until
+from .hotel import GATEWAYS, LOGS, SALES, Hotel, Month, Release, Table
+from .schema import define_hotfix, define_month, define_table
+from .site import TIMEOUT_S, TROUBLE, Site, until
 
 #: A fault lasts until the next sale, or for so many seconds.
 FAULT_S = 8.0
+#: The verdict may lag for so many seconds after a table's creation.
+LAG_S = 5.0
 _REBUILD = """CREATE TABLE rebuilt (LIKE {0} INCLUDING ALL); INSERT INTO rebuilt TABLE {0};
 ALTER SEQUENCE {1} OWNED BY rebuilt.id; DROP TABLE {0}; ALTER TABLE rebuilt RENAME TO {0};"""
 
@@ -37,7 +42,7 @@ class Copy:
     gateway: Gateway
     rows: Rows
     shared: frozenset[str]
-    months: tuple[int, ...]
+    months: Mapping[str, Month]
 
 
 class Operator:
@@ -66,6 +71,7 @@ class Operator:
         self._patience_s = patience_s
         self._tell = tell
         self._numbers = itertools.count(2)
+        self._may_archive = False
 
     # The audit
 
@@ -74,8 +80,12 @@ class Operator:
         self.hotel.note_declarations()
         self._await_order()
         for name in [name for name, table in self.hotel.tables.items() if table.is_in_use or table.is_copied]:
-            self._write(name, 1)
+            if self.hotel.has_table(self.sight.active, name):
+                self._write(name, 1)
         self._await_order()
+        if self._may_archive:
+            self.hotel.may_be_archived.update(self.sight.set_aside)
+        self._may_archive = False
 
     def _await_order(self) -> None:
         found: list[Violation] = []
@@ -117,11 +127,17 @@ class Operator:
     def _write(self, name: str, count: int, role: str = "active") -> None:
         self._insist(f"a write to {name}", lambda: self._guests.write(self._site.find(role), name, count))
 
+    def _execute(self, gateway: Gateway, statements: str) -> None:
+        """Change a gateway's schema."""
+        self.snapshot = None
+        self._insist(statements, lambda: self._site.execute(gateway, statements))
+
     def _command(self, gateway: Gateway, *words: str) -> None:
         self._insist(" ".join(words), lambda: gateway.cli(*words, timeout_s=TIMEOUT_S))
 
     def _prefer(self, rows: Rows, names: Collection[str]) -> None:
         """Note that these rows count. The tables' other rows may be set aside."""
+        self._may_archive = True
         for name in names:
             self.hotel.tables[name].may_be_set_aside = self.hotel.tables[name].due - rows.get(name, set())
 
@@ -190,10 +206,9 @@ class Operator:
     # Tables
 
     def _change_schema(self, statements: str, first: str = "passive") -> None:
-        self.snapshot = None
         gateway = self._site.find(first)
         for each in (gateway, self._lab.other(gateway)):
-            self._insist(statements, lambda each=each: self._site.execute(each, statements))
+            self._execute(each, statements)
 
     def _rewrite_releases(self, change: Callable[[Release], Release]) -> Release:
         """Let the way back suit the new schema too, and return the next release."""
@@ -242,6 +257,110 @@ class Operator:
         self._change_schema(f"DROP TABLE {name}", first="active")
         del self.hotel.tables[name]
 
+    # Months
+
+    def add_partition(self, name: str, log: str) -> None:
+        self._add_partition(name, log, self._site.find("active"))
+        self._write(log, 5)
+
+    def _add_partition(self, name: str, log: str, *gateways: Gateway) -> None:
+        self._forget_backup_of(name)
+        self.hotel.months[name] = month = Month(log, next(self._numbers))
+        for gateway in gateways:
+            self._execute(gateway, define_month(name, month))
+
+    def _forget_backup_of(self, name: str) -> None:
+        """The manual doesn't say what a restore does with a name that has come to mean another table."""
+        if self.backup and name in self.backup.months:
+            self.backup = None
+
+    def create_month(self, name: str, log: str, where: str) -> None:
+        """Create a plain table on the ``active`` or the ``passive`` gateway or on ``both``. The active one loads it."""
+        self._forget_backup_of(name)
+        gateways = [self._site.find(role) for role in ("passive", "active") if where in (role, "both")]
+        month = Month(log, next(self._numbers), "new", frozenset(gateway.name for gateway in gateways))
+        for gateway in gateways:
+            self._execute(gateway, define_month(name, month))
+        self.hotel.months[name], self.hotel.tables[name] = month, Table()
+        if where != "passive":
+            self.fill(name, "active")
+
+    def complete_month(self, name: str) -> None:
+        """Create it on the gateway that lacks it."""
+        month = self.hotel.months[name]
+        [gateway] = [each for each in self._lab.gateways if each.name not in month.gateways]
+        self._execute(gateway, define_month(name, month))
+        month.gateways = GATEWAYS
+
+    def attach(self, name: str) -> None:
+        self._forget_backup_of(name)
+        hotel, month = self.hotel, self.hotel.months[name]
+        statement = f"ALTER TABLE {month.log} ATTACH PARTITION {name} FOR VALUES IN ({month.number})"
+        self._execute(self._site.find("active"), statement)
+        month.state, month.gateways = "attached", GATEWAYS
+        rows = hotel.tables.pop(name).due
+        hotel.tables[month.log].due |= rows
+        hotel.tables[month.log].deleted -= rows
+        hotel.retired -= rows
+
+    def detach(self, name: str, how: str) -> None:
+        month = self.hotel.months[name]
+        self.hotel.tables[name] = Table(self._retire(name), was_local=True)
+        statement = f"ALTER TABLE {month.log} DETACH PARTITION {name} {'CONCURRENTLY' * (how == 'concurrently')}"
+        self._execute(self._site.find("active"), statement)
+        month.state = "detached"
+
+    def _retire(self, name: str) -> set[str]:
+        """Note that a partition's rows leave its log, and return them."""
+        rows = self._site.read_rows(self._site.find("active"), [name])[name]
+        log = self.hotel.tables[self.hotel.months[name].log]
+        log.due -= rows
+        log.deleted |= rows
+        self.hotel.retired |= rows
+        return rows
+
+    def rename_month(self, old: str, new: str) -> None:
+        hotel = self.hotel
+        self._forget_backup_of(old)
+        self._forget_backup_of(new)
+        self._execute(self._find_holder(old), f"ALTER TABLE {old} RENAME TO {new}")
+        hotel.months[new] = hotel.months.pop(old)
+        if old in hotel.tables:
+            table = hotel.tables.pop(old)
+            hotel.tables[new] = Table(table.due, is_in_use=table.is_in_use)
+
+    def _find_holder(self, name: str, role: str = "active") -> Gateway:
+        """Return the gateway with this role, or the other one if only that has the table."""
+        gateway = self._site.find(role)
+        return gateway if self.hotel.has_table(gateway.name, name) else self._lab.other(gateway)
+
+    def drop_partition(self, name: str) -> None:
+        """Drop an attached or a detached month, on one gateway."""
+        hotel = self.hotel
+        hotel.expired |= hotel.tables.pop(name).due if name in hotel.tables else self._retire(name)
+        self._execute(self._find_holder(name), f"DROP TABLE {name}")
+        del hotel.months[name]
+
+    def drop_month(self, name: str, first: str) -> None:
+        """Drop a month that was never attached. If it is shared, the pair is judged between the two gateways."""
+        month, gateway = self.hotel.months[name], self._find_holder(name, first)
+        self._execute(gateway, f"DROP TABLE {name}")
+        month.state, month.gateways = "dropped", month.gateways - {gateway.name}
+        self.hotel.tables[name] = Table()
+        if month.gateways:
+            if self.hotel.is_shared(name):
+                self._await_order()
+            self._execute(self._lab.other(gateway), f"DROP TABLE {name}")
+        del self.hotel.months[name], self.hotel.tables[name]
+
+    def check_verdict_in_time(self) -> None:
+        """A table that the spare lacks ends "protected" sooner than the pair must settle."""
+        active = self._site.find("active")
+        if any(self.hotel.has_table(active.name, name) for name in self.hotel.list_waiting()):
+            has_ended = until(lambda: not self._site.is_protected(active), LAG_S)
+            if not has_ended and self._site.is_protected(active):
+                raise Violated(Violation("wrongly protected", f"{LAG_S:g} s after a table has begun to wait"))
+
     # Answers
 
     def share(self, name: str) -> None:
@@ -268,7 +387,7 @@ class Operator:
     # Backups and snapshots
 
     def _note_copy(self, gateway: Gateway) -> Copy:
-        return Copy(gateway, self._site.read_rows(gateway), self.sight.published, tuple(self.hotel.months))
+        return Copy(gateway, self._site.read_rows(gateway), self.sight.published, deepcopy(self.hotel.months))
 
     def back_up(self, role: str) -> None:
         gateway, file = self._site.find(role), self._site.backups / "hotel.dump"
@@ -281,7 +400,7 @@ class Operator:
         backup, tables, active = self.backup, self.hotel.tables, self._site.find("active")
         assert backup is not None
         words = ("database", "restore", str(self._site.backups / "hotel.dump"), "--yes")
-        if backup.rows.keys() == tables.keys() and list(backup.months) == self.hotel.months:
+        if backup.rows.keys() == tables.keys() and backup.months == self.hotel.months:
             self._command(active, *words)
         else:
             try:
@@ -295,8 +414,7 @@ class Operator:
             now = self._site.read_rows(active)
             for name in self.sight.published & backup.rows.keys():
                 if name in backup.shared or now[name] != self.sight.served[name]:
-                    table, rows = tables[name], backup.rows[name]
-                    rows = rows - table.deleted if name == LOG and backup.months[0] not in self.hotel.months else rows
+                    table, rows = tables[name], backup.rows[name] - self.hotel.retired
                     # The backup may have the sales that were made while it ran.
                     table.deleted = set() if name == SALES else (table.deleted | table.due) - rows
                     table.due = set(rows)
@@ -312,6 +430,7 @@ class Operator:
         assert snapshot is not None
         gateway, other = snapshot.gateway, self._lab.other(snapshot.gateway)
         self._lose(gateway, but=snapshot.rows)
+        self._may_archive = True
         for name, table in self.hotel.tables.items():
             table.is_copied &= name in snapshot.shared
             if peer == "off":
@@ -357,6 +476,8 @@ class Operator:
             until(lambda gateway=gateway: gateway.role() == "standalone")
         self._site.form(active)
         self.hotel.note_forming()
+        if self.hotel.is_accepted:  # a new pair need not know what the former one has accepted
+            self.accept()
 
     def replace(self, role: str) -> None:
         """A gateway dies, and a new machine joins. What only the dead one had is lost."""
@@ -364,7 +485,7 @@ class Operator:
         dead = self._site.find(role)
         survivor = self._lab.other(dead)
         self._lose(dead, but={})
-        self.hotel.tax[dead.name] = self.hotel.tax[survivor.name]
+        self.hotel.note_replacement(dead.name, survivor.name)
         self._site.find("active")
         self._insist("replace", lambda: survivor.call("replace"))
         self._site.renew(dead)
@@ -372,33 +493,68 @@ class Operator:
 
     # Changes on one gateway
 
-    def hotfix(self, role: str) -> None:
-        """Change a function on one gateway, or repeat the other one's change there."""
-        self.snapshot = None
-        gateway, tax = self._site.find(role), self.hotel.tax
-        own, others = tax[gateway.name], tax[self._lab.other(gateway).name]
-        tax[gateway.name] = others if own != others else own + 1
-        self._site.execute(gateway, define_tax(tax[gateway.name]))
+    def hotfix(self, kind: str, role: str) -> None:
+        gateway, counts = self._site.find(role), self.hotel.hotfixes[kind]
+        counts[gateway.name] += 1
+        self._execute(gateway, define_hotfix(kind, counts[gateway.name]))
 
-    def add_partition(self) -> None:
-        self.snapshot = None
-        month = self.hotel.months[-1] + 1
-        self._insist("a partition", lambda: self._site.execute(self._site.find("active"), define_partition(month)))
-        self.hotel.months.append(month)
-        self._write(LOG, 5)
+    def repeat_hotfix(self, kind: str) -> None:
+        counts = self.hotel.hotfixes[kind]
+        behind = min(counts, key=counts.__getitem__)
+        self.hotfix(kind, "active" if behind == self._site.find("active").name else "passive")
+        self.hotel.is_accepted &= kind != "function"
 
-    def drop_partition(self) -> None:
+    def accept(self, role: str = "active") -> None:
+        """Accept all differences. The command may fail for those that can stop replication."""
         self.snapshot = None
-        active, name = self._site.find("active"), f"{LOG}_{self.hotel.months.pop(0)}"
-        rows = self._site.read_rows(active, [name])[name]
-        self._insist(f"dropping {name}", lambda: self._site.execute(active, f"DROP TABLE {name}"))
-        self.hotel.tables[LOG].due -= rows
-        self.hotel.tables[LOG].deleted |= rows
+        gateway, differences = self._site.find(role), self.hotel.list_differences()
+        if differences == ["function"] and not self.hotel.list_waiting():
+            self._command(gateway, "definitions", "--accept")
+        else:
+            with contextlib.suppress(CommandFailed):
+                gateway.cli("definitions", "--accept", timeout_s=TIMEOUT_S)
+        self.hotel.is_accepted = "function" in differences
 
     # Faults
 
     def fail_over(self) -> None:
-        self._insist("failover", lambda: self._site.find("active").call("failover"))
+        """It must be refused while it would leave the rows of a waiting table behind."""
+        hotel, active = self.hotel, self._site.find("active")
+        waiting = [name for name in hotel.list_waiting() if hotel.has_table(active.name, name)]
+        if not waiting:
+            self._insist("failover", lambda: self._site.find("active").call("failover"))
+            return
+        try:
+            active.call("failover")
+        except ClusterError as refusal:
+            self._tell(str(refusal))
+            return
+        if filled := [name for name in waiting if hotel.tables[name].due]:
+            raise Violated(Violation("rows not served", f"a failover on request has left {', '.join(filled)} behind"))
+
+    def split_job(self, name: str, log: str) -> None:
+        """Let a job add the same partition on both sides of a split-brain."""
+        self.split_brain(lambda: self._add_partition(name, log, *self._lab.gateways))
+
+    def split_brain(self, job: Callable[[], None] = lambda: None) -> None:
+        """Cut every link, and write on both gateways."""
+        faults, gateways, tables = self._lab.faults, self._lab.gateways, self.hotel.tables
+        before = {name: tables[name].due.copy() for name in (SALES, *LOGS)}
+        cables = self._lab.cables.keys() - self._lab.lans.keys()
+        for cable in cables:
+            faults.pull(gateways[0], cable)
+        faults.isolate()
+        if not until(lambda: all(gateway.role() == "active" for gateway in gateways), self._patience_s):
+            raise LabError("the gateways have not both become active")
+        job()
+        for gateway, name in itertools.product(gateways, before):
+            self._insist(f"a write to {name}", partial(self._guests.write, gateway, name, 3))
+        with self._guests.pause:
+            faults.isolate(False)
+            for cable in cables:
+                faults.plug(gateways[0], cable)
+            self._site.find("active")
+            self._prefer(before, before)
 
     def power_cut(self, role: str) -> None:
         gateway = self._site.find(role)
@@ -430,6 +586,6 @@ class Operator:
         """Pull a cable until the pair has noticed it."""
         gateway = self._site.find(role)
         self._lab.faults.pull(gateway, cable)
-        until(lambda: gateway.call("status")["verdict"]["state"] != "protected", FAULT_S)
+        until(lambda: not self._site.is_protected(gateway), FAULT_S)
         self._guests.await_sale(FAULT_S)
         self._lab.faults.plug(gateway, cable)

@@ -10,7 +10,7 @@ import psycopg
 
 from sample_app.lab import Gateway
 
-from .hotel import LOG, SALES, Hotel
+from .hotel import DOOR_LOG, LOGS, SALES, Hotel, number_rows
 from .site import TROUBLE, Site, until
 
 #: Between two sales, in seconds.
@@ -50,10 +50,14 @@ class Guests:
         return until(lambda: len(due) > before, timeout_s)
 
     def _insert(self, connection: psycopg.Connection[Any], gateway: Gateway, table: str, count: int) -> None:
+        hotel = self._hotel
         names = [f"{next(self._numbers)}{gateway.name}" for _ in range(count)]
-        column, month = (", month", f", {self._hotel.months[-1]}") if table == LOG else ("", "")
-        connection.execute(f"INSERT INTO {table} (name{column}) SELECT unnest(%s::text[]){month}", (names,))
-        self._hotel.tables[table].due.update(names)
+        month = hotel.months.get(hotel.list_partitions(table)[-1] if table in LOGS else table)
+        if month and month.log == DOOR_LOG:
+            names += names[::2]
+        column, value = (", month", f", {month.number}") if month else ("", "")
+        connection.execute(f"INSERT INTO {table} (name{column}) SELECT unnest(%s::text[]){value}", (names,))
+        hotel.tables[table].due.update(number_rows(names))
 
     def _buy(self) -> None:
         """Stay with the active gateway until it refuses a sale."""

@@ -1,14 +1,31 @@
 """What the judge knows from its own steps: the releases, the tables, and the rows that the hotel has."""
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from fnmatch import fnmatch
+from typing import Literal
 
 #: The default rules keep a model with such a name local.
 LOCAL_NAMES = ("license_plate", "backup_code", "firewall_rule", "licenses")
 NAMES = ("room", "minibar", "sensor", "spa_booking", "recovery_code", *LOCAL_NAMES)
-#: These two are always shared. Guests buy all the time, and the log has a partition for each month.
+#: These three are always shared. Guests buy all the time, and each log has a partition for each month.
 SALES = "sale"
-LOG = "session_log"
+SESSION_LOG = "session_log"
+#: It has no key, and equal rows. Only the pattern declares it.
+DOOR_LOG = "door_log"
+LOGS = (SESSION_LOG, DOOR_LOG)
+PATTERN = "door_*"
+#: A month of either log takes one of these names, under the pattern or outside it.
+MONTH_NAMES = tuple(f"{word}_{letter}" for word in ("door", "month") for letter in "abcdef")
+#: What a hotfix changes. After all but the first, one gateway allows a row that the other one refuses.
+HOTFIXES = ("function", "column", "enum", "check")
+GATEWAYS = frozenset("ab")
+
+
+def number_rows(names: Iterable[str]) -> set[str]:
+    """Tell equal rows apart, so that a set counts them: the second ``7a`` is ``7a#2``."""
+    return {name + f"#{n}" * (n > 1) for name, count in Counter(names).items() for n in range(1, count + 1)}
 
 
 @dataclass(frozen=True)
@@ -36,7 +53,7 @@ class Release:
 
 @dataclass
 class Table:
-    """A table that both gateways have. A row is known by its name, which no other row has.
+    """A table that is no partition. A row is known by its name, as :func:`number_rows` gives it.
 
     :param due: the confirmed rows that no step has deleted.
     :param deleted: those that a step has deleted on the pair.
@@ -57,22 +74,68 @@ class Table:
 
 
 @dataclass
+class Month:
+    """A table for one month of a log. Unless it is attached, it is among the hotel's tables too.
+
+    :param state: a ``new`` one was never attached. A ``dropped`` one is still on one gateway.
+    :param gateways: those that have it.
+    """
+
+    log: str
+    number: int
+    state: Literal["new", "attached", "detached", "dropped"] = "attached"
+    gateways: frozenset[str] = GATEWAYS
+
+
+@dataclass
 class Hotel:
     """The pair as it should be.
 
     :param key: the tables that the operator has shared.
-    :param months: the partitions of the log.
-    :param tax: by gateway, the rate in a function that hotfixes change.
+    :param hotfixes: how often each gateway has had each kind.
+    :param is_accepted: the operator has accepted the differences, and the function has not changed since.
+    :param retired: the rows that have left a log with their month.
+    :param expired: those of them whose month is dropped.
+    :param may_be_archived: the rows that were set aside after a step that the manual allows to do so.
     """
 
     release: Release
     tables: dict[str, Table]
     key: set[str] = field(default_factory=set)
-    months: list[int] = field(default_factory=lambda: [1, 2])
-    tax: dict[str, int] = field(default_factory=lambda: {"a": 0, "b": 0})
+    months: dict[str, Month] = field(default_factory=dict)
+    hotfixes: dict[str, dict[str, int]] = field(
+        default_factory=lambda: {kind: dict.fromkeys(GATEWAYS, 0) for kind in HOTFIXES}
+    )
+    is_accepted: bool = False
+    retired: set[str] = field(default_factory=set)
+    expired: set[str] = field(default_factory=set)
+    may_be_archived: set[str] = field(default_factory=set)
+
+    def list_months(self, *states: str) -> list[str]:
+        return [name for name, month in self.months.items() if month.state in states]
+
+    def list_partitions(self, log: str) -> list[str]:
+        return [name for name in self.list_months("attached") if self.months[name].log == log]
+
+    def list_waiting(self) -> list[str]:
+        """Return the tables under the pattern that only one gateway has."""
+        return [name for name in self.months if self.is_shared(name) and self.months[name].gateways != GATEWAYS]
+
+    def list_differences(self) -> list[str]:
+        """Return the hotfixes that only one gateway has."""
+        return [kind for kind, counts in self.hotfixes.items() if len(set(counts.values())) > 1]
+
+    def has_equal_tables(self) -> bool:
+        """Return whether both gateways have each shared table, with the same columns."""
+        return not self.list_waiting() and {"column", "enum"}.isdisjoint(self.list_differences())
+
+    def has_table(self, gateway: str, name: str) -> bool:
+        return name not in self.months or gateway in self.months[name].gateways
 
     def is_shared(self, name: str) -> bool:
         """Return whether the firmware or the operator has said that a table is to be shared."""
+        if fnmatch(name, PATTERN):
+            return name not in self.list_months("detached")
         if name in self.release.scope:
             return self.release.scope[name] == "shared"
         return name in self.key or (name in self.release.models and name not in LOCAL_NAMES)
@@ -94,11 +157,24 @@ class Hotel:
         for name, table in self.tables.items():
             table.was_local = not self.is_shared(name)
 
+    def note_replacement(self, dead: str, survivor: str) -> None:
+        """The new machine gets the survivor's hotfixes, and no month that is local."""
+        self.is_accepted = False
+        for counts in self.hotfixes.values():
+            counts[dead] = counts[survivor]
+        for name in self.list_months("new", "detached"):
+            if not self.is_shared(name):
+                self.months[name].gateways -= {dead}
+            if not self.months[name].gateways:
+                del self.months[name], self.tables[name]
+
 
 def open_hotel() -> Hotel:
     """Return a new pair's hotel, with a table of each kind."""
     models = frozenset((SALES, "room", "license_plate", "backup_code"))
-    tables = {name: Table(is_in_use=True) for name in (SALES, LOG, "room", "license_plate", "minibar")}
-    hotel = Hotel(Release(1, models, {LOG: "shared"}), {**tables, "backup_code": Table()})
+    tables = {name: Table(is_in_use=True) for name in (SALES, *LOGS, "room", "license_plate", "minibar")}
+    hotel = Hotel(Release(1, models, {SESSION_LOG: "shared", PATTERN: "shared"}), {**tables, "backup_code": Table()})
+    for number, letter in enumerate("ab"):
+        hotel.months |= {f"month_{letter}": Month(SESSION_LOG, number), f"door_{letter}": Month(DOOR_LOG, number)}
     hotel.note_forming()
     return hotel

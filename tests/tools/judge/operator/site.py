@@ -25,7 +25,8 @@ from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
 from tests.compatibility.installation import Installation
 
 from .audit import Sight
-from .hotel import LOG, Hotel
+from .hotel import DOOR_LOG, MONTH_NAMES, Hotel, number_rows
+from .schema import define_schema
 
 KEY = "HSMX_CLUSTER_SHARED_TABLES"
 #: A command, a start or a takeover gets this long, in seconds.
@@ -37,9 +38,11 @@ TROUBLE = (ClusterError, LabError, psycopg.Error)
 _TIMING = ("--heartbeat-ms", "400", "--lease-s", "6")
 _SET_ASIDE = """SELECT format('SELECT name FROM %I.%I', table_schema, table_name) FROM information_schema.columns
 WHERE table_schema ^@ 'hsmx_cluster_aside' AND column_name = 'name'"""
-_QUARANTINE = "SELECT new_row ->> 'name' FROM hsmx_cluster.quarantine"
-_PUBLISHED = """SELECT relname FROM pg_publication_rel JOIN pg_class ON pg_class.oid = prrelid
+_QUARANTINE = "SELECT new_row ->> 'name' FROM hsmx_cluster.quarantine WHERE new_row ->> 'name' IS NOT NULL"
+_PUBLISHED = """SELECT DISTINCT relname FROM pg_publication_rel JOIN pg_class ON pg_class.oid = prrelid
 WHERE relnamespace = 'public'::regnamespace"""
+_TABLES = """SELECT relname, coalesce(inhparent::regclass::text, '') FROM pg_class
+LEFT JOIN pg_inherits ON inhrelid = oid WHERE relnamespace = 'public'::regnamespace AND relkind IN ('r', 'p')"""
 
 
 def until(condition: Callable[[], object], timeout_s: float = TIMEOUT_S) -> bool:
@@ -51,18 +54,6 @@ def until(condition: Callable[[], object], timeout_s: float = TIMEOUT_S) -> bool
                 return True
         time.sleep(POLL_S)
     return False
-
-
-def define_table(name: str) -> str:
-    return f"CREATE TABLE {name} (id serial PRIMARY KEY, name text);"
-
-
-def define_partition(month: int) -> str:
-    return f"CREATE TABLE {LOG}_{month} PARTITION OF {LOG} FOR VALUES IN ({month});"
-
-
-def define_tax(rate: int) -> str:
-    return f"CREATE OR REPLACE FUNCTION tax() RETURNS int LANGUAGE sql RETURN {rate};"
 
 
 @contextlib.contextmanager
@@ -130,22 +121,24 @@ class Site:
             connection.execute(statements)
 
     def create_tables(self, gateway: Gateway) -> None:
-        hotel = self._hotel
         gateway.postgres_in_place().start()
-        log = (
-            f"CREATE TABLE {LOG} (id serial, name text, month int, PRIMARY KEY (month, id)) PARTITION BY LIST (month);"
-        )
-        others = map(define_table, hotel.tables.keys() - {LOG})
-        parts = (log, *map(define_partition, hotel.months), *others, define_tax(hotel.tax[gateway.name]))
-        self.execute(gateway, "".join(parts))
+        self.execute(gateway, "".join(define_schema(self._hotel, gateway.name)))
 
     def read_rows(self, gateway: Gateway, tables: Collection[str] = ()) -> dict[str, set[str]]:
+        """A table that the gateway lacks has no rows."""
         with self.connect(gateway, "postgres") as connection:
-            return {name: _select(connection, f"SELECT name FROM {name}") for name in tables or self._hotel.tables}
+            present = dict(connection.execute(_TABLES).fetchall())
+            return {
+                name: _select(connection, f"SELECT name FROM {name}") if name in present else set()
+                for name in tables or self._hotel.tables
+            }
 
     def is_ready(self) -> bool:
         """Return whether a failover would work. That costs far less than a look."""
         return all(gateway.call("status")["readiness"]["ready"] for gateway in self.lab.gateways)
+
+    def is_protected(self, gateway: Gateway) -> bool:
+        return bool(gateway.call("status")["verdict"]["state"] == "protected")
 
     def look(self) -> Sight:
         """Read the spare first, so that it has no sale that the active gateway lacks."""
@@ -157,13 +150,15 @@ class Site:
         spare, served = self.read_rows(by_role["passive"]), self.read_rows(by_role["active"])
         set_aside: set[str] = set()
         published: set[str] = set()
-        obstacles = []
+        obstacles, months = [], {}
         for gateway, status in statuses.items():
             with self.connect(gateway, "postgres") as connection:
-                set_aside |= _select(connection, " UNION ".join((_QUARANTINE, *_select(connection, _SET_ASIDE))))
+                for query in (_QUARANTINE, *_select(connection, _SET_ASIDE)):
+                    set_aside |= _select(connection, query)
+                months[gateway.name] = {name: log for name, log in connection.execute(_TABLES) if name in MONTH_NAMES}
                 published |= _select(connection, _PUBLISHED)
             if not status["readiness"]["ready"]:
-                failed = [each["text"] for each in status["readiness"]["proofs"] if each["state"] != "ok"]
+                failed = [each["text"] for each in status["readiness"]["proofs"] if each["state"] == "failed"]
                 obstacles.append(f"{gateway.node_name} is not ready: {' '.join(failed)}")
         return Sight(
             served,
@@ -176,6 +171,9 @@ class Site:
                 for kind in ("kept_local", "undecided")
             ),
             obstacles,
+            by_role["active"].name,
+            months,
+            " ".join(sorted({alarm["text"] for status in statuses.values() for alarm in status["alarms"]})),
         )
 
     # Releases
@@ -269,8 +267,9 @@ class Site:
     def _name_sequences_like(self, gateway: Gateway, model: Gateway) -> None:
         """A renamed table keeps its sequence's name, also where a new machine runs the same migrations."""
         query = "SELECT (parse_ident(pg_get_serial_sequence(%s, 'id')))[2]"
+        tables = self._hotel.tables.keys() - {DOOR_LOG, *MONTH_NAMES}
         with self.connect(model) as connection:
-            names = {table: connection.execute(query, (table,)).fetchall()[0][0] for table in self._hotel.tables}
+            names = {table: connection.execute(query, (table,)).fetchall()[0][0] for table in tables}
         aside = (f"ALTER SEQUENCE {table}_id_seq RENAME TO of_{table};" for table in names)
         back = (f"ALTER SEQUENCE of_{table} RENAME TO {name};" for table, name in names.items())
         self.execute(gateway, "".join((*aside, *back)))
@@ -312,7 +311,7 @@ class Site:
 
 
 def _select(connection: psycopg.Connection[Any], query: str) -> set[str]:
-    return {value for (value,) in connection.execute(query)}
+    return number_rows(value for (value,) in connection.execute(query))
 
 
 def _signal(pids: Collection[int], number: signal.Signals) -> None:
