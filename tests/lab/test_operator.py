@@ -11,8 +11,9 @@ from .hotel import needs_postgres
 pytestmark = needs_postgres
 
 EPISODES = {
-    "a new pair and a rename": """
+    "a new pair, a rename, a split-brain and a snapshot": """
         share:minibar form_again fill:backup_code:active rename:backup_code:recovery_code:systemctl
+        split_brain take_snapshot:passive restore_snapshot:off
     """,
     "a second try and a restore": """
         back_up:passive release:license_plate:shared:restart take_back:restart fill:license_plate:passive
