@@ -110,6 +110,12 @@ def test_both_gateways_must_have_the_same_partitions(found: dict[str, str]) -> N
     assert judge(hotel, see("1a", "1a", months=months | {"b": found})) == ["partitions differ"]
 
 
+def test_detached_month_must_stay_local() -> None:
+    hotel = build_hotel("shared")
+    hotel.months["door_a"] = Month("door_log", 1, "detached")
+    assert judge(hotel, see("1a", "1a", published=frozenset(["door_a"]))) == ["detached month shared"]
+
+
 def test_dropped_month_stays_only_where_a_step_has_archived_it() -> None:
     hotel, sight = build_hotel("shared"), see("1a", "1a", set_aside={"2a"})
     hotel.expired = {"2a"}

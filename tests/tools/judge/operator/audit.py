@@ -90,6 +90,8 @@ def _check_months(hotel: Hotel, sight: Sight) -> Iterator[Violation]:
             yield Violation("partitions differ", f"{gateway} has {extra} in place of {lacking}")
     if kept := hotel.expired.intersection(sight.set_aside) - hotel.may_be_archived:
         yield Violation("dropped month kept", f"an archive or a quarantine has {_describe('a log', kept)}")
+    if shared := sight.published.intersection(hotel.list_months("detached")):
+        yield Violation("detached month shared", ", ".join(sorted(shared)))
     new = hotel.list_months("new", "dropped")
     for name in sorted((sight.disputed | sight.undecided).intersection(MONTH_NAMES)):
         if name not in new or (name in sight.disputed and not sight.spare[name]):

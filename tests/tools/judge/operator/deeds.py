@@ -342,7 +342,7 @@ class Operator:
         del hotel.months[name]
 
     def drop_month(self, name: str, first: str) -> None:
-        """Drop a month that was never attached. If it is shared, the pair is judged between the two gateways."""
+        """Drop a new month on each gateway. If it is shared, the pair is judged in between."""
         month, gateway = self.hotel.months[name], self._find_holder(name, first)
         self._execute(gateway, f"DROP TABLE {name}")
         month.state, month.gateways = "dropped", month.gateways - {gateway.name}
@@ -414,7 +414,7 @@ class Operator:
             now = self._site.read_rows(active)
             for name in self.sight.published & backup.rows.keys():
                 if name in backup.shared or now[name] != self.sight.served[name]:
-                    table, rows = tables[name], backup.rows[name] - self.hotel.retired
+                    table, rows = tables[name], backup.rows[name] - (self.hotel.retired if name in LOGS else set())
                     # The backup may have the sales that were made while it ran.
                     table.deleted = set() if name == SALES else (table.deleted | table.due) - rows
                     table.due = set(rows)
@@ -469,6 +469,11 @@ class Operator:
     def form_again(self) -> None:
         """Both leave, the passive gateway first. The one that was active forms the new pair."""
         self.snapshot = None
+        for name in self.hotel.list_months("detached"):  # a new pair takes it for an ordinary table
+            self._forget_backup_of(name)
+            self.hotel.months[name].state = "new"
+            if name in self.hotel.list_waiting():
+                self.complete_month(name)
         active = self._site.find("active")
         self._prefer(self.sight.served, self._list_uncopied())
         for gateway in (self._lab.other(active), active):

@@ -77,7 +77,7 @@ class Table:
 class Month:
     """A table for one month of a log. Unless it is attached, it is among the hotel's tables too.
 
-    :param state: a ``new`` one was never attached. A ``dropped`` one is still on one gateway.
+    :param state: a ``new`` one was never attached in this pair. A ``dropped`` one is still on one gateway.
     :param gateways: those that have it.
     """
 
