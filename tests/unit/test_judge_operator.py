@@ -10,7 +10,7 @@ import pytest
 
 from tests.tools.judge.operator.audit import Sight, accept, list_violations
 from tests.tools.judge.operator.deeds import Operator
-from tests.tools.judge.operator.hotel import GATEWAYS, Hotel, Month, Release, Table, number_rows, open_hotel
+from tests.tools.judge.operator.hotel import GATEWAYS, File, Hotel, Month, Release, Table, number_rows, open_hotel
 from tests.tools.judge.operator.play import Outcome, shrink
 from tests.tools.judge.operator.steps import KINDS, draw, is_possible, split
 
@@ -108,6 +108,21 @@ def test_both_gateways_must_have_the_same_partitions(found: dict[str, str]) -> N
     months = {gateway: {"door_a": "door_log"} for gateway in GATEWAYS}
     assert judge(hotel, see("1a", "1a", months=months)) == []
     assert judge(hotel, see("1a", "1a", months=months | {"b": found})) == ["partitions differ"]
+
+
+@pytest.mark.parametrize(
+    ("found", "expected"),
+    [
+        ({"a.jpg": File("new", False)}, []),
+        ({"a.jpg": File("new", True)}, ["wrong readers"]),
+        ({"a.jpg": File("old", False)}, ["files differ"]),
+        ({"b.jpg": File("new", False)}, ["files differ"] * 2),
+    ],
+)
+def test_each_gateway_has_each_file_for_its_readers(found: dict[str, File], expected: list[str]) -> None:
+    hotel = build_hotel("shared")
+    hotel.files["a.jpg"] = File("new", False)
+    assert judge(hotel, see("1a", "1a", files={"a": hotel.files, "b": found})) == expected
 
 
 def test_detached_month_must_stay_local() -> None:

@@ -177,7 +177,7 @@ class Hotel:
             gateway.namespace.ip(f"rule add from {ROOMS} to {self.lab.outside}/24 lookup 200")
         gateway.install_postgres()
         if not self.layout.has("sample"):
-            gateway.declare_files(portal=[])
+            gateway.declare_files(portal=["*.bak"])
             environment["HSMX_CLUSTER_SERVICES"] = json.dumps(_SERVICES)
             environment["HSMX_CLUSTER_DATABASE_URL"] = environment["SQLALCHEMY_DATABASE_URI"]
         if self.layout.has("clocks"):

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from .hotel import MONTH_NAMES, Hotel
+from .hotel import MONTH_NAMES, File, Hotel
 
 #: The names of the rows, by table.
 Rows = Mapping[str, set[str]]
@@ -27,6 +27,7 @@ class Sight:
     :param active: the active gateway.
     :param months: by gateway, its months' tables, each with the log that it is attached to, or with "".
     :param alarms: the texts of both gateways' alarms.
+    :param files: by gateway and path.
     """
 
     served: Rows
@@ -40,6 +41,7 @@ class Sight:
     active: str = "a"
     months: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     alarms: str = ""
+    files: Mapping[str, Mapping[str, File]] = field(default_factory=dict)
 
 
 def list_violations(hotel: Hotel, due: Rows, sight: Sight) -> list[Violation]:
@@ -49,7 +51,7 @@ def list_violations(hotel: Hotel, due: Rows, sight: Sight) -> list[Violation]:
     """
     found = [each for name in hotel.tables for each in _check_rows(hotel, name, due[name], sight)]
     found += [each for name in hotel.tables for each in _check_spare(hotel, name, due[name], sight)]
-    return [*found, *_check_months(hotel, sight), *_check_verdict(hotel, sight)]
+    return [*found, *_check_months(hotel, sight), *_check_files(hotel, sight), *_check_verdict(hotel, sight)]
 
 
 def _check_rows(hotel: Hotel, name: str, due: set[str], sight: Sight) -> Iterator[Violation]:
@@ -99,6 +101,17 @@ def _check_months(hotel: Hotel, sight: Sight) -> Iterator[Violation]:
     for name in hotel.list_waiting():
         if (hotel.has_table(sight.active, name) or hotel.months[name].state == "dropped") and name not in sight.alarms:
             yield Violation("table not named", f"only one gateway has {name}, and no alarm says so")
+
+
+def _check_files(hotel: Hotel, sight: Sight) -> Iterator[Violation]:
+    for gateway, files in sight.files.items():
+        for path in sorted(files.keys() | hotel.files.keys()):
+            found, wanted = files.get(path), hotel.files.get(path)
+            if not (found and wanted and found.content == wanted.content):
+                yield Violation("files differ", f"{path} on {gateway} is {found} in place of {wanted}")
+            elif found != wanted:
+                state = "open" if found.server_reads else "closed"
+                yield Violation("wrong readers", f"{path} on {gateway} is {state} to the web server")
 
 
 def _check_verdict(hotel: Hotel, sight: Sight) -> Iterator[Violation]:

@@ -15,7 +15,8 @@ from sample_app.lab.gateway import CommandFailed
 
 from .audit import Rows, Sight, Violation, accept, list_violations
 from .guests import Guests
-from .hotel import GATEWAYS, LOGS, SALES, Hotel, Month, Release, Table
+from .hotel import GATEWAYS, LOGS, SALES, File, Hotel, Month, Release, Table
+from .portal import Portal
 from .schema import define_hotfix, define_month, define_table
 from .site import TIMEOUT_S, TROUBLE, Site, until
 
@@ -53,7 +54,7 @@ class Operator:
     :ivar sight: the pair when it last settled.
     :ivar former: the releases that the running one has replaced.
     :ivar withdrawn: the release that was taken back.
-    :ivar snapshot: it is given up when the firmware, the schema or the pair changes.
+    :ivar snapshot: it is given up when the firmware, the schema, a file or the pair changes.
     """
 
     def __init__(
@@ -360,6 +361,28 @@ class Operator:
             has_ended = until(lambda: not self._site.is_protected(active), LAG_S)
             if not has_ended and self._site.is_protected(active):
                 raise Violated(Violation("wrongly protected", f"{LAG_S:g} s after a table has begun to wait"))
+
+    # Files
+
+    def save(self, path: str, pause_s: str, readers: str) -> None:
+        self.snapshot = None
+        self.hotel.files[path] = file = File(f"version {next(self._numbers)}", server_reads=readers == "public")
+        self._insist(f"saving {path}", lambda: Portal(self._site.find("active")).save(path, file, pause_s))
+
+    def move(self, old: str, new: str) -> None:
+        """Move a file or a folder."""
+        self.snapshot, files = None, self.hotel.files
+        self._insist(f"moving {old}", lambda: Portal(self._site.find("active")).move(old, new))
+        for path in [path for path in files if f"{path}/".startswith(f"{old}/")]:
+            files[new + path.removeprefix(old)] = files.pop(path)
+
+    def pack(self) -> None:
+        def pack_all() -> None:
+            packed = Portal(self._site.find("active")).pack()
+            if packed != {path: file.content for path, file in self.hotel.files.items()}:
+                raise LabError(f"the archive has {packed}")
+
+        self._insist("packing the directory", pack_all)
 
     # Answers
 

@@ -1,10 +1,10 @@
-"""What the judge knows from its own steps: the releases, the tables, and the rows that the hotel has."""
+"""What the judge knows from its own steps: the releases, the tables, and the rows and files that the hotel has."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from fnmatch import fnmatch
-from typing import Literal
+from typing import Literal, NamedTuple
 
 #: The default rules keep a model with such a name local.
 LOCAL_NAMES = ("license_plate", "backup_code", "firewall_rule", "licenses")
@@ -21,6 +21,8 @@ MONTH_NAMES = tuple(f"{word}_{letter}" for word in ("door", "month") for letter 
 #: What a hotfix changes. After all but the first, one gateway allows a row that the other one refuses.
 HOTFIXES = ("function", "column", "enum", "check")
 GATEWAYS = frozenset("ab")
+FOLDERS = ("uploads", "theme", "old")
+PATHS = ("logo.png", *(f"{folder}/{name}" for folder in FOLDERS for name in ("a.jpg", "b.pdf", "deep/c.css")))
 
 
 def number_rows(names: Iterable[str]) -> set[str]:
@@ -87,6 +89,13 @@ class Month:
     gateways: frozenset[str] = GATEWAYS
 
 
+class File(NamedTuple):
+    """A file in the shared directory. It is private unless the web server reads it."""
+
+    content: str
+    server_reads: bool
+
+
 @dataclass
 class Hotel:
     """The pair as it should be.
@@ -107,6 +116,7 @@ class Hotel:
         default_factory=lambda: {kind: dict.fromkeys(GATEWAYS, 0) for kind in HOTFIXES}
     )
     is_accepted: bool = False
+    files: dict[str, File] = field(default_factory=dict)
     retired: set[str] = field(default_factory=set)
     expired: set[str] = field(default_factory=set)
     may_be_archived: set[str] = field(default_factory=set)

@@ -24,6 +24,7 @@ from sample_app.lab.namespace import run
 from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
 from tests.compatibility.installation import Installation
 
+from . import portal
 from .audit import Sight
 from .hotel import DOOR_LOG, MONTH_NAMES, Hotel, number_rows
 from .schema import define_schema
@@ -83,6 +84,8 @@ def open_site(hotel: Hotel, source: Path) -> Iterator[Site]:
         with lab:
             for gateway in lab.gateways:
                 site.create_tables(gateway)
+                gateway.declare_files(**{portal.NAME: []})
+                portal.Portal(gateway).create()
             yield site
 
 
@@ -174,6 +177,7 @@ class Site:
             by_role["active"].name,
             months,
             " ".join(sorted({alarm["text"] for status in statuses.values() for alarm in status["alarms"]})),
+            {gateway.name: portal.Portal(gateway).read() for gateway in statuses},
         )
 
     # Releases
@@ -260,6 +264,7 @@ class Site:
         self.lab.faults.power_on(gateway, start=False)
         gateway.install_postgres()
         self.create_tables(gateway)
+        portal.Portal(gateway).create()
         self._name_sequences_like(gateway, self.lab.other(gateway))
         gateway.start()
         gateway.wait_until_ready(TIMEOUT_S)

@@ -11,7 +11,7 @@ from itertools import product
 from typing import NamedTuple
 
 from .deeds import Operator
-from .hotel import GATEWAYS, HOTFIXES, LOGS, MONTH_NAMES, NAMES, PATTERN
+from .hotel import FOLDERS, GATEWAYS, HOTFIXES, LOGS, MONTH_NAMES, NAMES, PATHS, PATTERN
 
 Words = tuple[str, ...]
 ROLES = ("active", "passive")
@@ -109,6 +109,14 @@ def _list_hotfixes(operator: Operator) -> Iterable[Words]:
     return product([kind for kind in HOTFIXES if kind not in operator.hotel.list_differences()], ROLES)
 
 
+def _list_moves(operator: Operator) -> Iterator[Words]:
+    """A file may replace another one, and a folder one without files."""
+    files = operator.hotel.files
+    yield from ((old, new) for old, new in product(files, PATHS[:4]) if old != new)
+    used = [folder for folder in FOLDERS if any(path.startswith(f"{folder}/") for path in files)]
+    yield from product(used, [folder for folder in FOLDERS if folder not in used] * len(files))
+
+
 KINDS = {
     "release": Kind(11, _list_releases),
     "take_back": Kind(7, lambda operator: _if(operator.former, _ways(operator))),
@@ -128,6 +136,9 @@ KINDS = {
         4, lambda operator: product([*_list_removable(operator), *operator.hotel.list_months("detached") * 4])
     ),
     "drop_month": Kind(4, lambda operator: product(operator.hotel.list_months("new"), ROLES)),
+    "save": Kind(8, lambda operator: product(PATHS, ("0", "0.2", "3"), ("public", "public", "private"))),
+    "move": Kind(5, _list_moves),
+    "pack": Kind(3, lambda operator: _if(operator.hotel.files)),
     "share": Kind(4, lambda operator: product(_list_unanswered(operator))),
     "unshare": Kind(1, lambda operator: product(sorted(filter(operator.hotel.is_undeclared, operator.hotel.key)))),
     "keep_local": Kind(6, lambda operator: product(sorted(operator.sight.undecided & {*_list_unanswered(operator)}))),
@@ -174,6 +185,11 @@ def is_possible(operator: Operator, step: str) -> bool:
     return all(words[1:] in KINDS[words[0]].list_arguments(operator) for words in split(step))
 
 
+def _is_owed_to_spare(kind: str, table: str) -> bool:
+    """Return whether a failover on request must bring along what a step has just made."""
+    return kind in ("save", "move") or (kind == "create_month" and fnmatch(table, PATTERN))
+
+
 def draw(operator: Operator, dice: random.Random, without: Collection[str]) -> Iterator[str]:
     """Yield steps without end. Each suits the pair as the last one has left it.
 
@@ -193,7 +209,7 @@ def draw(operator: Operator, dice: random.Random, without: Collection[str]) -> I
         faults = [fault for fault in SUDDEN if fault not in without]
         if faults and name in INTERRUPTED and dice.random() < HASTE * (3 if name == "choose" else 1):
             step += f"+{dice.choice(faults)}:{dice.choice(('active', *ROLES))}"
-        elif name == "create_month" and "fail_over" in names and fnmatch(table, PATTERN) and dice.random() < 2 * HASTE:
+        elif "fail_over" in names and _is_owed_to_spare(name, table) and dice.random() < 2 * HASTE:
             step += "+fail_over"
         yield step
 
