@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import time
 from collections.abc import Callable, Collection, Mapping
 from copy import deepcopy
 from dataclasses import dataclass, replace
@@ -15,7 +14,7 @@ from sample_app.lab.gateway import CommandFailed
 
 from .audit import Rows, Sight, Violation, accept, list_violations
 from .guests import Guests
-from .hotel import GATEWAYS, LOGS, SALES, File, Hotel, Month, Release, Table
+from .hotel import COLUMNS, GATEWAYS, LOGS, SALES, File, Hotel, Month, Release, Table
 from .portal import Portal
 from .schema import define_hotfix, define_month, define_table
 from .site import TIMEOUT_S, TROUBLE, Site, until
@@ -24,6 +23,8 @@ from .site import TIMEOUT_S, TROUBLE, Site, until
 FAULT_S = 8.0
 #: The verdict may lag for so many seconds after a table's creation.
 LAG_S = 5.0
+#: After so many seconds, the operator looks whether the spare waits for a hotfix.
+STALL_S = 30.0
 _REBUILD = """CREATE TABLE rebuilt (LIKE {0} INCLUDING ALL); INSERT INTO rebuilt TABLE {0};
 ALTER SEQUENCE {1} OWNED BY rebuilt.id; DROP TABLE {0}; ALTER TABLE rebuilt RENAME TO {0};"""
 
@@ -103,10 +104,23 @@ class Operator:
                 accept(self.hotel, due, self.sight)
             return not found
 
-        deadline = time.monotonic() + self._patience_s
-        until(self._site.is_ready, self._patience_s)
-        if not (is_in_order() or until(is_in_order, deadline - time.monotonic())):
+        if not (self._wait_for(lambda: self._site.is_ready() and is_in_order()) or is_in_order()):
             raise Violated(*found)
+
+    def _wait_for(self, condition: Callable[[], bool]) -> bool:
+        """A spare with a narrower column begins no rejoin and no copy. If the pair says so, it gets the hotfix."""
+        if differing := [kind for kind in self.hotel.list_differences() if kind in COLUMNS]:
+            if until(condition, STALL_S):
+                return True
+            with contextlib.suppress(*TROUBLE):
+                sight = self._site.look()
+                for kind in differing:
+                    counts = self.hotel.hotfixes[kind]
+                    is_told = not sight.is_protected and f"{SALES}.{COLUMNS[kind]}" in sight.alarms
+                    if is_told and counts[sight.active] > min(counts.values()):
+                        self._tell(f"the spare waits for the wider {kind}")
+                        self.repeat_hotfix(kind)
+        return until(condition, self._patience_s)
 
     def _insist(self, what: str, deed: Callable[[], object]) -> None:
         """Repeat what a settled pair must allow."""
@@ -120,7 +134,7 @@ class Operator:
                 return False
             return True
 
-        if not until(is_done, self._patience_s):
+        if not self._wait_for(is_done):
             raise Violated(Violation("refused", f"{what}: {errors[-1]}"))
         if errors:
             self._tell(f"{what} was refused at first: {errors[0]}")

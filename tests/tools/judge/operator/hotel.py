@@ -20,6 +20,8 @@ PATTERN = "door_*"
 MONTH_NAMES = tuple(f"{word}_{letter}" for word in ("door", "month") for letter in "abcdef")
 #: What a hotfix changes. After all but the first, one gateway allows a row that the other one refuses.
 HOTFIXES = ("function", "column", "enum", "check")
+#: The column of a sale that these widen.
+COLUMNS = {"column": "note", "enum": "payment"}
 GATEWAYS = frozenset("ab")
 FOLDERS = ("uploads", "theme", "old")
 PATHS = ("logo.png", *(f"{folder}/{name}" for folder in FOLDERS for name in ("a.jpg", "b.pdf", "deep/c.css")))
@@ -137,7 +139,7 @@ class Hotel:
 
     def has_equal_tables(self) -> bool:
         """Return whether both gateways have each shared table, with the same columns."""
-        return not self.list_waiting() and {"column", "enum"}.isdisjoint(self.list_differences())
+        return not self.list_waiting() and COLUMNS.keys().isdisjoint(self.list_differences())
 
     def has_table(self, gateway: str, name: str) -> bool:
         return name not in self.months or gateway in self.months[name].gateways
