@@ -15,9 +15,10 @@ EPISODES = {
         share:minibar form_again fill:backup_code:active rename:backup_code:recovery_code:systemctl
         split_brain take_snapshot:passive restore_snapshot:off
     """,
-    "a second try and a restore": """
+    "files, a second try and a restore": """
+        save:uploads/a.jpg:0.2:public save:logo.png:0:private
         back_up:passive release:license_plate:shared:restart take_back:restart fill:license_plate:passive
-        install_again:restart restore choose:active+reboot:active
+        install_again:restart restore choose:active+reboot:active move:uploads:theme pack
     """,
 }
 
