@@ -322,8 +322,8 @@ class Operator:
         month = self.hotel.months[name]
         self.hotel.tables[name] = Table(self._retire(name), was_local=True)
         statement = f"ALTER TABLE {month.log} DETACH PARTITION {name} {'CONCURRENTLY' * (how == 'concurrently')}"
-        self._execute(self._site.find("active"), statement)
-        month.state = "detached"
+        self._execute(active := self._site.find("active"), statement)
+        month.state, month.checks = "detached", self._site.read_checks(active, name)
 
     def _retire(self, name: str) -> set[str]:
         """Note that a partition's rows leave its log, and return them."""

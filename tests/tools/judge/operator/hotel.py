@@ -83,12 +83,14 @@ class Month:
 
     :param state: a ``new`` one was never attached in this pair. A ``dropped`` one is still on one gateway.
     :param gateways: those that have it.
+    :param checks: what ``DETACH PARTITION CONCURRENTLY`` has left on it.
     """
 
     log: str
     number: int
     state: Literal["new", "attached", "detached", "dropped"] = "attached"
     gateways: frozenset[str] = GATEWAYS
+    checks: tuple[str, ...] = ()
 
 
 class File(NamedTuple):

@@ -22,9 +22,10 @@ def define_table(name: str) -> str:
 
 
 def define_month(name: str, month: Month) -> str:
+    checks = "".join(f"ALTER TABLE {name} ADD {check};" for check in month.checks)
     if month.state == "attached":
-        return f"CREATE TABLE {name} PARTITION OF {month.log} FOR VALUES IN ({month.number});"
-    return f"CREATE TABLE {name} (LIKE {month.log} INCLUDING ALL);"
+        return f"CREATE TABLE {name} PARTITION OF {month.log} FOR VALUES IN ({month.number});{checks}"
+    return f"CREATE TABLE {name} (LIKE {month.log} INCLUDING ALL);{checks}"
 
 
 def define_hotfix(kind: str, count: int) -> str:

@@ -136,6 +136,11 @@ class Site:
                 for name in tables or self._hotel.tables
             }
 
+    def read_checks(self, gateway: Gateway, table: str) -> tuple[str, ...]:
+        query = "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = %s::regclass AND contype = 'c'"
+        with self.connect(gateway) as connection:
+            return tuple(check for (check,) in connection.execute(query, [table]))
+
     def is_ready(self) -> bool:
         """Return whether a failover would work. That costs far less than a look."""
         return all(gateway.call("status")["readiness"]["ready"] for gateway in self.lab.gateways)
