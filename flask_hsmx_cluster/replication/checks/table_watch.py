@@ -69,7 +69,7 @@ class TableWatch:
         self.digest = self.names_digest = 0
         self.needs_repair = False
         self._digested: object = None  # what the digest was made from
-        self._inspected: int | None = None  # the digest at the last inspection
+        self._inspected: tuple[int, int] | None = None  # the digests at the last inspection
         self._due_at = 0.0
 
     def poll(self, connection: Connection, declared: Scope, scope: Scope) -> None:
@@ -80,12 +80,13 @@ class TableWatch:
             self.digest = connection.execute(_DIGEST, (names,), prepare=False).fetchall()[0][0]
             self.names_digest = fetch_first_value(connection, _NAMES_DIGEST) if declared.sharing_patterns() else 0
             self._digested = source
-        is_due = self.digest != self._inspected or boot_time_s() >= self._due_at
+        digests = self.digest, self.names_digest  # a pattern's table may have been admitted before it existed
+        is_due = digests != self._inspected or boot_time_s() >= self._due_at
         if is_due and not fetch_first_value(connection, _IS_RESTORING):
             # After either error, the next poll tries again.
             with suppress(LockNotAvailable, RequestRefused), nonblocking_transaction(connection, lock_timeout_ms=50):
                 self.inspect(connection, declared, scope)
-                self._inspected = self.digest
+                self._inspected = digests
                 self._due_at = boot_time_s() + INSPECTION_INTERVAL_S
 
     def inspect(self, connection: Connection, declared: Scope, scope: Scope) -> bool:
