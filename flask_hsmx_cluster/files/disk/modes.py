@@ -16,13 +16,15 @@ from . import acl
 #: rsync's ``--chmod`` rule: owner and group may read and write each copy, and others may not write. A copy
 #: lacks the marks of :mod:`.undo`.
 RSYNC_CHMOD = "ug+rwX,o-w,u-s,o-t"
+#: The sender's rule. The group's right to execute makes no copy executable, because each opened private file shows it.
+OUTGOING_CHMOD = "Fg-x"
 _NEW = b".hsmx-new"
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 
 
 def compute_permissions_of_copy(mode: int) -> int:
     """Return the permission bits of a copy, given the original's ``st_mode``."""
-    executable = stat.S_ISDIR(mode) or mode & 0o111
+    executable = stat.S_ISDIR(mode) or mode & (stat.S_IXUSR | stat.S_IXOTH)
     return (0o770 if executable else 0o660) | mode & 0o005
 
 

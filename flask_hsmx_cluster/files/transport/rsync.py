@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from ..config import STAGING, TEMPORARY, Tree, render_path_filter_rules
-from ..disk.modes import RSYNC_CHMOD
+from ..disk.modes import OUTGOING_CHMOD, RSYNC_CHMOD
 
 #: The daemon's login name; not a system account.
 USER = "hsmx-cluster"
@@ -103,7 +103,8 @@ def render_rsyncd_config(
     if lists:
         lines += [f"[{_LISTS}]", f"path = {lists}", *login]
     for tree in trees:
-        lines += [f"[{tree.name}]", f"path = {tree.resolved().path}", f"exclude from = {served[tree.name]}", *login]
+        lines += [f"[{tree.name}]", f"path = {tree.resolved().path}", f"exclude from = {served[tree.name]}"]
+        lines += [f"outgoing chmod = {OUTGOING_CHMOD}", *login]
     return "\n".join(lines) + "\n"
 
 
