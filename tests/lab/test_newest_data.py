@@ -93,6 +93,7 @@ def test_gateway_that_failed_last_gets_the_role_although_it_boots_last(
     older = active if first == "active" else lab.other(active)
     newer = lab.other(older)
     prices = f"{first} {sales} {is_forced}".encode()
+    lab.faults.freeze_agent(older)  # on a busy machine, it would take over between the cut of its ports and its end
     lab.faults.power_off(older)
     sold = write_alone(newer, sales, prices)
     lab.faults.power_off(newer)
