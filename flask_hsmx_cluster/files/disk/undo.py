@@ -72,7 +72,8 @@ def restore(entry: Entry, agent_gid: int) -> None:
         try:
             os.chown(entry.path, -1, gid)
         except PermissionError:  # it came from a setgid folder, and the app is not in that group
-            entries[acl.GROUP, gid] = entries.get((acl.GROUP, gid), 0) | entries[acl.OWNING_GROUP]
+            if rights := entries[acl.OWNING_GROUP]:  # an entry without any would deny what others may do
+                entries[acl.GROUP, gid] = entries.get((acl.GROUP, gid), 0) | rights
     status = os.stat(entry.path)
     if not status.st_mode & _get_mark(status):
         by_mode = acl.from_mode(status.st_mode)
