@@ -80,7 +80,7 @@ class TableWatch:
             self.digest = connection.execute(_DIGEST, (names,), prepare=False).fetchall()[0][0]
             self.names_digest = fetch_first_value(connection, _NAMES_DIGEST) if declared.sharing_patterns() else 0
             self._digested = source
-        digests = self.digest, self.names_digest  # a pattern's table may have been admitted before it existed
+        digests = self.digest, self.names_digest  # only the second one changes when a pattern's table is created
         is_due = digests != self._inspected or boot_time_s() >= self._due_at
         if is_due and not fetch_first_value(connection, _IS_RESTORING):
             # After either error, the next poll tries again.
