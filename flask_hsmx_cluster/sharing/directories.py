@@ -42,6 +42,20 @@ def record_tree(tree: Tree) -> DirectoryRecord:
     return DirectoryRecord(tree, _read_inode(tree.path))
 
 
+def keep_included(tree: Tree, records: Iterable[DirectoryRecord], peers_digests: Mapping[str, str] | None) -> Tree:
+    """Return a declaration with the names that it no longer includes, until the peer's is the same.
+
+    Otherwise a passive gateway that still includes a name would take those files for deleted.
+
+    :param peers_digests: None until the peer has reported.
+    """
+    former = next((each.tree.include for each in records if each.tree.name == tree.name), ())
+    is_agreed = peers_digests is not None and peers_digests.get(tree.name) in (None, digest_declaration(tree))
+    if is_agreed or set(former) <= set(tree.include):
+        return tree
+    return replace(tree, include=tuple(dict.fromkeys((*former, *tree.include)))[:MAX_PATTERNS])
+
+
 def find_kept_parts(records: Iterable[DirectoryRecord], trees: Iterable[Tree]) -> dict[str, DirectoryPart]:
     """Return what is declared as shared, and was local."""
     parts = (DirectoryPart(tree, _restrict(tree, records)) for tree in trees)
