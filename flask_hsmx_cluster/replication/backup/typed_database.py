@@ -10,6 +10,10 @@ from contextlib import suppress
 from importlib import import_module
 from typing import Final
 
+from psycopg import ProgrammingError
+from psycopg.conninfo import conninfo_to_dict
+from sqlalchemy.engine import URL
+
 from ...core.database_address import SOCKET_DIRECTORY, DatabaseAddress, parse_database_url
 from ...errors import RequestRefused
 
@@ -17,9 +21,12 @@ from ...errors import RequestRefused
 _USUAL_VARIABLES: Final = ("DATABASE_URL", "SQLALCHEMY_DATABASE_URI", "FLASK_SQLALCHEMY_DATABASE_URI")
 #: Matches a variable for a database's bare name. The value cannot tell, because the app's user often has that name too.
 _NAME_VARIABLE: Final = re.compile(r"(.*_|PG)?(DB|DATABASE)(_?NAME)?")
+#: Matches a variable for the database's host or port.
+_SERVER_VARIABLE: Final = re.compile(r"(.*_)?(DB|DATABASE|POSTGRES|POSTGRESQL|PG)_(?P<part>HOST|PORT)")
 #: These fill in what a URL leaves out.
 _LIBPQ_VARIABLES: Final = ("PGHOST", "PGPORT", "PGDATABASE")
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
+_NOT_SHOWN: Final = "a database that is not shown, because its text may have a password"
 
 
 def require_apps_database(url: str, apps_variables: Mapping[str, str]) -> None:
@@ -39,6 +46,8 @@ def require_apps_database(url: str, apps_variables: Mapping[str, str]) -> None:
         names_app = name in _USUAL_VARIABLES if apps is None else _locate(apps, apps_variables) == used
         if apps == used.database and _NAME_VARIABLE.fullmatch(name):
             other = f"the database {typed}" if re.fullmatch(r"[\w.-]+", typed) else _describe(typed, variables)
+        elif _is_at(used, name, apps) and not _is_at(used, name, typed):
+            other = f"the database {used.database} at {typed}" if re.fullmatch(r"[\w./:-]+", typed) else _NOT_SHOWN
         elif name in _LIBPQ_VARIABLES and _locate(url, variables) != used:
             other = _describe(url, variables)
         elif names_app and _locate(typed, variables) != used:
@@ -63,21 +72,40 @@ def _read_typed_variables() -> dict[str, str]:
 
 
 def _locate(url: str, variables: Mapping[str, str]) -> DatabaseAddress | None:
-    """Return an address that is equal for all usual ways to write it, or None if the text is no URL."""
+    """Return an address that is equal for all usual ways to write it, or None if the text names no database."""
     try:
-        backend, host, port, database = parse_database_url(url, variables)
+        backend, host, port, database = _parse(url, variables)
     except ValueError:
         return None
     database = database or variables.get("PGDATABASE", "")
+    return DatabaseAddress("postgresql" if backend == "postgres" else backend, _normalize_host(host), port, database)
+
+
+def _parse(text: str, variables: Mapping[str, str]) -> DatabaseAddress:
+    """Read a URL, or libpq's other form, such as ``dbname=hotel``."""
+    with suppress(ProgrammingError):
+        if "://" not in text and "dbname" in (keywords := conninfo_to_dict(text)):
+            query = {keyword: str(value) for keyword, value in keywords.items()}
+            return parse_database_url(URL.create("postgresql", query=query), variables)
+    return parse_database_url(text, variables)
+
+
+def _normalize_host(host: str) -> str:
     host = SOCKET_DIRECTORY if host in _LOOPBACK else host
-    host = os.path.realpath(host) if host.startswith("/") else host
-    return DatabaseAddress("postgresql" if backend == "postgres" else backend, host, port, database)
+    return os.path.realpath(host) if host.startswith("/") else host
+
+
+def _is_at(address: DatabaseAddress, name: str, value: str | None) -> bool:
+    """Return whether a variable has this address's host or port."""
+    if value is None or not (found := _SERVER_VARIABLE.fullmatch(name)):
+        return False
+    return _normalize_host(value) == address.host if found["part"] == "HOST" else value == str(address.port)
 
 
 def _describe(url: str, variables: Mapping[str, str]) -> str:
     address = _locate(url, variables)
     if address is None or url.count("@") > 1:  # a part of the password may have been taken for the host
-        return "a database that is not shown, because its text may have a password"
+        return _NOT_SHOWN
     if address.backend != "postgresql":
         return f"the {address.backend} database {address.database}".rstrip()
-    return f"the database {address.database} (at {parse_database_url(url, variables).host}, port {address.port})"
+    return f"the database {address.database} (at {_parse(url, variables).host}, port {address.port})"
