@@ -55,10 +55,18 @@ def is_due(entries: acl.Acl, status: os.stat_result) -> bool:
     return not group & ~owner and (group != acl.ALL or bool(others & acl.READ))
 
 
+def has_borrowed_mode(entries: acl.Acl, status: os.stat_result) -> bool:
+    """Return whether a file has got the mode that an opened one shows, as from ``shutil.copy``. It is as private."""
+    signs = stat.S_ISVTX | stat.S_IRWXG
+    return stat.S_ISREG(status.st_mode) and status.st_mode & signs == signs and entries.get(_get_witness(status)) != 0
+
+
 def restore(entry: Entry, agent_gid: int) -> None:
-    """Give an entry its former group and ACL if that is due. The app's mode stays."""
+    """Give an entry its former group and ACL if that is due. The app's mode stays, unless it is borrowed."""
     # The mode comes last. Without the mark it is the app's, even if another process is opening the entry right now.
     entries, status = acl.read(entry.path), os.stat(entry.path)
+    if has_borrowed_mode(entries, status):
+        os.chmod(entry.path, stat.S_IMODE(status.st_mode) & ~(stat.S_ISVTX | stat.S_IRWXG))
     if not is_due(entries, status):
         return
     del entries[_get_witness(status)]

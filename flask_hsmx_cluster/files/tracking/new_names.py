@@ -5,12 +5,11 @@
 
 import os
 import re
-from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
 from ...core.linux import file_io
-from ..config import Tree, find_exclusion_pattern_problem
+from ..config import find_exclusion_pattern_problem
 from ..transport.dry_run import printable_path
 from ..worker_api import NewName
 
@@ -24,27 +23,20 @@ class NewNames:
     :param file: keeps the paths of the first scan, until the gateways part.
     """
 
-    def __init__(self, tree: Tree, file: Path) -> None:
-        self._tree = tree
+    def __init__(self, file: Path) -> None:
         self._file = file
         self._former: set[bytes] | None = None
         with suppress(OSError):
             self._former = set(file.read_bytes().split(b"\0"))
 
-    def find_first(self, paths: set[bytes]) -> NewName | None:
-        """Return the one to warn of, given all paths that are left out now."""
+    def find_first(self, paths: set[bytes], closed: set[bytes]) -> NewName | None:
+        """Return the one to warn of, given all paths that are left out now, and the closed folders among them."""
         if self._former is None:
             self._former = paths.copy()
             with suppress(OSError):  # the next start tries again
                 file_io.write(self._file, b"\0".join(sorted(paths)))
-        new = sorted(self._select_unexpected(paths - self._former))
-        return NewName(printable_path(new[0]), _suggest_name(new[0]), len(new)) if new else None
-
-    def _select_unexpected(self, paths: Iterable[bytes]) -> Iterable[bytes]:
-        is_included = self._tree.is_included  # a restricted folder that is closed stays behind all the same
-        return (
-            path for path in paths if not _EXPECTED.fullmatch(name := os.path.basename(path)) and not is_included(name)
-        )
+        new = sorted(path for path in paths - self._former if not _EXPECTED.fullmatch(os.path.basename(path)))
+        return NewName(printable_path(new[0]), _suggest_name(new[0]), len(new), new[0] in closed) if new else None
 
 
 def _suggest_name(path: bytes) -> str:
