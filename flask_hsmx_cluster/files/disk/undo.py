@@ -57,8 +57,8 @@ def is_due(entries: acl.Acl, status: os.stat_result) -> bool:
 
 def has_borrowed_mode(entries: acl.Acl, status: os.stat_result) -> bool:
     """Return whether a file has got the mode that an opened one shows, as from ``shutil.copy``. It is as private."""
-    signs = stat.S_ISVTX | stat.S_IRWXG
-    return stat.S_ISREG(status.st_mode) and status.st_mode & signs == signs and entries.get(_get_witness(status)) != 0
+    is_shown = stat.S_IMODE(status.st_mode) in (0o1670, 0o1470)  # 1770 may be the app's own, as from `chmod -R`
+    return stat.S_ISREG(status.st_mode) and is_shown and entries.get(_get_witness(status)) != 0
 
 
 def restore(entry: Entry, agent_gid: int) -> None:

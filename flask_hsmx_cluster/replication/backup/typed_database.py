@@ -22,10 +22,12 @@ _USUAL_VARIABLES: Final = ("DATABASE_URL", "SQLALCHEMY_DATABASE_URI", "FLASK_SQL
 #: Matches a variable for a database's bare name. The value cannot tell, because the app's user often has that name too.
 _NAME_VARIABLE: Final = re.compile(r"(.*_|PG)?(DB|DATABASE)(_?NAME)?")
 #: Matches a variable for the database's host or port.
-_SERVER_VARIABLE: Final = re.compile(r"(.*_)?(DB|DATABASE|POSTGRES|POSTGRESQL|PG)_(?P<part>HOST|PORT)")
+_SERVER_VARIABLE: Final = re.compile(r"(?P<prefix>.*_)?(DB|DATABASE|POSTGRES|POSTGRESQL|PG)_?(?P<part>HOST|PORT)")
 #: These fill in what a URL leaves out.
 _LIBPQ_VARIABLES: Final = ("PGHOST", "PGPORT", "PGDATABASE")
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
+#: Matches a database's or a host's name into which no password has slipped.
+_PLAIN_NAME: Final = re.compile(r"[\w./:-]*")
 _NOT_SHOWN: Final = "a database that is not shown, because its text may have a password"
 
 
@@ -46,8 +48,8 @@ def require_apps_database(url: str, apps_variables: Mapping[str, str]) -> None:
         names_app = name in _USUAL_VARIABLES if apps is None else _locate(apps, apps_variables) == used
         if apps == used.database and _NAME_VARIABLE.fullmatch(name):
             other = f"the database {typed}" if re.fullmatch(r"[\w.-]+", typed) else _describe(typed, variables)
-        elif _is_at(used, name, apps) and not _is_at(used, name, typed):
-            other = f"the database {used.database} at {typed}" if re.fullmatch(r"[\w./:-]+", typed) else _NOT_SHOWN
+        elif _is_at(used, name, apps_variables) and not _is_at(used, name, variables):
+            other = f"the database {used.database} at {typed}" if _PLAIN_NAME.fullmatch(typed) else _NOT_SHOWN
         elif name in _LIBPQ_VARIABLES and _locate(url, variables) != used:
             other = _describe(url, variables)
         elif names_app and _locate(typed, variables) != used:
@@ -95,9 +97,16 @@ def _normalize_host(host: str) -> str:
     return os.path.realpath(host) if host.startswith("/") else host
 
 
-def _is_at(address: DatabaseAddress, name: str, value: str | None) -> bool:
-    """Return whether a variable has this address's host or port."""
-    if value is None or not (found := _SERVER_VARIABLE.fullmatch(name)):
+def _is_at(address: DatabaseAddress, name: str, variables: Mapping[str, str]) -> bool:
+    """Return whether a variable has this address's host or port.
+
+    One such as ``REPORTS_DB_HOST`` counts only if a variable with its prefix has the database's name.
+    """
+    if not (value := variables.get(name)) or not (found := _SERVER_VARIABLE.fullmatch(name)):
+        return False
+    if (prefix := found["prefix"]) and address.database not in (
+        each for other, each in variables.items() if other.startswith(prefix)
+    ):
         return False
     return _normalize_host(value) == address.host if found["part"] == "HOST" else value == str(address.port)
 
@@ -108,4 +117,6 @@ def _describe(url: str, variables: Mapping[str, str]) -> str:
         return _NOT_SHOWN
     if address.backend != "postgresql":
         return f"the {address.backend} database {address.database}".rstrip()
+    if not _PLAIN_NAME.fullmatch(address.database + address.host):
+        return _NOT_SHOWN
     return f"the database {address.database} (at {_parse(url, variables).host}, port {address.port})"
