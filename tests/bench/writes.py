@@ -62,7 +62,7 @@ def _execute(server: PostgresServer, *statements: str, **login: str) -> list[tup
     """Return the rows of the last statement."""
     with server.connect(**login) as connection:
         cursor = [connection.execute(statement.encode()) for statement in statements][-1]
-        return cursor.fetchall() if cursor.description else []
+        return cursor.fetchall() if cursor.description is not None else []
 
 
 def _sync_address(gateway: Gateway) -> str:

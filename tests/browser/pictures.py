@@ -64,7 +64,7 @@ def every_page(
                 "FIRMWARE_NAME": "gateway-a",
                 "HSMX_CLUSTER_STATE_DIR": folder,
                 "SQLALCHEMY_DATABASE_URI": f"sqlite:///{folder}/firmware.sqlite",
-                "HSMX_CLUSTER_LANGUAGE": language,
+                "FIRMWARE_READ_LANGUAGE": lambda: language,  # Flask-Babel overrules HSMX_CLUSTER_LANGUAGE
                 # It is never opened, but makes the pages about data appear.
                 "HSMX_CLUSTER_DATABASE_URL": "postgresql:///firmware",
             }
@@ -154,6 +154,8 @@ def main() -> None:
     options = parser.parse_args()
     options.folder.mkdir(parents=True, exist_ok=True)
     if options.real is not None:
+        if options.language != "en":
+            parser.error("--real shows the demo in English only")
         photograph_real_demo(options.folder, options.real or STATES, options.views)
         return
     for name, page in every_page(options.states, options.views, options.pages, options.language):

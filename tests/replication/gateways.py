@@ -68,7 +68,7 @@ class Gateway:
         self.connection.execute("SET search_path = public")  # the same setting as in the host's sessions
         try:
             cursor = self.connection.execute(statement.encode(), parameters or None)
-            return cursor.fetchall() if cursor.description else []
+            return cursor.fetchall() if cursor.description is not None else []
         finally:
             self.connection.execute("RESET search_path")
 

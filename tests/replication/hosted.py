@@ -86,4 +86,4 @@ class HostSchemaPair(TwoGateways):
     def app(gateway: Gateway, statements: str) -> list[tuple[Any, ...]]:
         with gateway.server.connect(user=OWNER) as connection:
             cursor = connection.execute(statements.encode())
-            return cursor.fetchall() if cursor.description else []
+            return cursor.fetchall() if cursor.description is not None else []

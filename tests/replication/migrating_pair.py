@@ -137,7 +137,7 @@ class Gateway:
     def sql(self, statement: str, user: str = OWNER) -> list[tuple[Any, ...]]:
         with self.connect(user) as connection:
             cursor = connection.execute(statement)
-            return cursor.fetchall() if cursor.description else []
+            return cursor.fetchall() if cursor.description is not None else []
 
     def revision(self) -> int:
         return int(self.sql("SELECT hsmx_cluster.revision()")[0][0])

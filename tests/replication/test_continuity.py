@@ -62,7 +62,7 @@ class Gateway:
     def execute(self, statements: str, **parameters: Any) -> list[tuple[Any, ...]]:
         with self.server.connect(**parameters) as connection:
             cursor = connection.execute(statements.encode())
-            return cursor.fetchall() if cursor.description else []
+            return cursor.fetchall() if cursor.description is not None else []
 
     def renew(self) -> None:
         self.replicator.role.renew_write_lease(RenewWriteLease(term=1, until_s=boot_time_s() + 60))

@@ -21,6 +21,7 @@ from .renewing import DictatedRenewal, certificate
 from .replies import make_unready_status, proof
 
 PAGE = PREFIX + "/renewal"
+START = f'action="{PAGE}/begin"'
 
 
 @pytest.fixture
@@ -130,12 +131,16 @@ def test_firmware_upgrade_page_shows_the_command_and_needs_no_reboot(client: Any
     assert list_states(client) == ["install-done", "seen-done", "failover-now", "install-next", "seen-next"]
 
 
+def test_administrator_of_a_pair_can_start_a_renewal(client: Any, paired: RealAgent) -> None:
+    assert START in client.get(PAGE).text
+
+
 def test_view_only_user_cannot_change_a_certificate_renewal(make_app: Callable[..., Any], paired: RealAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view").test_client()
     assert client.get(PAGE).status_code == 200
     for path in ("look", "begin", "end", "failover"):
         assert client.post(f"{PAGE}/{path}", data={"kind": "certificate"}).status_code == 403
-    assert "Begin" not in text(client)
+    assert START not in client.get(PAGE).text
 
 
 def test_check_button_checks_the_certificates_of_both_gateways(client: Any, paired: RealAgent) -> None:
@@ -158,7 +163,7 @@ def test_status_page_links_to_a_running_certificate_renewal(client: Any, renewin
 
 
 def test_certificate_renewal_is_not_offered_without_a_peer(client: Any, standalone: RealAgent) -> None:
-    assert "Begin" not in text(client)
+    assert START not in client.get(PAGE).text
     assert "gateway-a" in text(client)
 
 

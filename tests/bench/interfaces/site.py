@@ -90,7 +90,7 @@ class Site:
     def sql(self, gateway: Gateway, statement: str, user: str = "hsmx") -> list[tuple[Any, ...]]:
         with gateway.postgres_in_place().connect(user=user) as connection:
             cursor = connection.execute(statement.encode())
-            return cursor.fetchall() if cursor.description else []
+            return cursor.fetchall() if cursor.description is not None else []
 
     def selling(self) -> Seller:
         """Return a client that sells on whichever gateway accepts it."""
