@@ -37,11 +37,9 @@ class AppProcess:
 
     :param prints: True if the child shares the standard output. Otherwise it prints to the standard error.
     :param is_program: False if the command runs within another program, to which the child must not return.
-    :param warns: False if the command only reads the app, so that cutting its threads short is no news.
     """
 
-    def __init__(self, answers: object, *, prints: bool, is_program: bool, warns: bool = True) -> None:
-        self._warns = warns
+    def __init__(self, answers: object, *, prints: bool, is_program: bool) -> None:
         #: How long :meth:`close` waits for the app to finish its work.
         self.exit_timeout_s = EXIT_TIMEOUT_S
         self._connection, connection = socket.socketpair()
@@ -83,12 +81,8 @@ class AppProcess:
         self._connection.close()
         has_exited = partial(os.waitid, os.P_PID, self._pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         with self._lifeline:
-            if not wait_until(has_exited, self.exit_timeout_s, _POLL_INTERVAL_S) and self._warns:
-                log.warning(
-                    "This command has waited %g s for the threads and exit handlers of its own copy of the app, and "
-                    "ends without them. Its result and the web server are not affected.",
-                    self.exit_timeout_s,
-                )
+            wait_until(has_exited, self.exit_timeout_s, _POLL_INTERVAL_S)
+        # An app's threads often run for ever. Ending them is no news, and cron would mail a warning.
         os.kill(self._pid, signal.SIGKILL)
         os.waitpid(self._pid, 0)
 

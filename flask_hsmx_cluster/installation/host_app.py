@@ -334,8 +334,7 @@ def _fork(context: click.Context, web: WebApp, args: Sequence[str]) -> AppProces
             return {"failure": write(describe_failure(error)), "is_missing": isinstance(error, NoAppException)}
         return None
 
-    warns = not (_installs(args) or "upgrade" in args[:1])
-    child = AppProcess(Answers(load_as_user), prints=is_watch, is_program=is_program(args), warns=warns)
+    child = AppProcess(Answers(load_as_user), prints=is_watch, is_program=is_program(args))
     context.call_on_close(child.close)
     return child
 

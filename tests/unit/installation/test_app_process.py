@@ -178,13 +178,14 @@ def test_the_election_is_released_and_start_up_work_finishes(tmp_path: Path, cal
 
 
 @pytest.mark.own_process
-@pytest.mark.parametrize("warns", [True, False])
-def test_a_command_says_that_it_kills_the_app_unless_it_only_reads_it(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, warns: bool
+def test_a_command_ends_an_app_with_lasting_threads_in_silence(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, capfd: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(f"{AppProcess.__module__}._serve", lambda *_: time.sleep(120))
     monkeypatch.delattr("os.pidfd_open", raising=False)  # as in conda-forge's Python
-    with closing(AppProcess(None, prints=False, is_program=False, warns=warns)) as child:
+    with closing(AppProcess(None, prints=False, is_program=False)) as child:
         child.exit_timeout_s = 0
     child.close()
-    assert caplog.text.count("ends without them") == warns
+    with pytest.raises(ChildProcessError):
+        os.waitpid(child._pid, os.WNOHANG)
+    assert (caplog.text, capfd.readouterr().err) == ("", "")
