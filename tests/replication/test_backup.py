@@ -786,7 +786,12 @@ def test_backup_that_is_damaged_or_does_not_fit_changes_nothing(gateways: TwoGat
     for change, undo, reason in (
         ("CREATE TABLE more () INHERITS (note)", "DROP TABLE more", "lacks the table more"),
         ("ALTER TABLE licence RENAME TO key", "ALTER TABLE key RENAME TO licence", "has the table public.licence"),
-        ("ALTER TABLE licence ADD more int", "ALTER TABLE licence DROP more", "other columns in the table licence"),
+        ("ALTER TABLE licence ADD more int", "ALTER TABLE licence DROP more", "^The backup lacks .* licence: more.$"),
+        (
+            "ALTER TABLE licence RENAME id TO number",
+            "ALTER TABLE licence RENAME number TO id",
+            "backup lacks these columns of the table licence: number. This database lacks .* licence: id.$",
+        ),
         ("UPDATE alembic_version SET version_num = 'r2'", "SELECT", "revision r1, but this database has r2"),
     ):
         a.execute(change)

@@ -153,8 +153,8 @@ class Staging:
             self._owners.write(table.oid, sql.SQL(_CREATE).format(get_staging_table(table), columns, table.only))
 
     def _load_table(self, table: SharedTable, data: TableData) -> None:
-        if others := _list_other_columns(table, data):
-            raise _build_refusal(f"The backup has other columns in the table {table}: {', '.join(others)}.")
+        if difference := _compare_columns(table, data):
+            raise _build_refusal(difference)
         self._create(table)
         statement = sql.SQL("COPY {} ({}) FROM STDIN (ENCODING {})").format(
             get_staging_table(table), join_identifiers(data.columns), self.script.encoding
@@ -182,8 +182,7 @@ class Staging:
             name = parents.pop(name, None)
         # In a dump without definitions, only its columns show that it may have been a partition.
         return not self.script.parents and any(
-            table.partitioned and self._is_wanted(table) and not _list_other_columns(table, data)
-            for table in self._tables
+            table.partitioned and self._is_wanted(table) and not _compare_columns(table, data) for table in self._tables
         )
 
     def _find_lacking_part(self, table: SharedTable, is_whole: bool) -> str | None:
@@ -219,8 +218,14 @@ def _is_version_table(table: SharedTable) -> bool:
     return list(table.every) == ["version_num"]
 
 
-def _list_other_columns(table: SharedTable, data: TableData) -> list[str]:
-    return sorted(set(data.columns) ^ {*table.columns, *table.local})
+def _compare_columns(table: SharedTable, data: TableData) -> str:
+    """Say which columns each side lacks; "" if they have the same."""
+    saved, present = set(data.columns), {*table.columns, *table.local}
+    return " ".join(
+        f"{side} lacks these columns of the table {table}: {', '.join(sorted(lacking))}."
+        for side, lacking in (("The backup", present - saved), ("This database", saved - present))
+        if lacking
+    )
 
 
 def _build_refusal(difference: str, other_way: str = "") -> RequestRefused:
