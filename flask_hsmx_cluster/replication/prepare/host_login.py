@@ -53,8 +53,17 @@ class HostLogin:
             self.inconclusive = "authentication failed" in str(error) and not self._has_worked
             refusal = _REFUSAL.search(str(error))
             if refusal and not self.inconclusive:
-                yield Finding(
-                    "database_login",
-                    Sentence("The firmware cannot log in to its database: %(why)s.", why=refusal[1]),
-                    Sentence("Correct pg_hba.conf or the firmware's role."),
-                )
+                yield _explain_refusal(refusal[1])
+
+
+def _explain_refusal(why: str) -> Finding:
+    """The agent has the URL from its own start, so the app may serve with a newer one."""
+    return Finding(
+        "database_login",
+        Sentence("The database refuses the firmware's login, as the agent knows it: %(why)s.", why=why),
+        Sentence(
+            "If the app has a new password or user, run `flask cluster agent install` and "
+            "`flask cluster agent restart --within-s 60`. Otherwise correct %(part)s.",
+            part="pg_hba.conf" if "pg_hba.conf" in why else Sentence("the firmware's role in PostgreSQL"),
+        ),
+    )
