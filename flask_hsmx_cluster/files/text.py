@@ -170,10 +170,11 @@ def _list_pending_approvals(trees: list[TreeStatus], peer: str) -> Iterator[Pend
         if tree["asks"] and tree["state"] != "asks_there":
             text = _(
                 "%(peer)s no longer has %(n)s of the %(all)s files in %(name)s. If they were deleted on purpose, "
-                "approve the deletion. If not, investigate on %(peer)s first. The copies here are safe until you "
-                "approve.",
+                "approve the deletion. If not, investigate on %(peer)s first. Copies of %(kept)s missing files "
+                "are safe here until you approve.",
                 peer=peer,
-                n=number(tree["asks"]),
+                n=number(tree.get("gone", tree["asks"])),
+                kept=number(tree["asks"]),
                 all=number(tree["of"]),
                 name=tree["name"],
             )

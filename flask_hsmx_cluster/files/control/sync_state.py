@@ -40,6 +40,7 @@ class SyncState:
     :param peer_digests: the peer's digest of each tree, keyed by the tree's name.
     :param details: the further details that the peer reports about each tree, such as its links.
     :param questions: the number of deletions that await approval on the peer, by tree.
+    :param gone: the number of all files that were deleted with those.
     :param synchronised: the trees that were equal at the last comparison, and have not changed since.
     :param synchronised_at: the wall time at which each tree was last equal.
     :param offered_at: on the active gateway, since when each tree is to be fetched, on the boot clock.
@@ -53,6 +54,7 @@ class SyncState:
     details: Mapping[str, TreeDetails] = field(default_factory=dict)
     peer_declares_no_files: bool = False
     questions: Mapping[str, int] = field(default_factory=dict)
+    gone: Mapping[str, int] = field(default_factory=dict)
     synchronised: set[str] = field(default_factory=set)
     synchronised_at: dict[str, str] = field(default_factory=dict)
     offered_at: dict[str, float] = field(default_factory=dict)
@@ -171,6 +173,7 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
         state = "asks_there"
     else:
         state = "synchronised" if name in sync_state.synchronised else "behind"
+    asks = result.asks if pulls else sync_state.questions.get(name, 0) if role == "active" else 0
     return {
         "name": name,
         "path": path,
@@ -183,7 +186,8 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
         "local_by_name": list(summary.local_by_name),
         "local_by_name_count": summary.local_by_name_count,
         "alike_at": sync_state.synchronised_at.get(name, ""),
-        "asks": result.asks if pulls else sync_state.questions.get(name, 0) if role == "active" else 0,
+        "asks": asks,
+        "gone": max(asks, result.gone if pulls else sync_state.gone.get(name, 0)) if asks else 0,
         "of": result.of,
         "examples": list(result.examples) if pulls else [],
         "error": error if pulls else "",

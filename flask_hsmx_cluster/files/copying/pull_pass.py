@@ -147,9 +147,14 @@ class PullPass(SyncPass):
             )
         if self._scope and (asks or any(map(self._may_have_left_scope, changes))):
             raise FullPassNeeded
+        lacking = sum(item.is_deleted and not item.is_directory for item in changes)
         if asks:
+            if not awaits_approval:
+                with self._state.lock:
+                    self._state.begin_asking()
             self._result.asks = plan.deleted_files
-            self._result.of = local_files
+            self._result.gone = lacking + self._state.deleted_unasked
+            self._result.of = local_files + self._state.deleted_unasked
             self._result.examples = plan.examples
         elif blocked:
             self._install(blocked, waiting, gone, moving)
@@ -172,7 +177,8 @@ class PullPass(SyncPass):
             if not moved and not asks and not self._scope:
                 self._state.arrived -= arrived_before | {item.path for item in changes}
             if not asks:
-                self._state.record_comparing_pass(min(self._result.deleted, plan.deleted_files))
+                counted = min(self._result.deleted, plan.deleted_files)
+                self._state.record_comparing_pass(counted, min(self._result.deleted, lacking) - counted)
 
     def _list_entries_with_other_readers(self, changes: list[dry_run.RsyncItem]) -> set[bytes]:
         """The peer's list says nothing about a file that it no longer has, so that one stays as it is."""

@@ -37,7 +37,9 @@ class TreeState:
         self.is_complete = False  #: the last full pass copied everything, and none has failed since
         self.pulled_at: float | None = None  #: when the last successful pass began
         self.archive = Archive(self._name, self._files)
-        self.deleted: list[tuple[float, int]] = []  #: the time and the size of each recent batch of deletions
+        #: The time of each recent batch of deletions, and how many of them count towards the limit and don't.
+        self.deleted: list[tuple[float, int, int]] = []
+        self.deleted_unasked = 0  #: see :meth:`begin_asking`
         self.new: dict[bytes, float] = {}  #: recently created files, with their times
         self.arrived: set[bytes] = set()  #: received files that may turn out to be the new names of others
         # False until ``arrived`` is filled. The first full pass then rebuilds it from the times of the files.
@@ -70,20 +72,26 @@ class TreeState:
         self.knows_arrivals = True
         self.arrived -= {path for path in self.arrived if path in stamps}
 
-    def record_comparing_pass(self, deletions: int) -> None:
+    def record_comparing_pass(self, deletions: int, routine: int = 0) -> None:
         """Record a full or scoped pass that has left no deletion pending.
 
         Its deletions count towards the limit for mass deletions, unless the operator has approved them.
+
+        :param routine: further deletions, which count towards no limit.
         """
         self.needs_first_pass = False
         self.archive.set_unfetched(False)
-        self.deleted = [*self.deleted, (boot_time_s(), deletions)] if self.approved is None else []
+        self.deleted = [*self.deleted, (boot_time_s(), deletions, routine)] if self.approved is None else []
         self.approved = None
 
     def count_recent_deletions(self) -> int:
         since = boot_time_s() - dry_run.DELETION_WINDOW_S
         self.deleted = [entry for entry in self.deleted if entry[0] > since]
-        return sum(count for _at, count in self.deleted)
+        return sum(count for _at, count, _routine in self.deleted)
+
+    def begin_asking(self) -> None:
+        """Note how much of a mass deletion was repeated here before it reached the limit."""
+        self.deleted_unasked = self.count_recent_deletions() + sum(routine for _at, _count, routine in self.deleted)
 
     def record_new_files(self, tree: Tree, coming: Iterable[bytes]) -> None:
         """Remember some new files, so that deleting them soon after, as log rotation does, needs no approval."""
