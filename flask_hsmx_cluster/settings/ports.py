@@ -25,8 +25,9 @@ def parse_own_addresses(port: PortJson) -> list[Interface]:
 
 
 def collect_own_addresses(settings: Settings, known: KnownPorts) -> set[Address]:
-    """Return the addresses that the gateways have on their links and on their known ports."""
+    """Return the addresses that the gateways have on their links, on their known ports, and in the settings."""
     own = {address.ip for ports in known.values() for port in ports.values() for address in parse_own_addresses(port)}
+    own |= {address.ip for entry in settings.interfaces for listed in entry.addresses.values() for address in listed}
     return own | {end.address.ip for link in settings.links for end in link.ends.values()}
 
 

@@ -15,6 +15,7 @@ from ..core.settings.addressing import (
     find_address_fault,
     networks_overlap,
 )
+from ..core.settings.interfaces import get_configured_addresses
 from ..core.settings.model import NUMBERS, Link, LinkEnd, Settings
 from ..core.values import Address
 from ..errors import Finding
@@ -25,6 +26,8 @@ from .sections import notify as notify_rules
 from .sections import pppoe as pppoe_rules
 
 NETWORK_SETTINGS = Sentence("Configure it in Network settings on that gateway first.")
+#: The findings about two entries that have one address or network.
+_CLASHES = ("virtual_ip_is_own", "is_own", "is_shared", "duplicate", "subnet_overlap")
 _NODE_ID = re.compile(r"[0-9a-f]{32}")
 
 
@@ -41,7 +44,7 @@ def check(
     """
     now = {node: {port["name"]: port for port in ports} for node, ports in (ports_by_node or {}).items()}
     known = interfaces_rules.overlay_configured_addresses(settings, now)
-    return [
+    findings = [
         *_check_nodes(settings),
         *_check_virtual_ips(settings),
         *_check_virtual_ip_ports(settings, known),
@@ -57,6 +60,27 @@ def check(
         *notify_rules.check(settings),
         *interfaces_rules.check(settings, known),
     ]
+    return _drop_clashes_of_saved_entries(findings, settings, present) if present else findings
+
+
+def _drop_clashes_of_saved_entries(findings: list[Finding], settings: Settings, present: Settings) -> list[Finding]:
+    """The rules of both entries report a clash. If one of them is new, the other one is not at fault."""
+    clashes = [finding for finding in findings if finding.key in _CLASHES and finding.blocking]
+    saved = [finding for finding in clashes if _is_saved(finding.field, settings, present)]
+    return findings if saved == clashes else [finding for finding in findings if finding not in saved]
+
+
+def _is_saved(field: str, settings: Settings, present: Settings) -> bool:
+    """Return whether the entry that a finding's field belongs to is in force as it is."""
+    section, _, place = field.partition(".")
+    if section == "interfaces":
+        port, _, node = place.rpartition(".")
+        wanted, saved = (get_configured_addresses(each.interfaces, node).get(port) for each in (settings, present))
+        return wanted == saved
+    index = place.partition(".")[0]
+    if section not in ("virtual_ips", "networks", "aliases") or not index.isdigit():
+        return False
+    return getattr(settings, section)[int(index)] in getattr(present, section)
 
 
 def compute_failure_detection_ms(settings: Settings) -> float:

@@ -167,8 +167,6 @@ def _check_duplicate_shared_addresses(
     settings: Settings, known: KnownPorts, present: Settings | None
 ) -> Iterator[Finding]:
     own = collect_own_addresses(settings, known)
-    # An unreachable gateway is assumed to have its configured addresses.
-    own |= {address.ip for entry in settings.interfaces for listed in entry.addresses.values() for address in listed}
     saved = {(kind, address) for _, kind, address in _list_shared_addresses(present)} if present else set()
     owners: dict[Address, str] = {}
     for where, kind, address in sorted(_list_shared_addresses(settings), key=lambda each: each[1:] not in saved):
