@@ -373,6 +373,19 @@ def test_rows_that_differ_after_a_migration_by_hand_are_replaced_before_a_failov
     gateways.fail_over()
 
 
+def test_readiness_learns_of_each_table_for_whose_comparison_a_failover_waits(form: Form) -> None:
+    """A restore drops the foreign keys and adds them again, so that the table looks as before."""
+    gateways, _ = form()
+    digest = gateways.a.ask("look")["outgoing"]["tables_digest"]
+    gateways.a.sql("ALTER TABLE guest ADD CONSTRAINT known FOREIGN KEY (id) REFERENCES guest")
+    gateways.a.sql("ALTER TABLE guest DROP CONSTRAINT known")
+    with pytest.raises(RequestRefused, match="have not been compared yet"):
+        gateways.fail_over()
+    wait_until(lambda: gateways.a.ask("look")["outgoing"]["tables_digest"] != digest)
+    assert gateways.settle() == ""
+    gateways.fail_over()
+
+
 @pytest.mark.thorough
 def test_enum_labels_that_are_swapped_by_hand_end_up_equal(form: Form) -> None:
     renames = (f"ALTER TYPE kind RENAME VALUE '{old}' TO '{new}'" for old, new in ("ax", "ba", "xb"))

@@ -42,6 +42,7 @@ SELECT sum(hashtext(line)) FROM (
         WHERE tgname ~ 'hsmx_cluster_|^(at_commit|altered)$'
     UNION ALL SELECT (evtname, evtenabled)::text FROM pg_event_trigger
     UNION ALL SELECT relation::oid::text FROM hsmx_cluster.new_table
+    UNION ALL SELECT 'redefined ' || relation::oid FROM hsmx_cluster.redefined
     UNION ALL SELECT revision FROM hsmx_cluster.migration_step) AS lines (line)
 """
 _NAMES_DIGEST: Final = """SELECT sum(hashtext((oid, relnamespace, relname, relnatts)::text)) FROM pg_class
@@ -50,6 +51,7 @@ WHERE relkind IN ('r', 'p') AND relpersistence = 'p' AND NOT relispartition"""
 _DIGESTED: Final = (
     *("pg_class", "pg_attribute", "pg_trigger", "pg_event_trigger"),
     *("hsmx_cluster.publication_row", "hsmx_cluster.new_table", "hsmx_cluster.migration_step"),
+    "hsmx_cluster.redefined",
 )
 # A repair could deadlock with a restore, and would hand half of its rows to the other gateway.
 _IS_RESTORING: Final = """SELECT EXISTS (
@@ -60,7 +62,8 @@ _MIRRORS: Final = "SELECT count(*) FROM pg_trigger WHERE tgname = %s AND tgenabl
 class TableWatch:
     """Notices that a migration, a restore or an operator has changed what the cluster has set up.
 
-    :ivar digest: changes when somebody alters a shared table.
+    :ivar digest: changes when somebody alters a shared table, even back and forth as a restore does. A failover then
+        waits until its rows are compared.
     :ivar names_digest: if a pattern shares tables, it changes when any table is created, renamed or dropped.
     :ivar needs_repair: whether the last inspection has found damage. The repair resets it.
     """
