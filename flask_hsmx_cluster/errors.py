@@ -79,6 +79,10 @@ class AgentUnavailable(ClusterError):
     code = "agent_unavailable"
 
 
+class AgentRestarting(AgentUnavailable):
+    """The agent has announced a restart, and will answer again by itself."""
+
+
 class NotAllowed(ClusterError):
     """The caller may not do this."""
 

@@ -40,6 +40,7 @@ from ..core.node.readiness import ReadinessManager
 from ..core.node.recovery_mode import RecoveryDispatcher
 from ..core.node.scheduler import Jobs, Periodic
 from ..core.node.web_app import WebAppMonitor
+from ..core.rpc import restart_note
 from ..core.rpc.direct_channel import DirectChannel
 from ..core.rpc.http_client import Post, post
 from ..core.store.background_writer import StoreWriter
@@ -301,8 +302,12 @@ def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
         signal.signal(number, lambda *_: ended.set())
     watchdog.notify(watchdog.READY)
     features.load("api")
-    dispatcher = RecoveryDispatcher(config.state_dir, error, lambda: threading.Timer(EXIT_DELAY_S, ended.set).start())
-    server = ControlServer(config, dispatcher)
+
+    def restart() -> None:
+        restart_note.leave(Path(config.control_socket), RestartAgent().within_s)
+        threading.Timer(EXIT_DELAY_S, ended.set).start()
+
+    server = ControlServer(config, RecoveryDispatcher(config.state_dir, error, restart))
     server.start()
     until = math.inf if isinstance(error, StoreDamaged) else boot_time_s() + RETRY_INTERVAL_S
     while not ended.wait(WATCHDOG_INTERVAL_S) and boot_time_s() < until:

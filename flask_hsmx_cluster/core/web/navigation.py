@@ -95,6 +95,16 @@ def build_menu(status: Status | None) -> list[list[Link]]:
     return rows
 
 
+def find_page_of_action() -> Link | None:
+    """Return the page of the menu to which this request belongs, unless that is the status, or has just failed."""
+    links = {Link(_(entry.title), _build_url(entry.view, entry.query)): entry for entry in _ENTRIES.values()}
+    claimed = (link for link, entry in links.items() if entry.is_open())
+    url = _find_current_entry_url([link.url for link in links])
+    link = next(claimed, None) or next(link for link in links if link.url == url)
+    has_failed = request.method == "GET" and link.url == request.script_root + request.full_path.removesuffix("?")
+    return None if has_failed or link.url == url_for(".index") else link
+
+
 def _build_url(view: str, query: Mapping[str, str | None]) -> str:
     arguments: dict[str, Any] = dict(query)
     return url_for(f".{view}", **arguments)

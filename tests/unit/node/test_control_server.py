@@ -20,6 +20,7 @@ from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.core.heartbeat.selector import LoopCallTimedOut, LoopEnded
 from flask_hsmx_cluster.core.node import control_server
 from flask_hsmx_cluster.core.node.control_server import ControlServer
+from flask_hsmx_cluster.core.rpc import restart_note
 from flask_hsmx_cluster.core.rpc.client import MAX_FINDINGS, MAX_LINE, MAX_WORDS, error_from_dict, result_from_dict
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import ControlRequest
@@ -419,3 +420,22 @@ def test_batch_argument_must_be_a_uuid(verb):
         assert read(batch.hint, valid) == valid
     with pytest.raises(ValueError, match="expected"):
         read(batch.hint, "0f-")
+
+
+def test_agent_counts_as_restarting_until_it_listens_again_or_its_time_is_up(
+    tmp_path: Path, service: EchoDispatcher
+) -> None:
+    path = tmp_path / "agent.sock"
+
+    def expect(message: str) -> None:
+        with pytest.raises(AgentUnavailable, match=message):
+            ControlClient(path).call("status")
+
+    restart_note.leave(path, -1)
+    expect("is not running")
+    restart_note.leave(path, 3600)
+    expect("is restarting")
+    server = ControlServer(AgentConfig(str(tmp_path), str(path), "5.3", node_name="A"), service)
+    server.start()
+    server.stop()
+    expect("is not running")
