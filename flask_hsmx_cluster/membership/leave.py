@@ -197,7 +197,7 @@ class LeaveHandler(AgentPart):
             revision = revisions.draft_revision(revision_state, settings, cluster.node_id, author, wall_time(), key)
             lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
             # Do this before the key is rotated, so that a failure here cannot interrupt the rotation.
-            self._store.set_peer(None)
+            self._store.forget_peer()
             self._store.set_pairing(None)
             cluster.apply_settings(RevisionState(revision, lineage), keys=[key])
         return peer.name if peer else Sentence("The other gateway")

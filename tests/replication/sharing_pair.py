@@ -48,9 +48,9 @@ class Agent:
         """Start a new agent, perhaps with another firmware's declarations."""
         self.declared = declared or self.declared
         core = self._build_core()
-        self._scope = PairScope(self.declared)
+        self.pair_scope = PairScope(self.declared)
         replication = Mock(
-            pair_scope=self._scope, set_up=self.set_up, get_peer_scope=lambda: self.other.declared.digests()
+            pair_scope=self.pair_scope, set_up=self.set_up, get_peer_scope=lambda: self.other.declared.digests()
         )
         self.ledger = Ledger(core, replication, self.gateway, None)
         measurer = Measurer(core, self.gateway)
@@ -65,8 +65,8 @@ class Agent:
 
     def set_up(self) -> None:
         self.ledger.prepare_scope()
-        if self._scope.current != self.gateway.scope:
-            self.gateway.install(self._scope.current)
+        if self.pair_scope.current != self.gateway.scope:
+            self.gateway.install(self.pair_scope.current)
 
     def _build_core(self) -> Mock:
         gateway, other = self.gateway, self.gateway.other

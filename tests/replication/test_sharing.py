@@ -1,7 +1,8 @@
 """What was local stays local until that is safe or decided, and no new table is local by a guess."""
 
+import re
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -11,7 +12,10 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication import inventory
+from flask_hsmx_cluster.replication.control.surveyor import DatabaseSurveyor
 from flask_hsmx_cluster.replication.inventory_api import LARGE_OBJECTS, Amount
+from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
+from flask_hsmx_cluster.replication.prepare.preflight import DatabasePreflightReport
 from flask_hsmx_cluster.replication.rules import IN_KEY, rule_why
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.site_tables import add_site_tables
@@ -583,6 +587,28 @@ def test_table_that_is_shared_against_its_name_outlasts_releases_and_a_replaceme
     pair.a.undecided.decide_tables(api.DecideTables(names=("public.radius",), answer="local"))
     pair.settle()
     assert (is_replicated(pair, "radius"), pair.a.list_alarms(), pair.b.list_alarms()) == (False, {}, {})
+
+
+def test_checks_of_a_join_are_silent_about_what_an_operator_has_kept_local(begin: Begin) -> None:
+    pair = begin()
+    run_on_both(pair, "SELECT lo_create(0)")
+    pair.settle()
+
+    def survey(agent: Agent, **of_inviter: Any) -> DatabasePreflightReport:
+        supervisor = Mock(run_without_config=lambda: nullcontext((agent.gateway.server.dsn, "")))
+        worker = Mock(send=DatabaseInspector().survey_database)
+        report = DatabaseSurveyor(Mock(), worker, supervisor, agent.pair_scope).survey(Mock(links=()), **of_inviter)
+        assert report and report.version
+        return report
+
+    def list_warnings() -> list[str]:
+        inviter = survey(pair.a)
+        joiner = survey(pair.b, inherited=(), kept_local=inviter.kept_local)
+        return [each.key for each in (*inviter.findings, *joiner.findings) if re.search("radius|large obj", each.text)]
+
+    assert list_warnings() == ["table_unknown", "database_large_objects"] * 2
+    pair.a.undecided.decide_tables(api.DecideTables(names=("public.radius", LARGE_OBJECTS), answer="local"))
+    assert list_warnings() == []
 
 
 def test_newly_shared_table_whose_columns_differ_waits_alone(begin: Begin) -> None:

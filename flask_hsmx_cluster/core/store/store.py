@@ -391,6 +391,12 @@ class NodeStore:
             if peer is not None:
                 session.add(m.Peer(id=1, **vars(peer)))
 
+    def forget_peer(self) -> None:
+        """Forget the peer, and the renewal with it. That must not come back if the same gateway joins again."""
+        self.set_peer(None)
+        with self.file.session() as session:
+            session.execute(delete(m.Guide))
+
     def store_or_cache_peer_info(self, peer: PeerInfo) -> None:
         """Store the self-description that the peer sends with each request.
 

@@ -20,6 +20,14 @@ class Mismatch:
     own: Definition | None
     peer: Definition | None
 
+    @property
+    def printed_name(self) -> str:
+        return min(side.get("printed_name", self.name) for side in (self.own, self.peer) if side)
+
+    @property
+    def digests(self) -> tuple[str, str]:
+        return self.own["digest"] if self.own else "", self.peer["digest"] if self.peer else ""
+
 
 @dataclass(frozen=True)
 class Comparison:

@@ -181,8 +181,8 @@ class _Explanation:
             yield Difference(
                 each.name,
                 each.table,
-                min(side.get("printed_name", each.name) for side in listed),
-                (each.own["digest"] if each.own else "", each.peer["digest"] if each.peer else ""),
+                each.printed_name,
+                each.digests,
                 (each.own["sql"] if each.own else "", each.peer["sql"] if each.peer else ""),
                 (self._write(each, own, peer, self._details[0]), self._write(each, peer, own, self._details[1])),
                 can_stop,

@@ -4,7 +4,7 @@ import json
 import logging
 import threading
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -24,7 +24,7 @@ from ..config import NOT_PREPARED
 from ..manager import ReplicationManager
 from ..process import ReplicatorProcess
 from . import api, peer_api, worker_api
-from .comparison import Comparison, Lister, compare
+from .comparison import Comparison, Lister, Mismatch, compare
 from .dependencies import cut_sql
 from .differences import Difference, list_differences
 from .listing import MAX_PAGE_BYTES, make_digest
@@ -151,18 +151,21 @@ class DefinitionsManager(AgentPart, Manager):
         except KeyError, ValueError:
             raise UnreadableReply() from None
 
-    def compare_before_joining(self, summarize_peer: Summarizer, list_peer: Lister) -> Comparison:
+    def compare_before_joining(self, summarize_peer: Summarizer, list_peer: Lister, peer_id: str) -> Comparison:
+        """Leave out what was accepted when these two gateways were last a pair. That still counts after the join."""
         worker = self._worker
         if worker is None or self._replication is None:
             return Comparison([], [])
         theirs = await_summary(summarize_peer)
         with self._replication.supervisor.run_without_config() as (dsn, _scope):
             own = await_summary(lambda _waited_s: worker.send(worker_api.Summarize(dsn=dsn)))
-            return compare(
+            found = compare(
                 own, theirs, lambda buckets: worker.send(worker_api.ListDefinitions(buckets=buckets)), list_peer
             )
+        unaccepted = [each for each in found.differences if self._make_fingerprint(each, peer_id) not in self._accepted]
+        return replace(found, differences=unaccepted)
 
-    def _make_fingerprint(self, difference: Difference, peer_id: str) -> str:
+    def _make_fingerprint(self, difference: Difference | Mismatch, peer_id: str) -> str:
         """Return a value that is the same on both gateways, until either definition changes."""
         own, peer = difference.digests
         return make_digest(difference.printed_name, *sorted([self._cluster.node_id + own, peer_id + peer]))

@@ -8,6 +8,7 @@ import re
 import shlex
 from collections.abc import Iterable
 from dataclasses import replace
+from typing import Literal
 
 from ...core.i18n.sentence import Sentence
 from ..rules import is_rule_why
@@ -29,14 +30,14 @@ def name_table(name: str, why: str) -> TableScope:
     return TableScope(schema, table, "shared", why=why)
 
 
-def add_site_tables(scope: Scope, names: Iterable[str], why: str) -> Scope:
-    """Return a scope that also shares these tables, unless the firmware declares them."""
+def add_site_tables(scope: Scope, names: Iterable[str], why: str, kind: Literal["shared", "local"] = "shared") -> Scope:
+    """Return a scope that also has these tables, unless the firmware declares them."""
     entries = []
     for named in (name_table(name, why) for name in names):
         entry = scope.find(named.schema, named.table)
         is_declared = not is_guess(entry or find_longest_matching_pattern(scope.patterns, named.schema, named.table))
         if not is_declared and not named.table.startswith("alembic_version"):
-            entries.append(replace(entry or named, kind="shared", why=why))
+            entries.append(replace(entry or named, kind=kind, why=why))
     return scope.with_entries(entries)
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from flask_hsmx_cluster.core.node.api import Ping
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
 from tests.unit.gateways import ENDS_OF_B, CrashAtMessage, World, deliver, full_disk, get_applied_hold_s
 
@@ -90,3 +91,11 @@ def test_requests_of_a_gateway_that_has_left_are_refused(world: World) -> None:
     world.b.store.save_revision_state(revision_state, old_keys)  # simulate restoring B's disk from a backup
     with pytest.raises(PeerUnavailable):
         world.b.service.peer_ports()
+
+
+def test_request_that_overlaps_leaving_is_refused_like_any_other(world: World) -> None:
+    """A job has read the settings just before the gateway leaves."""
+    former = world.b.store.revision_state()
+    world.b.service.leave()
+    with pytest.raises(RequestRefused, match="no cluster key"):
+        world.b.agent.rpc.send(Ping(), to=world.b.agent.rpc.peer(former))

@@ -5,6 +5,7 @@ from unittest import mock
 import pytest
 
 from flask_hsmx_cluster.core.heartbeat.interface import Standing
+from flask_hsmx_cluster.core.node.cluster import generate_cluster_key
 from flask_hsmx_cluster.core.node.newest_data import NewestDataManager, Rows
 from flask_hsmx_cluster.core.node.peer import Recipient
 from flask_hsmx_cluster.errors import ClusterError
@@ -62,7 +63,7 @@ def test_gateway_that_stops_delivers_its_files_if_the_peer_has_its_rows(
     agent = mock.Mock()
     agent.heartbeat.read_standing.return_value = standing
     agent.heartbeat.snapshot.return_value = {"node": {"role": role, "term": 1}, "peer": None}
-    agent.rpc.peer.return_value = Recipient("peer", 80, (), (), True)
+    agent.rpc.peer.return_value = Recipient("peer", 80, (), generate_cluster_key(()), True)
     manager = NewestDataManager(agent)
     manager.deliver_files = deliver = mock.Mock()
     manager.compare()

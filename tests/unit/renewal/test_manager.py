@@ -14,7 +14,7 @@ from flask_hsmx_cluster.renewal.manager import RenewalManager
 from flask_hsmx_cluster.renewal.peer_api import ExchangeReports
 from flask_hsmx_cluster.renewal.steps import Renewal
 from flask_hsmx_cluster.renewal.store import RenewalStore
-from tests.unit.gateways import FakeHeartbeat, Gateway, World, make_memory_directory, stub_link_checks
+from tests.unit.gateways import ENDS_OF_B, FakeHeartbeat, Gateway, World, make_memory_directory, stub_link_checks
 
 
 def certificate(number: int, days: float = 365) -> Certificate:
@@ -245,6 +245,17 @@ def test_a_renewal_is_discarded_when_the_gateway_leaves_the_cluster(world: World
     world.b.service.leave(force=True)
     assert RenewalStore(world.b.store.file).load() is None
     assert get_running_renewal(world.b) is None
+
+
+@pytest.mark.parametrize("has_ended", [True, False])
+def test_a_renewal_does_not_come_back_when_a_gateway_leaves_and_joins(world: World, has_ended: bool) -> None:
+    world.a.service.renewal_begin("certificate")
+    if has_ended:
+        world.a.service.renewal_end()
+    world.b.service.leave()
+    world.b.service.join("10.9.0.1", world.a.service.pairing_code()["code"], ENDS_OF_B)
+    run_job(world.b)
+    assert [RenewalStore(gateway.store.file).load() for gateway in (world.a, world.b)] == [None, None]
 
 
 def test_an_expiring_certificate_is_an_alarm_on_both_gateways(world: World) -> None:
