@@ -7,7 +7,7 @@ released versions, so some differ from the class names.
 from typing import Literal, NotRequired, TypedDict
 
 from ..core.rpc.request import Arguments, WorkerRequest
-from .api import Comparison, ComparisonMode, CopyOrRejoinStatus, DatabaseReport, ExpandedReplicationScope
+from .api import Comparison, ComparisonMode, CopyOrRejoinStatus, DatabaseReport, ExpandedReplicationScope, StoredColumns
 from .config import ReplicatorConfigJson
 from .peer_api import ForkPositions, ReceivedPositions, ServerInfo
 from .prepare.preflight import DatabasePreflightReport
@@ -78,6 +78,12 @@ class GetLayouts(RequestWithDsnAndScope, WorkerRequest[LayoutList], name="layout
 
 class ExpandScope(RequestWithDsnAndScope, WorkerRequest[ExpandedReplicationScope], name="expanded_scope"):
     """Expand the name patterns in a declaration of shared tables to the tables that match them."""
+
+
+class ReadColumns(Login, WorkerRequest[StoredColumns], name="columns"):
+    """List the columns of these tables."""
+
+    tables: list[tuple[str, str]]
 
 
 # -- the configuration ----------------------------------------------------------------------------------------

@@ -2,6 +2,7 @@
 
 import re
 from contextlib import closing
+from typing import Any
 
 import pytest
 import sqlalchemy as sa
@@ -10,14 +11,15 @@ from flask_hsmx_cluster.replication.checks.checks import check_database
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import connect
-from flask_hsmx_cluster.replication.prepare import requirements, table_checks
+from flask_hsmx_cluster.replication.prepare import requirements, stored_columns, table_checks
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.rules import UNPUBLISHABLE, VIEW
 from flask_hsmx_cluster.replication.scope.coverage import build_coverage
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE, list_archives
-from flask_hsmx_cluster.replication.worker_api import ExpandScope
+from flask_hsmx_cluster.replication.worker_api import ExpandScope, ReadColumns
+from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until
 
 from .conftest import Pair
@@ -105,12 +107,46 @@ def test_relations_that_cannot_be_published_stop_neither_other_tables_nor_a_rejo
         assert not list(table_checks.check_tables(a.connection, mended.shared_table_names(), mended))
 
     reply = DatabaseInspector().expand_table_patterns(ExpandScope(dsn=pair.a.dsn, scope=scope.to_json()))
-    coverage = build_coverage(metadata, declared, replicable=True, call=lambda _verb: reply)
+    coverage = build_coverage(metadata, declared, replicable=True, call=lambda _verb, **_: {**reply, "columns": {}})
     assert {table["name"]: table["why"] for table in coverage["tables"] if table["kind"] == "local"} == {
         **dict.fromkeys(("public.takings", "public.report"), VIEW),
         **dict.fromkeys(("public.cache", "public.room", "public.stay"), UNPUBLISHABLE),
     }
     assert coverage["warnings"] == []
+
+
+def test_coverage_lists_the_columns_of_tables_without_a_model(
+    server: PostgresServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with server.connect() as connection:
+        connection.execute(
+            """CREATE TABLE lease (id serial PRIMARY KEY, gone int, net int, tax int GENERATED ALWAYS AS (net) STORED);
+            ALTER TABLE lease DROP gone; CREATE TABLE "Scratch" (note varchar(9))"""
+        )
+    declared, inspector = read_sharing_declarations(None, {"lease": "shared"}), DatabaseInspector()
+
+    def call(verb: str, **arguments: Any) -> Any:
+        if verb == "scope":
+            return inspector.expand_table_patterns(ExpandScope(dsn=server.dsn, scope=declared.scope.to_json()))
+        return inspector.read_columns(ReadColumns.from_json({"dsn": server.dsn, **arguments}))
+
+    def list_columns() -> dict[str, list[tuple[object, ...]]]:
+        return {
+            table["name"]: [(each["name"], each["type"], each["kind"], each["key"]) for each in table["fields"]]
+            for table in build_coverage(None, declared, replicable=True, call=call)["tables"]
+            if table["fields"]
+        }
+
+    scratch = {"public.Scratch": [("note", "character varying(9)", "local", False)]}
+    assert list_columns() == scratch | {
+        "public.lease": [
+            ("id", "integer", "shared", True),
+            ("net", "integer", "shared", False),
+            ("tax", "integer", "computed", False),
+        ]
+    }
+    monkeypatch.setattr(stored_columns, "MAX_BYTES", 200)
+    assert list_columns() == scratch
 
 
 STAY = Scope((TableScope("public", "stay", "shared"),))

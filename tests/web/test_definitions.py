@@ -6,8 +6,11 @@ from typing import Any
 import pytest
 from click.testing import Result
 
+from flask_hsmx_cluster.core.i18n.translations.catalog import Translator
 from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.replication.definitions.comparison import Mismatch
 from flask_hsmx_cluster.replication.definitions.listing import Entry, make_digest
+from flask_hsmx_cluster.replication.definitions.wording import join_names
 from flask_hsmx_cluster.replication.scope.table_schema import ColumnLayout, Layout
 from flask_hsmx_cluster.testing import Gateway, SimulatedPair
 from flask_hsmx_cluster.testing.machine.loader import load
@@ -181,3 +184,41 @@ def test_join_is_refused_without_a_shared_table_and_warns_of_other_differences(l
         assert table["sql"] in str(refusal.value.as_dict())
         install(pair, [table, TAX], [table, OLD_TAX])
         assert "function add_tax()" in str(pair.b.call("join", code=pair.a.call("pairing_code")["code"], **arguments))
+
+
+@pytest.mark.parametrize(
+    ("name", "german"),
+    [
+        ("default of charge.hours", "Standardwert von charge.hours"),
+        ("rights on add_tax()", "Rechte an add_tax()"),
+        ("trigger audit on room", "Trigger audit auf room"),
+        ("unique index on room (code)", "eindeutiger Index auf room (code)"),
+        ("CHECK (note ~~ 'a of %') of room", "CHECK (note ~~ 'a of %') von room"),
+    ],
+)
+def test_names_of_definitions_are_translated(name: str, german: str) -> None:
+    joined = join_names([Mismatch(name, "", None, None)] * 2)
+    assert (joined, Translator("de").gettext(joined)) == (f"{name}; {name}", f"{german}; {german}")
+
+
+def test_page_names_a_difference_in_the_users_language(make_app: Any, agent: RealAgent) -> None:
+    install(agent.pair, [TAX], [OLD_TAX])
+    agent.call("definitions")
+    assert "<code>Funktion add_tax()</code>" in make_app(HSMX_CLUSTER_LANGUAGE="de").test_client().get(PAGE).text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_changed", [False, True], ids=["as accepted", "changed since"])
+def test_join_warns_only_of_differences_that_these_gateways_have_not_accepted(
+    agent: RealAgent, is_changed: bool
+) -> None:
+    a, b = agent.pair.gateways
+    install(agent.pair, [TAX], [OLD_TAX])
+    agent.call("accept_definitions")
+    b.call("leave")
+    if is_changed:
+        install(agent.pair, [TAX], [])
+    ends = {kind: describe_end(kind, 2) for kind in ("sync", "backup")}
+    address = describe_end("sync", 1)["address"].partition("/")[0]
+    joined = b.call("join", address=address, code=a.call("pairing_code")["code"], ends=ends)
+    assert [each["key"] for each in joined["findings"]].count("definitions_differ") == is_changed

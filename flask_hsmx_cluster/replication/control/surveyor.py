@@ -13,12 +13,13 @@ from ...errors import ClusterError, Finding, RequestRefused
 from .. import api, worker_api
 from ..api import ExpandedReplicationScope
 from ..config import NOT_PREPARED
+from ..inventory_api import LARGE_OBJECTS
 from ..links import list_link_addresses
 from ..pair_scope import PairScope
 from ..prepare import preflight
 from ..prepare.preflight import DatabasePreflightReport
 from ..process import ReplicatorProcess
-from ..rules import INHERITED
+from ..rules import ANSWERED, INHERITED
 from ..scope.site_tables import add_site_tables
 from ..scope.table_schema import Layout
 from .supervisor import ReplicatorSupervisor
@@ -35,11 +36,14 @@ class DatabaseSurveyor(AgentPart):
         self._supervisor = supervisor
         self._pair_scope = pair_scope
 
-    def survey(self, settings: Settings, inherited: Sequence[str] | None = None) -> DatabasePreflightReport | None:
+    def survey(
+        self, settings: Settings, inherited: Sequence[str] | None = None, kept_local: Sequence[str] = ()
+    ) -> DatabasePreflightReport | None:
         """Describe the database for preflight checks, or None if it is not shared. A failure becomes a finding.
 
         :param settings: the cluster settings, for the listen addresses.
         :param inherited: on a joining gateway, the tables that the other one shares without a declaration.
+        :param kept_local: and those that an operator has kept local there.
         """
         if not self._supervisor.notice():
             return None
@@ -47,15 +51,22 @@ class DatabaseSurveyor(AgentPart):
         try:
             with self._supervisor.run_without_config() as (dsn, _scope):
                 names = self._pair_scope.list_inherited() if inherited is None else inherited
+                local = self._pair_scope.kept_local if inherited is None else kept_local
                 survey = self._worker.send(
-                    worker_api.SurveyDatabase(dsn=dsn, scope=self._declare(names), listen=listen)
+                    worker_api.SurveyDatabase(dsn=dsn, scope=self._declare(names, local), listen=listen)
                 )
-            return replace(DatabasePreflightReport.from_dict(survey), inherited=tuple(names))
+            report = DatabasePreflightReport.from_dict(survey)
+            answered = "database_large_objects" if LARGE_OBJECTS in local else None  # no scope can name them
+            findings = tuple(each for each in report.findings if each.key != answered)
+            return replace(report, findings=findings, inherited=tuple(names), kept_local=tuple(local))
         except ClusterError as error:
             return preflight.build_report_for_unreachable_database(error)
 
-    def _declare(self, inherited: Sequence[str]) -> str:
-        return add_site_tables(self._pair_scope.declared, inherited, INHERITED).to_json()
+    def _declare(self, inherited: Sequence[str], kept_local: Sequence[str] = ()) -> str:
+        scope = add_site_tables(self._pair_scope.declared, inherited, INHERITED)
+        return add_site_tables(
+            scope, (name for name in kept_local if name != LARGE_OBJECTS), ANSWERED, "local"
+        ).to_json()
 
     def preflight(self, settings: Settings) -> list[Finding]:
         """Return the findings that prevent this gateway's database from being shared."""
@@ -89,3 +100,10 @@ class DatabaseSurveyor(AgentPart):
         with self._supervisor.run_without_config() as (dsn, scope):
             reply = self._worker.send(worker_api.ExpandScope(dsn=dsn, scope=scope))
         return {**reply, "is_paired": self._cluster.peer() is not None}
+
+    @handles(api.GetColumns)
+    def get_columns(self, request: api.GetColumns) -> api.StoredColumns:
+        if not self._supervisor.notice():
+            raise RequestRefused(NOT_PREPARED)
+        with self._supervisor.run_without_config() as (dsn, _scope):
+            return self._worker.send(worker_api.ReadColumns(dsn=dsn, tables=request.tables))

@@ -4,12 +4,34 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, Protocol
 
-from ...core.i18n.sentence import Sentence
+from ...core.i18n.sentence import Sentence, join_sentences
 from . import api
 
 #: The most objects that one text names, and the most characters of each name.
 MAX_NAMED: Final = 8
 MAX_NAME_SHOWN: Final = 80
+#: The forms of the names in :mod:`.catalog`. The gateways exchange those in English. The first form that fits counts.
+_FORMS: Final = (
+    Sentence("time zone of the app's sessions"),
+    Sentence("column %(name)s", name=""),
+    Sentence("generated column %(name)s", name=""),
+    Sentence("default of %(name)s", name=""),
+    Sentence("table %(name)s", name=""),
+    Sentence("view %(name)s", name=""),
+    Sentence("function %(name)s", name=""),
+    Sentence("enum %(name)s", name=""),
+    Sentence("domain %(name)s", name=""),
+    Sentence("extension %(name)s", name=""),
+    Sentence("rights on %(name)s", name=""),
+    Sentence("index on %(name)s", name=""),
+    Sentence("unique index on %(name)s", name=""),
+    Sentence("row security of %(name)s", name=""),
+    Sentence("disabled foreign keys of %(name)s", name=""),
+    Sentence("trigger %(name)s on %(table)s", name="", table=""),
+    Sentence("rule %(name)s on %(table)s", name="", table=""),
+    Sentence("policy %(name)s on %(table)s", name="", table=""),
+    Sentence("%(name)s of %(table)s", name="", table=""),
+)
 
 
 class Named(Protocol):
@@ -19,8 +41,16 @@ class Named(Protocol):
     def table(self) -> str: ...
 
 
+def make_translatable(name: str) -> str:
+    """Return an object's name as a sentence with the same English text."""
+    for form in _FORMS:
+        if match := re.fullmatch(form.key % {key: f"(?P<{key}>.+)" for key in form.values}, name, re.DOTALL):
+            return Sentence(form.key, **match.groupdict())
+    return name
+
+
 def join_names(objects: Sequence[Named]) -> str:
-    first = "; ".join(map(_shorten_name, objects[:MAX_NAMED]))
+    first = join_sentences((make_translatable(_shorten_name(each)) for each in objects[:MAX_NAMED]), "; ")
     more = len(objects) - MAX_NAMED
     return Sentence("%(names)s and %(n)s more", names=first, n=more) if more > 0 else first
 

@@ -13,7 +13,7 @@ from ...core.rpc.dispatch import handles
 from ...core.rpc.request import cast_reply
 from ...core.values import write
 from .. import worker_api
-from ..api import ExpandedReplicationScope
+from ..api import ExpandedReplicationScope, StoredColumns
 from ..peer_api import ServerInfo
 from ..postgres import identity
 from ..postgres.connections import Connection, connect
@@ -23,6 +23,7 @@ from . import row_counts, table_checks
 from .preflight import DatabasePreflightReport
 from .prepare import renew_secrets
 from .requirements import survey_database
+from .stored_columns import read_columns
 
 
 class DatabaseInspector:
@@ -74,6 +75,14 @@ class DatabaseInspector:
                 "others": table_checks.list_other_tables(connection, scope),
                 "unpublishable": table_checks.explain_unpublishable_tables(connection, expanded),
             }
+
+    @handles(worker_api.ReadColumns)
+    def read_columns(self, request: worker_api.ReadColumns) -> StoredColumns:
+        with (
+            connect(request.dsn) as connection,
+            translate_errors(Sentence("The database's tables cannot be inspected")),
+        ):
+            return {"columns": read_columns(connection, request.tables)}
 
 
 @contextmanager

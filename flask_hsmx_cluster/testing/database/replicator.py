@@ -138,6 +138,10 @@ class Replicator:
     def expand_scope(self, request: worker_api.ExpandScope) -> api.ExpandedReplicationScope:
         return {"scope": request.scope}
 
+    @handles(worker_api.ReadColumns)
+    def read_columns(self) -> api.StoredColumns:
+        return {"columns": {}}
+
     @handles(inventory_api.TakeInventory)
     def take_inventory(self) -> inventory_api.InventoryReply:
         """Both servers read one database, so neither has local data."""
