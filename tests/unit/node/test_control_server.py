@@ -29,6 +29,7 @@ from flask_hsmx_cluster.errors import AgentUnavailable, ChecksFailed, ConfigErro
 from flask_hsmx_cluster.renewal.steps import KINDS
 from tests.support.declarations import list_request_classes
 from tests.support.waiting import wait_until
+from tests.unit.gateways import World
 
 
 class EchoDispatcher(Dispatcher):
@@ -439,3 +440,9 @@ def test_agent_counts_as_restarting_until_it_listens_again_or_its_time_is_up(
     server.start()
     server.stop()
     expect("is not running")
+
+
+def test_restart_leaves_the_note_for_callers(world: World) -> None:
+    world.a.service.restart(within_s=60)
+    with pytest.raises(AgentUnavailable, match="is restarting"):
+        ControlClient(Path(world.a.config.control_socket)).call("status")
