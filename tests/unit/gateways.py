@@ -438,7 +438,7 @@ def full_disk(store: NodeStore) -> Iterator[None]:
 
 
 class FakeEchoWindow:
-    """Replaces :class:`flask_hsmx_cluster.settings.checks.EchoWindow` where there are no real links."""
+    """Replaces :class:`flask_hsmx_cluster.membership.echo_window.EchoWindow` where there are no real links."""
 
     unheard: set[str] = set()
 
