@@ -134,9 +134,9 @@ class SharingPair:
 
     def fail_over(self, _request: FailOver | None = None) -> None:
         """Fail over as an operator does."""
-        self.active.waiting.check_requested_failover()
-        self.active.sharing.check_requested_failover()
-        self.active.undecided.check_failover_command()
+        self.active.waiting.check_operator_action("failover")
+        self.active.sharing.check_operator_action("failover")
+        self.active.undecided.check_operator_action("failover")
         self.active.sharing.require_replicated_data()
         self.move_role()
 

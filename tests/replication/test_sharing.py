@@ -296,7 +296,7 @@ def test_seeds_were_never_local(begin: Begin) -> None:
     release = with_table(AFTER, "spa")
     assert pair.b.list_at_stake(release) == ""
     pair.b.restart(release)
-    pair.a.sharing.check_requested_failover()
+    pair.a.sharing.check_operator_action("failover")
     pair.install(release)
     assert pair.b.sql("TABLE spa") == pair.a.sql("TABLE spa")
     assert pair.a.list_alarms() == {}
@@ -411,7 +411,8 @@ def test_new_table_with_rows_is_a_question_with_two_answers(begin: Begin) -> Non
     assert list_undecided(pair.a) == list_undecided(pair.b) == wanted
     with pytest.raises(RequestRefused, match="license_plate, lonely, scratch"):
         pair.fail_over()
-    pair.a.sharing.check_requested_failover()  # maintenance still moves the role
+    pair.a.sharing.check_operator_action("maintenance")  # it still moves the role
+    pair.a.undecided.check_operator_action("maintenance")
     for name in (LARGE_OBJECTS, "public.lonely", "public.guest", "public.misspelt", "public.license_plate"):
         with pytest.raises(RequestRefused) as refusal:
             pair.b.undecided.decide_tables(api.DecideTables(names=(name,), answer="shared"))
