@@ -52,7 +52,7 @@ def read_digests_of_parts(own: Connection, table: SharedTable, parts: Sequence[L
 
 def _select_parts(table: SharedTable, parts: Sequence[LocalPart]) -> Iterator[tuple[Sequence[str], str]]:
     """Yield columns, and the condition for the rows in which they have local values."""
-    if columns := sorted(part.column for part in parts if part.column):
+    if columns := sorted(part.column for part in parts if part.is_column):
         has_value = sql.SQL("pg_catalog.num_nonnulls({}) > 0").format(join_identifiers(columns))
         yield [*table.key, *columns], has_value.as_string()
     for part in parts:
