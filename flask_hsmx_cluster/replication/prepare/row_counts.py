@@ -52,7 +52,7 @@ def count_rows(connection: Connection, scope: Scope) -> dict[str, int]:
 def find_nonempty_tables(connection: Connection, names: Iterable[str]) -> tuple[str, ...]:
     """Return the quoted names of non-empty tables. A table that its owner cannot read is judged by its size."""
     tables = connection.execute(_EXISTING, (list(names),)).fetchall()
-    tests = [(name, oid, sql.SQL(f"(SELECT 1 FROM {name} LIMIT 1)")) for name, oid in tables]
+    tests = [polling.WantedNumber(name, oid, sql.SQL(f"(SELECT 1 FROM {name} LIMIT 1)")) for name, oid in tables]
     found = dict(polling.read_numbers(connection, polling.build_queries(connection, tests)))
     return tuple(
         name

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import cached_property
-from typing import Final
+from typing import Final, NamedTuple
 
 from psycopg.rows import TupleRow
 
@@ -49,7 +49,7 @@ LEFT JOIN pg_attrdef e ON (e.adrelid, e.adnum) = (fed.relid, fed.attnum)
 WHERE n.nspname <> %s AND c.relpersistence <> 't'
 ORDER BY s.seqrelid, t.oid, a.attnum
 """
-#: Selects each partition and inheriting table after its parent's oid.
+#: Selects the fields of each :class:`ChildTable`.
 _CHILDREN: Final = b"""
 SELECT inhparent, c.oid, nspname::text, relname::text, relkind = 'p',
     concat(relowner, relacl, nspacl, relrowsecurity, relforcerowsecurity)
@@ -61,6 +61,20 @@ CATALOGS: Final = (
     *("pg_sequence", "pg_class", "pg_namespace", "pg_attribute"),
     *("pg_attrdef", "pg_index", "pg_inherits", "pg_cast"),
 )
+
+
+class ChildTable(NamedTuple):
+    """A partition, or a table that inherits from another.
+
+    :param privileges: a text that changes when the table's owner or privileges do.
+    """
+
+    parent_oid: int
+    oid: int
+    schema: str
+    name: str
+    is_partitioned: bool
+    privileges: str
 
 
 @dataclass(frozen=True)
@@ -108,18 +122,15 @@ class SequenceDefinition:
 
 @dataclass(frozen=True)
 class SequenceCatalog:
-    """What the catalog says about sequences. Two are equal if no definition or privilege has changed.
-
-    :param children: the rows of ``_CHILDREN``.
-    """
+    """What the catalog says about sequences. Two are equal if no definition or privilege has changed."""
 
     rows: Sequence[TupleRow]
-    children: Sequence[TupleRow]
+    children: Sequence[ChildTable]
 
     @classmethod
     def read(cls, connection: Connection) -> SequenceCatalog:
         rows = connection.execute(_ALL, (SCHEMA,), prepare=True).fetchall()
-        return cls(rows, connection.execute(_CHILDREN).fetchall())
+        return cls(rows, [ChildTable(*row) for row in connection.execute(_CHILDREN)])
 
     def list_shared(self, scope: Scope) -> list[SequenceDefinition]:
         """Return the sequences, except those that only local tables and columns use."""

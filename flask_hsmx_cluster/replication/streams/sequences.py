@@ -222,7 +222,8 @@ def _build_position_queries(
     connection: Connection, sequences: Sequence[SequenceDefinition]
 ) -> list[polling.NumberQuery[int]]:
     """Superuser rights would be unsafe, because the host may have replaced a sequence with a view."""
-    return polling.build_queries(connection, [(each.oid, each.oid, _build_position_sql(each)) for each in sequences])
+    positions = [polling.WantedNumber(each.oid, each.oid, _build_position_sql(each)) for each in sequences]
+    return polling.build_queries(connection, positions)
 
 
 def _read_position(connection: Connection, sequence: SequenceDefinition) -> int | None:
