@@ -13,9 +13,9 @@ from flask_hsmx_cluster.sharing.record import Record, TableRecord
 PORT = TableScope("public", "port", "shared", key=("kind", "name"))
 
 
-def review(records: dict[str, TableRecord], found: list[HostTable], **occasion: Any) -> tables.Review:
+def review(records: dict[str, TableRecord], found: list[HostTable], **context: Any) -> tables.Review:
     record = Record("b", is_joining=False, is_formed=True, tables=records)
-    return tables.review(record, found, tables.Occasion(**{"is_start": True, **occasion}))
+    return tables.review(record, found, tables.ReviewContext(**{"is_start": True, **context}))
 
 
 def find_shared(wanted: TableScope, record: TableRecord) -> TableScope | None:
@@ -57,7 +57,7 @@ EXPECTED, REBUILT = TableRecord("shared"), TableRecord("shared", 6)
 PLATE = TableScope("public", "plate", "shared")
 RUNNING, FOLLOWING = {"is_start": False}, {"followed": ["public.plate"]}
 UNDECLARED = {"wanted": None}
-#: The records of ``plate`` and of a name that is gone, what the database says of ``plate``, the occasion, the outcome.
+#: The records of ``plate`` and of a name that is gone, what the database says of ``plate``, the context, the outcome.
 CASES = {
     "published": (LOCAL, None, {"sent": PLATE}, {}, "shared"),
     "taken back by another version": (SHARED, None, {}, {}, "kept"),
@@ -93,10 +93,10 @@ CASES = {
 
 @pytest.mark.parametrize("case", CASES)
 def test_past_and_declaration_say_what_is_shared(case: str) -> None:
-    named, renamed, facts, occasion, outcome = CASES[case]
+    named, renamed, facts, context, outcome = CASES[case]
     records = {name: each for name, each in (("public.plate", named), ("public.former", renamed)) if each}
     found = [HostTable("public", "plate", 7, ("id",), **{"wanted": PLATE, "is_independent": True, **facts})]
-    first = review(records, found, **occasion)
+    first = review(records, found, **context)
     assert ("kept" if first.kept else "ended" if first.ended else first.records["public.plate"].state) == outcome
-    again = review(first.records, found, **{**occasion, **RUNNING, "kept": first.kept})
+    again = review(first.records, found, **{**context, **RUNNING, "kept": first.kept})
     assert again == replace(first, ended=[]), "a second look changes nothing"
