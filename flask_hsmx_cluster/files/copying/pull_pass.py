@@ -8,7 +8,7 @@ import contextlib
 import os
 import shutil
 from collections.abc import Callable, Collection, Iterable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ...core.linux.clock import boot_time_s
@@ -24,6 +24,21 @@ from .sync_pass import SyncPass, require_free_disk_space
 
 #: Runs the command of a dry run with a scope as its input, and returns the changes that it lists.
 DryRun = Callable[[list[str], bytes], list[dry_run.RsyncItem]]
+
+
+@dataclass(frozen=True)
+class _Blocked:
+    """The paths at which a file and a folder trade places. Their new entries wait in an inbox.
+
+    :param waiting: the size of each file in the inbox.
+    :param gone: the other paths that the peer lacks. A folder that holds anything else is left to rsync.
+    :param moving: the new path of each of those whose content is in the inbox.
+    """
+
+    paths: set[bytes]
+    waiting: dict[bytes, int]
+    gone: set[bytes]
+    moving: dict[bytes, bytes]
 
 
 class PullPass(SyncPass):
@@ -89,7 +104,7 @@ class PullPass(SyncPass):
         awaits_approval: bool,
         run_dry: DryRun,
     ) -> None:
-        """Make the whole tree, or the scope, a copy of the peer's.
+        """Make the whole tree, or the scope, a copy of the peer's, in the five steps that the comments number.
 
         :param common_ns: the latest ``ctime`` of the files that both gateways have had; 0 if that is unknown.
         :param is_unfetched: this gateway was active, and the peer has not fetched its last changes.
@@ -97,46 +112,29 @@ class PullPass(SyncPass):
         :param awaits_approval: the last pass has left deletions for the operator to approve.
         :raises FullPassNeeded: a scoped pass has failed, or has found deletions that it must not make.
         """
-        if not self._state.knows_arrivals and common_ns:
-            # A moved file first arrives under its new name, and then loses its old one. The worker may have restarted
-            # in between, so every recent file counts as a possible new name.
-            self._state.record_arrivals(moves.list_files_changed_since(self._tree, common_ns))
-        self._state.knows_arrivals = True
-        arrived_before = self._state.arrived.copy()
-        dry = self._build_dry_run_command(checksum=repair)
-        changes = self._select_admitted(run_dry(dry, self._scope))
+        # 1. List the differences.
+        arrived_before = self._recall_arrivals(common_ns)
+        changes = self._select_admitted(run_dry(self._build_dry_run_command(checksum=repair), self._scope))
         self._read_withheld_list()
         self._files.forget_merge_base(self._tree.name)
         # Set the permissions first, so that no new content lands in a file that too many users may read.
         mode_problem = self._apply_file_permissions(self._tree, changes)
         routine = self._list_routine_deletions(changes, common_ns, is_joining)
         plan = dry_run.summarise_dry_run(changes, routine)
-        require_free_disk_space(self._tree, plan.size)
-        self._progress.of_files = plan.files
-        self._progress.of_size = plan.size
-        if not self._state.needs_first_pass:
-            self._state.record_new_files(self._tree, plan.coming)
-        elif self._state.approved is not None:
-            self._state.archive.start_new_archive()
+        self._prepare_for(plan)
         # This precedes the moves, because an upload looks moved if the peer has another one with the same content.
         # An incomplete pass may not have listed every upload.
         if is_unfetched and not self._state.is_complete:
             files = (item for item in changes if not item.is_directory)
             self._state.archive.set_unfetched(bool(self._list_undelivered(files, common_ns)))
-        blocked = self._list_blocked(changes)
-        waiting = self._download_blocked(changes, blocked) if blocked else {}
-        may_have_moves = blocked or plan.deleted_files or (self._scope and plan.deletions)
-        moved = self._pull_moves(changes, repair, blocked) if may_have_moves else {}
-        gone = {item.path for item in changes if item.is_deleted}.difference(blocked, moved)
-        leaving = moves.read_sizes(self._tree.path, gone) if waiting else {}
-        moving = moves.find_moves(self._tree.path, leaving, waiting, str(self._inbox))
-        moved |= moving
-        # A moved file is not new, so deleting it later must still count towards a mass deletion.
-        for old in moved.keys() - routine:
-            self._state.new.pop(moved[old], None)
+
+        # 2. Carry out the moves, which the dry run has listed as deletions.
+        moved, blocked = self._sort_out_moves(changes, plan, repair, routine)
         local_files -= len(arrived_before.intersection(moved.values()))  # they were counted under both names
         changes = [item for item in changes if not (item.is_deleted and item.path in moved)]
         plan = dry_run.summarise_dry_run(changes, routine)
+
+        # 3. Decide whether the remaining deletions wait for an operator.
         with self._state.lock:
             asks = dry_run.deletions_need_approval(
                 plan.deleted_files,
@@ -151,18 +149,16 @@ class PullPass(SyncPass):
             self._result.asks = plan.deleted_files
             self._result.of = local_files
             self._result.examples = plan.examples
-        elif blocked:
-            self._install(blocked, waiting, gone, moving)
-        kept = moves.read_sizes(self._tree.path, blocked if asks else ())  # their new paths may await the approval
-        received = self._pull_changes(changes, 0 if asks else plan.deletions, repair, kept)
-        if blocked:
-            shutil.rmtree(self._inbox, ignore_errors=True)
+
+        # 4. Copy, and delete unless that waits.
+        received = self._copy_changes(changes, blocked, plan.deletions, repair, may_delete=not asks)
         # Set the permissions again, because a default ACL may have restricted those of the new entries.
-        mode_problem = (
-            self._apply_file_permissions(self._tree, changes) if mode_problem or received or plan.files else ""
-        )
+        if mode_problem or received or plan.files:
+            mode_problem = self._apply_file_permissions(self._tree, changes)
         self._result.partly = self._result.partly or mode_problem
         self._apply_readers(self._list_entries_with_other_readers(changes))
+
+        # 5. Clean up, and record what the next pass must know.
         if not self._scope:
             remove_staging_directories(self._tree)
         if self._state.needs_first_pass:
@@ -173,6 +169,56 @@ class PullPass(SyncPass):
                 self._state.arrived -= arrived_before | {item.path for item in changes}
             if not asks:
                 self._state.record_comparing_pass(min(self._result.deleted, plan.deleted_files))
+
+    def _recall_arrivals(self, common_ns: int) -> set[bytes]:
+        """Return the files that have arrived before this pass, and may be the new names of moved ones."""
+        if not self._state.knows_arrivals and common_ns:
+            # A moved file first arrives under its new name, and then loses its old one. The worker may have restarted
+            # in between, so every recent file counts as a possible new name.
+            self._state.record_arrivals(moves.list_files_changed_since(self._tree, common_ns))
+        self._state.knows_arrivals = True
+        return self._state.arrived.copy()
+
+    def _prepare_for(self, plan: dry_run.DryRun) -> None:
+        """Require the disk space for the coming files, and tell the progress and the tree's state about them."""
+        require_free_disk_space(self._tree, plan.size)
+        self._progress.of_files = plan.files
+        self._progress.of_size = plan.size
+        if not self._state.needs_first_pass:
+            self._state.record_new_files(self._tree, plan.coming)
+        elif self._state.approved is not None:
+            self._state.archive.start_new_archive()
+
+    def _sort_out_moves(
+        self, changes: list[dry_run.RsyncItem], plan: dry_run.DryRun, repair: bool, routine: set[bytes]
+    ) -> tuple[dict[bytes, bytes], _Blocked]:
+        """Return the new path of each file that has only moved, and what :meth:`_install` has yet to put in place."""
+        root = self._tree.path
+        blocked = self._list_blocked(changes)
+        waiting = self._download_blocked(changes, blocked) if blocked else {}
+        may_have_moves = blocked or plan.deleted_files or (self._scope and plan.deletions)
+        moved = self._pull_moves(changes, repair, blocked) if may_have_moves else {}
+        gone = {item.path for item in changes if item.is_deleted}.difference(blocked, moved)
+        leaving = moves.read_sizes(root, gone) if waiting else {}
+        moving = moves.find_moves(root, leaving, waiting, str(self._inbox))
+        moved |= moving
+        # A moved file is not new, so deleting it later must still count towards a mass deletion.
+        for old in moved.keys() - routine:
+            self._state.new.pop(moved[old], None)
+        return moved, _Blocked(blocked, waiting, gone, moving)
+
+    def _copy_changes(
+        self, changes: list[dry_run.RsyncItem], blocked: _Blocked, deletions: int, repair: bool, may_delete: bool
+    ) -> list[bytes]:
+        """Install the blocked paths, and let rsync do the rest. Return the files that it has received."""
+        if may_delete and blocked.paths:
+            self._install(blocked)
+        # Otherwise the files at those paths stay, because their new paths may await the approval.
+        kept = moves.read_sizes(self._tree.path, () if may_delete else blocked.paths)
+        received = self._pull_changes(changes, deletions if may_delete else 0, repair, kept)
+        if blocked.paths:
+            shutil.rmtree(self._inbox, ignore_errors=True)
+        return received
 
     def _list_entries_with_other_readers(self, changes: list[dry_run.RsyncItem]) -> set[bytes]:
         """The peer's list says nothing about a file that it no longer has, so that one stays as it is."""
@@ -239,17 +285,11 @@ class PullPass(SyncPass):
         coming = [item for item in changes if item.is_received and _is_within(item.path, blocked)]
         return self._download(replace(self._tree, path=str(create_private_directory(self._inbox))), coming)
 
-    def _install(
-        self, blocked: Collection[bytes], waiting: dict[bytes, int], gone: set[bytes], moving: dict[bytes, bytes]
-    ) -> None:
-        """Give the blocked paths their entries from the inbox. Nothing that takes time happens between two of them.
-
-        :param waiting: the size of each file in the inbox.
-        :param gone: the paths that the peer lacks. A folder that holds anything else is left to rsync.
-        :param moving: the new path of each of those whose content is in the inbox.
-        """
+    def _install(self, blocked: _Blocked) -> None:
+        """Give the blocked paths their entries from the inbox. Nothing that takes time happens between two of them."""
         root, inbox = self._tree.path, str(self._inbox)
-        arrived = (path for path in blocked if os.path.lexists(os.path.join(inbox, os.fsdecode(path))))
+        waiting, gone, moving = blocked.waiting, blocked.gone, blocked.moving
+        arrived = (path for path in blocked.paths if os.path.lexists(os.path.join(inbox, os.fsdecode(path))))
         folders_first = sorted(arrived, key=waiting.__contains__)
         # Each path, with the old name of the entry that is there.
         ready = {path: path for path in folders_first if moves.holds_only(root, path, gone)}
@@ -272,9 +312,8 @@ class PullPass(SyncPass):
                     installed.add(path)
             received += (path for path in waiting if _is_within(path, installed))
         self._result.deleted += sum(path not in moving and _is_within(path, installed) for path in deleted)
-        self._remove_moved(
-            {old: new for old, new in moving.items() if _is_within(new, installed) and not _is_within(old, blocked)}
-        )
+        in_place = {old: new for old, new in moving.items() if _is_within(new, installed)}
+        self._remove_moved({old: new for old, new in in_place.items() if not _is_within(old, blocked.paths)})
         with self._state.lock:
             self._state.arrived.difference_update(moving.values())
 
