@@ -23,6 +23,7 @@ from ..core.agent_config import AgentConfig
 from ..core.decision.model import MAX_RESTART_S
 from ..core.health.alarm_journal import AlarmJournal
 from ..core.heartbeat import watchdog
+from ..core.heartbeat.handle import LoopHandle
 from ..core.heartbeat.loop import HeartbeatLoop
 from ..core.heartbeat.startup import ActiveTermFile
 from ..core.heartbeat.worker_clients import ArbiterClient, ServicesClient
@@ -169,6 +170,7 @@ def run(
         arbiter=arbiter,
         waits_when_behind=waits_when_behind,
     )
+    heartbeat = LoopHandle(loop)
     files = FilesProcess(config.log_level)
     ended = Shutdown()
     stopped = threading.Event()
@@ -185,7 +187,7 @@ def run(
     agent = Agent(
         config,
         store,
-        loop,
+        heartbeat,
         parts={
             AlarmJournal: loop.alarm_journal,
             ReplicatorProcess: replicator,
@@ -202,7 +204,7 @@ def run(
     )
     agent.add(WebAppMonitor(agent, agent.get(ReadinessManager), agent.status, probe_app))
     if post_to_peer is None:
-        agent.rpc.direct = DirectChannel(loop.send_direct_datagrams, agent.rpc.answer)
+        agent.rpc.direct = DirectChannel(heartbeat.send_direct_datagrams, agent.rpc.answer)
         loop.on_direct_datagram = agent.rpc.direct.receive
     register_features(agent)
     if register:
@@ -266,7 +268,7 @@ def run(
     log.info("Agent is stopping")
     watchdog.notify(watchdog.STOPPING)
     if not leaving.is_set():
-        left_s = loop.deliver_writes(
+        left_s = heartbeat.deliver_writes(
             lambda since: (
                 agent.newest_data.are_files_under_way(since) or any(each.is_copying() for each in agent.managers)
             ),
@@ -277,7 +279,7 @@ def run(
     if leaving.is_set():
         loop.end()
     else:
-        loop.stop()
+        heartbeat.stop()
     server.stop()
     if agent.rpc.direct:
         agent.rpc.direct.stop()

@@ -50,7 +50,7 @@ def test_a_carrier_change_while_settings_are_applied_is_noticed(
                 during.pop("later", lambda: None)()
             return {"lan0": PortFrames()}
 
-        loop._book.build = build  # type: ignore[assignment, method-assign]
+        loop._frame_cache.build = build  # type: ignore[assignment, method-assign]
         thread = threading.Thread(target=loop.run)
         thread.start()
         try:
@@ -60,8 +60,8 @@ def test_a_carrier_change_while_settings_are_applied_is_noticed(
                 other = (VirtualIP(ip_interface("10.0.0.101/24"), "lan0"),)
                 loop.apply(replace(membership, settings=replace(SETTINGS, virtual_ips=other), revision=2))
             assert not during, "it has changed"
-            assert loop._runtime is not None
-            assert loop.call(lambda: loop._runtime.core.ports["lan0"].carrier) is (state == "up")  # type: ignore[union-attr]
+            assert loop.runtime is not None
+            assert loop.call(lambda: loop.runtime.core.ports["lan0"].carrier) is (state == "up")  # type: ignore[union-attr]
         finally:
             loop.end()
             thread.join(5)

@@ -11,6 +11,7 @@ import pytest
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.heartbeat import uplinks
 from flask_hsmx_cluster.core.heartbeat.announcements import PortFrames
+from flask_hsmx_cluster.core.heartbeat.handle import LoopHandle
 from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
 from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime
 from flask_hsmx_cluster.core.heartbeat.startup import ActiveTermFile
@@ -67,7 +68,7 @@ def site(lab, tmp_path, monkeypatch):
             ip(f"route add default {route}")
         with lab.a.namespace.entered():
             loop = HeartbeatLoop(StoreWriter(SlowStore(lambda: None)), ActiveTermFile(tmp_path / "term"), 5555)
-            loop._book.build = lambda _membership, ports: dict.fromkeys(ports, PortFrames())
+            loop._frame_cache.build = lambda _membership, ports: dict.fromkeys(ports, PortFrames())
             thread = threading.Thread(target=loop.run)
             thread.start()
             try:
@@ -128,7 +129,7 @@ def test_the_uplinks_follow_from_the_settings_or_else_from_the_default_routes(si
 )
 def test_an_uplink_that_goes_down_stays_one_and_has_an_alarm(lab, site, fault, routes, severity):
     def alarm():
-        return [alarm["severity"] for alarm in loop.alarms() if alarm["key"] == "carrier_up0"]
+        return [alarm["severity"] for alarm in LoopHandle(loop).alarms() if alarm["key"] == "carrier_up0"]
 
     with site(OWN, routes) as (loop, heard):
         lab.a.namespace.ip(f"link set {fault} down")

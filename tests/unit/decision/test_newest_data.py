@@ -25,7 +25,7 @@ from flask_hsmx_cluster.core.decision.model import (
     Term,
     Timing,
 )
-from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
+from flask_hsmx_cluster.core.heartbeat.handle import LoopHandle
 from tests.tools.guarantees.cores import MAC, NOW, STRANGE_MAC, A, make_heartbeat, make_plan
 from tests.unit.heartbeat.runtimes import runtime_of
 
@@ -314,4 +314,4 @@ def test_only_a_delivered_handover_is_remembered_when_the_peers_commits_wait(gra
     happen(core, "hears", "ACTIVE", "SERVED", "synchronous")
     for result in ("no_result", "nothing"):
         happen(core, "finds", result)
-        assert HeartbeatLoop.read_standing(SimpleNamespace(_runtime=runtime)).served_in_sync is is_in_step
+        assert LoopHandle(SimpleNamespace(runtime=runtime)).read_standing().served_in_sync is is_in_step

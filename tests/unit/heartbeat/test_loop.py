@@ -13,8 +13,9 @@ import pytest
 from flask_hsmx_cluster.core.decision.events import Announce, HandoverEnded, Renew
 from flask_hsmx_cluster.core.decision.health import Health
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Role
+from flask_hsmx_cluster.core.heartbeat import applying, topology
 from flask_hsmx_cluster.core.heartbeat import loop as heartbeat_loop
-from flask_hsmx_cluster.core.heartbeat import topology
+from flask_hsmx_cluster.core.heartbeat.handle import LoopHandle
 from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
 from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime
 from flask_hsmx_cluster.core.heartbeat.startup import ActiveTermFile, reserve_initial_terms
@@ -47,14 +48,14 @@ def test_settings_that_were_replaced_meanwhile_are_not_applied_again(
     applied: list[Any] = []
     monkeypatch.setattr(loop, "_apply", applied.append)
     old: Any = SimpleNamespace()
-    loop._runtime = SimpleNamespace(membership=old)  # type: ignore[assignment]
+    loop.runtime = SimpleNamespace(membership=old)  # type: ignore[assignment]
     with loop._applying:
         thread = threading.Thread(target=loop._reapply_membership, args=(old,))
         thread.start()
-        loop._runtime = None
+        loop.runtime = None
     thread.join(60)
     assert not applied
-    loop._runtime = SimpleNamespace(membership=old)  # type: ignore[assignment]
+    loop.runtime = SimpleNamespace(membership=old)  # type: ignore[assignment]
     loop._reapply_membership(old)
     assert applied == [old]
 
@@ -70,16 +71,14 @@ def test_reference_address_is_probed_once_a_port_has_an_address_in_its_network(
         topology, "list_reference_addresses", lambda settings, ports: {"wan0": ["203.0.113.254"]} if there else {}
     )
     membership: Any = SimpleNamespace(settings=None)
-    loop._runtime = SimpleNamespace(stale=False)  # type: ignore[assignment]
+    loop.runtime = SimpleNamespace(stale=False)  # type: ignore[assignment]
     loop._check_reference_ports(membership)
-    assert loop._runtime is not None
-    assert loop._runtime.stale is there
+    assert loop.runtime is not None
+    assert loop.runtime.stale is there
 
 
 @pytest.mark.parametrize("renewed_at", [None, 1000.0])
-def test_settings_change_during_a_takeover_does_not_add_addresses_early(
-    loop: HeartbeatLoop, renewed_at: float | None
-) -> None:
+def test_settings_change_during_a_takeover_does_not_add_addresses_early(renewed_at: float | None) -> None:
     """A gateway that is becoming active waits for its data: a change of the settings meanwhile takes no addresses."""
     done: list[Any] = []
     lease = SimpleNamespace(addresses=[], routes=[])
@@ -87,7 +86,7 @@ def test_settings_change_during_a_takeover_does_not_add_addresses_early(
     new: Any = SimpleNamespace(core=core, lease=lease, perform=done.extend, remember_term=done.append)
     new.holds_addresses = lambda: NodeRuntime.holds_addresses(new)
     new.reconcile = lambda: done.append("reconciled")
-    loop._migrate_addresses(SimpleNamespace(lease=lease), new)  # type: ignore[arg-type]
+    applying.migrate_addresses(SimpleNamespace(lease=lease), new)  # type: ignore[arg-type]
     assert done == ([] if renewed_at is None else ["its term", Renew(), Announce(), "reconciled"])
 
 
@@ -96,11 +95,11 @@ def test_restart_right_after_a_takeover_waits_for_the_addresses(
 ) -> None:
     run_calls_inline(loop, monkeypatch)
     answers, left_at_request = [False, False, True], []
-    monkeypatch.setattr(HeartbeatLoop, "role", "active", raising=False)
-    monkeypatch.setattr(loop, "_request_role_change", lambda _event: left_at_request.append(len(answers)))
-    monkeypatch.setattr(loop, "_restart_memory", SimpleNamespace(save=lambda _core: None))
-    loop._runtime = SimpleNamespace(core=None, holds_addresses=lambda: answers.pop(0))  # type: ignore[assignment]
-    loop.prepare_restart(60.0)
+    monkeypatch.setattr(LoopHandle, "role", "active", raising=False)
+    monkeypatch.setattr(LoopHandle, "_request_role_change", lambda *_: left_at_request.append(len(answers)))
+    monkeypatch.setattr(loop, "restart_memory", SimpleNamespace(save=lambda _core: None))
+    loop.runtime = SimpleNamespace(core=None, holds_addresses=lambda: answers.pop(0))  # type: ignore[assignment]
+    LoopHandle(loop).prepare_restart(60.0)
     assert left_at_request == [0]
 
 
@@ -114,7 +113,7 @@ def test_failure_to_reapply_the_settings_is_retried_and_logged_once(
 
     monkeypatch.setattr(loop, "_apply", fail)
     runtime: Any = SimpleNamespace(membership=SimpleNamespace(), stale=False)
-    loop._runtime = runtime
+    loop.runtime = runtime
     for _ in range(3):
         runtime.stale = False
         loop._reapply_membership(runtime.membership)
@@ -129,9 +128,9 @@ def test_a_failed_failover_says_whether_the_addresses_were_released(
     run_calls_inline(loop, monkeypatch)
     core = SimpleNamespace(active=SimpleNamespace(handover=None), role=role)
     failed = HandoverEnded(False, "gw-b did not take over in time", 0.5)
-    loop._runtime = SimpleNamespace(core=core, dispatch=lambda _: loop._on_handover_ended(failed))  # type: ignore[assignment]
+    loop.runtime = SimpleNamespace(core=core, dispatch=lambda _: loop._on_handover_ended(failed))  # type: ignore[assignment]
     with pytest.raises(RequestRefused) as refusal:
-        loop.fail_over(force=False)
+        LoopHandle(loop).fail_over(force=False)
     assert remedy in refusal.value.remedy
 
 
@@ -147,13 +146,13 @@ def test_concurrent_handover_is_refused_and_the_first_gets_its_result(
         requested.set()
 
     core = SimpleNamespace(active=active, plan=SimpleNamespace(peer_name="gw-b"))
-    loop._runtime = SimpleNamespace(core=core, dispatch=dispatch)  # type: ignore[assignment]
+    loop.runtime = SimpleNamespace(core=core, dispatch=dispatch)  # type: ignore[assignment]
     results: list[Any] = []
-    first = threading.Thread(target=lambda: results.append(loop._hand_over(HandoverReason.REQUEST)))
+    first = threading.Thread(target=lambda: results.append(LoopHandle(loop)._hand_over(HandoverReason.REQUEST)))
     first.start()
     assert requested.wait(60)
     with pytest.raises(RequestRefused, match="in progress"):
-        loop._hand_over(HandoverReason.REQUEST)
+        LoopHandle(loop)._hand_over(HandoverReason.REQUEST)
     loop._on_handover_ended(HandoverEnded(True, "done", 0.002))
     first.join(60)
     assert results == [{"took_ms": 2.0, "to": "gw-b"}]
@@ -255,14 +254,14 @@ def test_messages_of_a_restarted_worker_are_read_although_its_descriptor_is_reus
 ) -> None:
     ours, theirs = socket.socketpair()
     loop.services.fileno = ours.fileno  # type: ignore[method-assign]
-    loop._listen_to_workers()
-    loop._listen_to_workers()
+    loop.listen_to_workers()
+    loop.listen_to_workers()
     number = ours.detach()
     again, far = socket.socketpair()
     os.dup2(again.fileno(), number)  # this closes the previous socket, which silently leaves the poll
     again.close()
     loop.services.fileno = lambda: number  # type: ignore[method-assign]
-    loop._listen_to_workers()
+    loop.listen_to_workers()
     far.send(b"x")
     assert loop._selector.wait(60) == [loop._readers[loop.services]]
     for connection in (theirs, far):
@@ -277,8 +276,8 @@ def test_loop_is_woken_only_for_health_reports_that_change_something(
     disk = Cause(CauseKind.DISK)
     health = Health()
     reports = []
-    loop._runtime = SimpleNamespace(core=SimpleNamespace(health=health), dispatch=reports.append)  # type: ignore[assignment]
+    loop.runtime = SimpleNamespace(core=SimpleNamespace(health=health), dispatch=reports.append)  # type: ignore[assignment]
     for bad in (False, True, False):
-        loop.report_health(disk, bad)
+        LoopHandle(loop).report_health(disk, bad)
         health.report(disk, bad, 0.0)
     assert [report.bad for report in reports] == [True, False]
