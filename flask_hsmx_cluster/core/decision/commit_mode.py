@@ -4,8 +4,33 @@ Commits wait for the peer while it is heard and its database, the *follower*, ke
 *degraded*: this gateway first tells the peer that it is behind, and then commits alone. The mode counts as synchronous
 again only after a test commit was seen waiting.
 
+Three state variables say how far that has got: the :class:`Request` that the database has yet to answer, its
+:class:`Setting`, and what is known of commits really :class:`Waiting`. This is the usual way through them:
+
+===============================================  ============  ============  ===============  ========
+what has happened                                request       setting       waiting          degraded
+===============================================  ============  ============  ===============  ========
+a term has begun                                 NONE          UNKNOWN       UNPROVEN         no
+the follower has caught up                       SYNCHRONOUS   SYNCHRONOUS   UNPROVEN         no
+the database has answered                        NONE          SYNCHRONOUS   UNPROVEN         no
+a test commit has waited                         NONE          SYNCHRONOUS   TESTED           no
+the peer lags or is silent, and is told so       NONE          SYNCHRONOUS   TESTED           yes
+it has acknowledged that, or its time is up      ASYNCHRONOUS  SYNCHRONOUS   TESTED           yes
+the database has answered                        NONE          ASYNCHRONOUS  UNPROVEN         yes
+===============================================  ============  ============  ===============  ========
+
+From there it goes on at the second row, but stays degraded until the fourth. A term that begins with a planned handover
+has a shorter way to the fourth row, on which no commit is confirmed alone:
+
+===============================================  ============  ============  ===============  ========
+the takeover has told the database to wait       NONE          SYNCHRONOUS   UNPROVEN         no
+a test commit has waited before the first write  NONE          SYNCHRONOUS   SINCE_PROMOTION  no
+===============================================  ============  ============  ===============  ========
+
 :mod:`.core` passes the replication worker's reports here. :mod:`.newest_data` and :mod:`.takeover` read the result.
 """
+
+from enum import Enum, auto
 
 from ..i18n.sentence import Sentence
 from .arbiter import Arbiter
@@ -31,6 +56,30 @@ FOLLOW_TIMEOUT_S = 1.7
 _PLANNED = (HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED)
 
 
+class Request(Enum):
+    """The commit mode for which the database was asked, until it answers."""
+
+    NONE = auto()
+    SYNCHRONOUS = auto()
+    ASYNCHRONOUS = auto()
+
+
+class Setting(Enum):
+    """The database's commit mode. In doubt it counts as synchronous, because then commits may need releasing."""
+
+    UNKNOWN = auto()  #: it has not said in this term; an earlier agent may have left it synchronous
+    SYNCHRONOUS = auto()  #: it has said so, or was told to be
+    ASYNCHRONOUS = auto()  #: it has said so, and was told nothing else since
+
+
+class Waiting(Enum):
+    """What shows that commits wait for the peer. The setting alone does not."""
+
+    UNPROVEN = auto()  #: nothing
+    SINCE_PROMOTION = auto()  #: the promotion has seen it, so every commit of this term has waited
+    TESTED = auto()  #: a test commit was seen waiting
+
+
 class CommitMode:
     """Whether the database is writable, which commit mode it is in, and which one it should be in."""
 
@@ -44,26 +93,50 @@ class CommitMode:
     def reset(self, degraded_since: float | None = None) -> None:
         """Forget the state of the term that has ended."""
         self.writable = False
-        self.synchronous = False  #: a commit was seen waiting for the peer
-        self._may_wait = False  #: the database was told to make commits wait
-        self.degraded_since = degraded_since  #: when commits stopped waiting for the peer, or None
         self.caught_up = False  #: the peer had all writes a moment ago
-        self._lost_since: float | None = None  #: since when the follower has not been caught up
-        #: the pending request: True for synchronous commits, None if there is none
-        self._requested_mode: bool | None = None
+        self.waiting = Waiting.UNPROVEN
+        self._setting = Setting.UNKNOWN
+
+        self._request = Request.NONE
         self._requested_at = NEVER
         self._refused = False  #: the database has refused that request
-        self._released = False  #: the database has confirmed that commits do not wait
-        self._acknowledge_by = NEVER  #: until when the peer may acknowledge that it is behind
+
+        # The steps into degraded mode, in their order
         self._follow_by = NEVER  #: until when the first commits of a term wait for the peer to follow
+        self._lost_since: float | None = None  #: since when the follower has not been caught up
         self._lag = ""  #: why the follower has been behind for too long, until degraded mode begins
         self._put_off_until: float | None = None  #: degraded mode is due, but waits for the peer's answer until then
-        self.has_always_waited = False  #: every commit of this term has waited, although no test commit has ended yet
+        self.degraded_since = degraded_since  #: when the peer was told that it is behind, or None
+        self._acknowledge_by = NEVER  #: until when the peer may acknowledge that
+
+    # What the states mean -------------------------------------------------------------------------------
+
+    @property
+    def synchronous(self) -> bool:
+        """Whether commits are known to wait for the peer, even if degraded mode is about to end that."""
+        return self.waiting is Waiting.TESTED
+
+    def commits_wait_for_peer(self) -> bool:
+        """Return whether commits wait for the peer and will continue to."""
+        return self.synchronous and self.degraded_since is None
+
+    def is_peer_in_sync(self) -> bool:
+        """Return whether the peer has every write that this gateway has confirmed."""
+        return self.waiting is Waiting.SINCE_PROMOTION or self.commits_wait_for_peer()
+
+    @property
+    def _may_wait(self) -> bool:
+        return self._setting is Setting.SYNCHRONOUS
+
+    @property
+    def _is_meant_to_wait(self) -> bool:
+        return self._may_wait and self._request is not Request.ASYNCHRONOUS
+
+    # Time -----------------------------------------------------------------------------------------------
 
     def deadline(self) -> float:
         """Return the boot-clock time at which commits stop waiting for the peer."""
-        waits = self._may_wait and self._requested_mode is not False and self.arbiter.is_role_secure()
-        if waits and self.state.peer_at is not None:
+        if self._is_meant_to_wait and self.arbiter.is_role_secure() and self.state.peer_at is not None:
             silent_at = NEVER if self._is_peer_restarting() else self.state.peer_at + self._silence_timeout_s()
             due_at = min(silent_at, self._follow_by)
             return min(max(due_at, self._put_off_until or due_at), self._acknowledge_by)
@@ -103,6 +176,8 @@ class CommitMode:
         self._put_off_until = self._put_off_until or self.own_stall.resumed_at + DEGRADE_AFTER_S
         return self.state.now < self._put_off_until
 
+    # Events ---------------------------------------------------------------------------------------------
+
     def on_claim(self, grant: Heartbeat | None, has_newest_data: bool) -> None:
         """Start a term. After a planned handover the peer replicates at once, so even the first commits can wait."""
         state = self.state
@@ -117,7 +192,8 @@ class CommitMode:
     def begin_awaiting_follower(self) -> bool:
         """Return whether the first commits of this term must wait from now on. The caller tells the database."""
         begins = self._follow_by < NEVER and not self._may_wait
-        self._may_wait |= begins
+        if begins:
+            self._setting = Setting.SYNCHRONOUS
         return begins
 
     def on_follower_report(self, event: FollowerStateReported, is_stopping_writes: bool) -> None:
@@ -125,19 +201,19 @@ class CommitMode:
         state = self.state
         self.caught_up = event.caught_up
         self._lag = ""
-        lost = self._requested_mode is not None and state.now - self._requested_at > REPLY_TIMEOUT_S
+        lost = self._request is not Request.NONE and state.now - self._requested_at > REPLY_TIMEOUT_S
         if self._refused or lost:  # wait before retrying, because a full disk would refuse again
-            self._requested_mode = None
+            self._request = Request.NONE
             self._refused = False
         if not state.plan.synchronous:
-            if self._may_wait or not self._released:  # an earlier agent may have left synchronous commits on
-                self._request_commit_mode(False)
+            if self._setting is not Setting.ASYNCHRONOUS:
+                self._request_commit_mode(Request.ASYNCHRONOUS)
             return
         if event.caught_up:
             self._lost_since = None
             self._acknowledge_by = NEVER
             if not self.commits_wait_for_peer() and state.is_peer_fresh():
-                self._request_commit_mode(True)
+                self._request_commit_mode(Request.SYNCHRONOUS)
         elif self._follow_by == NEVER:
             if self._lost_since is None:
                 self._lost_since = state.now
@@ -150,10 +226,6 @@ class CommitMode:
                 )
                 self._enter_degraded_mode(self._lag)
 
-    def commits_wait_for_peer(self) -> bool:
-        """Return whether commits wait for the peer and will continue to."""
-        return self.synchronous and self.degraded_since is None
-
     def on_promoted(self, term: Term) -> None:
         """Record a promotion. One that comes after the end of its term gives no right to write."""
         self.writable = self.state.term == term and self.state.is_active()
@@ -163,7 +235,7 @@ class CommitMode:
 
     def on_writes_stopped(self) -> None:
         if DATABASE_DOWN not in self.state.health.present():  # a database that is down keeps its commit mode
-            self.synchronous = self.has_always_waited = False
+            self.waiting = Waiting.UNPROVEN
 
     def on_following(self) -> None:
         """End degraded mode, because this gateway is passive and hears an active peer."""
@@ -172,39 +244,37 @@ class CommitMode:
     def on_first_commits_waiting(self) -> None:
         """Tell the peer that this term has confirmed no write without it."""
         if self._follow_by < NEVER:
-            self.has_always_waited = True
+            self.waiting = Waiting.SINCE_PROMOTION
             self.state.send(MessageType.BEAT)
-
-    def is_peer_in_sync(self) -> bool:
-        """Return whether the peer has every write that this gateway has confirmed."""
-        return self.has_always_waited or self.commits_wait_for_peer()
 
     def on_commit_mode_set(self, on: bool | None) -> None:
         """Record the commit mode that the database now keeps; None if it refused the change."""
         if on is None:
             self._refused = True
             return
-        if self._requested_mode in (on, None):  # a reply for another mode means that a later request is pending
-            self._requested_mode = None
-        self._released = not on
-        self._may_wait = on or self._requested_mode is True
-        self.synchronous &= on
-        self.has_always_waited &= on
+        answered = Request.SYNCHRONOUS if on else Request.ASYNCHRONOUS
+        if self._request is answered:  # otherwise a later request is pending
+            self._request = Request.NONE
+        self._setting = Setting.SYNCHRONOUS if on or self._request is Request.SYNCHRONOUS else Setting.ASYNCHRONOUS
+        if not on:
+            self.waiting = Waiting.UNPROVEN
 
     def on_test_commit(self, waited: bool) -> None:
         """Count commits as synchronous only while test commits wait for the peer."""
+        if not self._is_meant_to_wait:
+            return
+        is_degrading = self._acknowledge_by != NEVER
+        if waited and not self.commits_wait_for_peer() and not is_degrading:
+            self._enter_synchronous_mode()
+        elif not waited and self.waiting is not Waiting.UNPROVEN:
+            self.waiting = Waiting.UNPROVEN
+            self._tell_peer_about_degraded_mode(Sentence("PostgreSQL does not make commits wait"))
+
+    # Changing the mode ----------------------------------------------------------------------------------
+
+    def _enter_synchronous_mode(self) -> None:
         state = self.state
-        if not self._may_wait or self._requested_mode is False:
-            return
-        if not waited:
-            if self.synchronous or self.has_always_waited:
-                self.synchronous = False
-                self._tell_peer_about_degraded_mode(Sentence("PostgreSQL does not make commits wait"))
-            return
-        if self.commits_wait_for_peer() or self._acknowledge_by != NEVER:
-            return
-        self.synchronous = True
-        self.has_always_waited = False
+        self.waiting = Waiting.TESTED
         self._follow_by = NEVER
         since = self.degraded_since
         self.degraded_since = None
@@ -219,7 +289,7 @@ class CommitMode:
         if self._put_off_degraded_mode():
             return
         self._lag = ""
-        if self._requested_mode is False:
+        if self._request is Request.ASYNCHRONOUS:
             return
         self._tell_peer_about_degraded_mode(why)
         if self._acknowledge_by == NEVER:
@@ -228,7 +298,8 @@ class CommitMode:
 
     def _tell_peer_about_degraded_mode(self, why: str) -> None:
         state = self.state
-        self.has_always_waited = False
+        if self.waiting is Waiting.SINCE_PROMOTION:
+            self.waiting = Waiting.UNPROVEN
         self._follow_by = NEVER
         if self.degraded_since is None:
             self.degraded_since = state.now
@@ -248,14 +319,15 @@ class CommitMode:
         knows = state.peer is not None and state.peer.position == Position.BEHIND
         if knows or not state.is_peer_fresh() or state.now >= self._acknowledge_by:
             self._acknowledge_by = NEVER
-            self._request_commit_mode(False)
+            self._request_commit_mode(Request.ASYNCHRONOUS)
 
-    def _request_commit_mode(self, on: bool) -> None:
-        if self._requested_mode is not on:
-            self._requested_mode = on
+    def _request_commit_mode(self, request: Request) -> None:
+        if self._request is not request:
+            self._request = request
             self._requested_at = self.state.now
-            self._may_wait |= on
-            self.state.emit(SetSynchronous(on))
+            if request is Request.SYNCHRONOUS:
+                self._setting = Setting.SYNCHRONOUS
+            self.state.emit(SetSynchronous(request is Request.SYNCHRONOUS))
 
     def forget_peer(self) -> None:
         """Stop waiting for a peer that has left the cluster."""
@@ -264,4 +336,4 @@ class CommitMode:
         self.degraded_since = None
         self._acknowledge_by = NEVER
         if self._may_wait:
-            self._request_commit_mode(False)
+            self._request_commit_mode(Request.ASYNCHRONOUS)

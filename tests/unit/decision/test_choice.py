@@ -7,6 +7,7 @@ import pytest
 
 from flask_hsmx_cluster.core.decision import events, model
 from flask_hsmx_cluster.core.decision.choice import TRIAL_RETRY_S, Stay
+from flask_hsmx_cluster.core.decision.commit_mode import Waiting
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Path, PortReport, Role, Traffic
 from flask_hsmx_cluster.core.decision.suspicions import Suspicion
@@ -77,7 +78,8 @@ def create_gateway(has: Situation) -> Core:
     core.paths["sync"].heard_at = None if has("no_data_link") else core.now
     core.commit_mode.writable = not has("read_only")
     core.commit_mode.caught_up = not has("peer_behind")
-    core.commit_mode.has_always_waited = not (has("peer_behind") or has("peer_just_caught_up"))
+    has_written_alone = has("peer_behind") or has("peer_just_caught_up")
+    core.commit_mode.waiting = Waiting.UNPROVEN if has_written_alone else Waiting.SINCE_PROMOTION
     core.newest.writes_wait = lambda: has("writes_wait")
     core.is_peer_app_down = has("peer_app_down")
     core.peer = replace(

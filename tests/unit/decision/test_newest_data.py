@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.commit_mode import Waiting
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import (
     NEVER,
@@ -92,7 +93,7 @@ def happen(core, verb, *words):
         case "follower":
             event = events.FollowerStateReported(True, "caught_up" in words)
         case "commits_wait":
-            core.commit_mode.has_always_waited = True
+            core.commit_mode.waiting = Waiting.SINCE_PROMOTION
         case "fault":
             core.health.causes.add(Cause(CauseKind[words[0]]))
         case "host_on":
