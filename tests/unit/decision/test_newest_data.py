@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.commit_mode import Waiting
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import (
     NEVER,
@@ -25,7 +26,7 @@ from flask_hsmx_cluster.core.decision.model import (
     Term,
     Timing,
 )
-from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
+from flask_hsmx_cluster.core.heartbeat.handle import LoopHandle
 from tests.tools.guarantees.cores import MAC, NOW, STRANGE_MAC, A, make_heartbeat, make_plan
 from tests.unit.heartbeat.runtimes import runtime_of
 
@@ -92,7 +93,7 @@ def happen(core, verb, *words):
         case "follower":
             event = events.FollowerStateReported(True, "caught_up" in words)
         case "commits_wait":
-            core.commit_mode.has_always_waited = True
+            core.commit_mode.waiting = Waiting.SINCE_PROMOTION
         case "fault":
             core.health.causes.add(Cause(CauseKind[words[0]]))
         case "host_on":
@@ -314,4 +315,4 @@ def test_only_a_delivered_handover_is_remembered_when_the_peers_commits_wait(gra
     happen(core, "hears", "ACTIVE", "SERVED", "synchronous")
     for result in ("no_result", "nothing"):
         happen(core, "finds", result)
-        assert HeartbeatLoop.read_standing(SimpleNamespace(_runtime=runtime)).served_in_sync is is_in_step
+        assert LoopHandle(SimpleNamespace(runtime=runtime)).read_standing().served_in_sync is is_in_step
