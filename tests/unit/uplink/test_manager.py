@@ -343,6 +343,31 @@ def test_what_the_active_gateway_does_not_pass_either_is_untested(pair, on_activ
     assert text in pair.b.proof().text
 
 
+@pytest.mark.parametrize("result", [failing(), failing(Step.NAT), CannotInject("No packets can be injected.")])
+def test_many_networks_are_tested_in_short_runs_with_no_pause_until_each_has_a_result(pair, result):
+    networks = tuple(Network(ip_interface(f"172.20.{n}.1/24"), f"lan{n}") for n in range(1, 251))
+    pair.settings = replace(SETTINGS, networks=networks)
+    for gateway in (pair.a, pair.b):
+        gateway.result = result
+        watches = gateway.tests.get_site().watches
+        counts = [sum(watch.is_traced for watch in watches)]
+        while gateway.due_at.pop(manager.UPLINK_JOB, None) is not None and len(counts) < 20:
+            gateway.tests.check()
+            counts.append(sum(watch.is_traced for watch in watches))
+        assert counts == [*range(1, 251, 32), 251]
+
+
+def test_a_test_that_raises_is_not_repeated_without_a_pause(pair):
+    pair.settings = TWELVE
+    pair.b.result = OSError("Too many open files")
+    pair.b.tests.get_site()
+    pair.b.due_at.clear()
+    with pytest.raises(OSError, match="open files"):
+        pair.b.tests.check()
+    assert not pair.b.due_at
+    assert pair.b.tests.periodic_jobs()[manager.UPLINK_JOB][0]() == manager.RETRACE_INTERVAL_S
+
+
 @pytest.mark.parametrize("declared", ["services", "hooks"])
 def test_one_missing_nat_rule_is_named_among_many_networks_whatever_the_firmware_declares(pair, declared):
     setattr(pair.firmware, declared, ("any",))
