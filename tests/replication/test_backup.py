@@ -221,9 +221,10 @@ def agent(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(params=["small tables", "large tables"])
 def any_size(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The rows of large tables are matched before the lock."""
+    """The rows of large tables are matched before the lock. They fill their pages, so they count as narrow."""
     if request.param == "large tables":
         monkeypatch.setattr(rows, "MIN_MATCHED_BYTES", 0)
+        monkeypatch.setattr(rows, "MAX_JOINED_ROW_BYTES", 2**30)
 
 
 @pytest.mark.usefixtures("any_size")
@@ -262,6 +263,7 @@ def test_restore_undoes_the_writes_between_matching_and_locking(
     gateways: TwoGateways, file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rows, "MIN_MATCHED_BYTES", 0)
+    monkeypatch.setattr(rows, "MAX_JOINED_ROW_BYTES", 2**30)
     a, b = gateways.a, gateways.b
     back_up(a, file)
     shared = read(a), read(b)

@@ -6,27 +6,29 @@ The app waits while the tables are locked. So the rows of a large table that are
 beforehand. PostgreSQL never alters a version of a row, so under the lock it suffices to see that the version remains.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from psycopg import errors, sql
 
 from ..postgres.catalog import SharedTable
-from ..postgres.connections import fetch_first_value
 from ..postgres.row_sql import build_row_text_sql, join_identifiers, join_with_commas
 from .owners import Owners
 from .staging import get_staging_table
 
 #: A smaller table is compared only under the lock, because that is as fast as the additional statements.
 MIN_MATCHED_BYTES: Final = 200_000
+#: A join copies its rows to temporary files. So it gets only the digests of rows that are larger on average.
+MAX_JOINED_ROW_BYTES: Final = 300
 
-_SIZE: Final = "SELECT pg_table_size(%s::text::regclass)"
+_SIZE: Final = "SELECT pg_table_size(oid), reltuples FROM pg_class WHERE oid = %s::text::regclass"
 #: Stores for each of the backup's rows the version of an identical row, if there is one. A later row may get the same
 #: place, but not the same writer. Nothing can move the rows, because this statement's lock lasts until the commit.
 _MATCH: Final = """
 CREATE TABLE {matched} AS
 SELECT present.part, present.place, present.writer, staged.place AS source
-FROM ({staged}) AS staged LEFT JOIN ({present}) AS present USING (content, copy);
+FROM ({staged}) AS staged LEFT JOIN ({present}) AS present
+ON (present.key, present.copy) = (staged.key, staged.copy) AND {is_same};
 ANALYZE {matched}
 """
 #: Selects one row if the matches save more time under the lock than it takes to check them.
@@ -45,12 +47,14 @@ ANALYZE {unmatched}
 _COMPARE: Final = """
 CREATE TABLE {differing} AS
 SELECT present.part, present.place, staged.place AS source FROM ({present}) AS present FULL JOIN ({staged}) AS staged
-USING (key, copy) WHERE present.content IS DISTINCT FROM staged.content
+USING (key, copy) WHERE present.place IS NULL OR staged.place IS NULL OR NOT {is_same}
 """
-#: ``OFFSET 0`` keeps PostgreSQL from computing the digests of rows that are not chosen.
+#: Comparing the stored bytes works for any type, and is much faster than writing text. But a backup has only the text,
+#: and some values have several forms, such as NaN. So the text decides if the bytes differ.
+_IS_SAME: Final = "(pg_catalog.record_image_eq(ROW({0}), ROW({1})) OR ROW({0})::text = ROW({1})::text)"
+#: ``OFFSET 0`` keeps PostgreSQL from computing the keys of rows that are not chosen.
 _SIDE: Final = """
-SELECT tableoid AS part, ctid AS place, xmin AS writer, sha256(textsend({key})) AS key, {copy} AS copy,
-    sha256(textsend({row})) AS content
+SELECT tableoid AS part, ctid AS place, xmin AS writer, {key} AS key, {copy} AS copy{values}
 FROM {table} WHERE ({rows}) AND {chosen} OFFSET 0
 """
 _DELETE: Final = """
@@ -92,7 +96,9 @@ class Difference:
         self._unmatched = sql.Identifier("pg_temp", f"hsmx_unmatched_{table.oid}")
         #: The number of rows to insert, update or delete. :meth:`compare` sets it.
         self.size = 0
-        staged_bytes = fetch_first_value(owners.connection, _SIZE, get_staging_table(table).as_string())
+        [(staged_bytes, staged_rows)] = owners.connection.execute(_SIZE, (get_staging_table(table).as_string(),))
+        may_mix_types = any(name != source for name, source in self._sources.items())
+        self._uses_digests = may_mix_types or staged_bytes > staged_rows * MAX_JOINED_ROW_BYTES
         self._is_matched = False
         if staged_bytes >= MIN_MATCHED_BYTES:
             self._execute(_MATCH, **self._select_sides())
@@ -125,21 +131,39 @@ class Difference:
         self._execute(_INSERT)
 
     def _select_sides(self, present: str = "true", staged: str = "true") -> dict[str, sql.Composed]:
-        """Return the queries for the digests of the table's rows and of the backup's rows that meet a condition."""
+        """Return the queries for the table's and the backup's rows that meet a condition, and how to compare them."""
         sources = [self._sources[name] for name in self._compared]
+        count = len(self._list_values(sources))
+        fields = (
+            join_with_commas(sql.Identifier(side, f"value_{place}") for place in range(count))
+            for side in ("present", "staged")
+        )
         return {
-            "present": self._select_digests(self.table.only, self._compared, present),
-            "staged": self._select_digests(get_staging_table(self.table), sources, staged),
+            "present": self._select_rows(self.table.only, self._compared, present),
+            "staged": self._select_rows(get_staging_table(self.table), sources, staged),
+            "is_same": sql.SQL(_IS_SAME).format(*fields),
         }
 
-    def _select_digests(self, table: sql.Composable, columns: Iterable[str], chosen: str) -> sql.Composed:
-        row = build_row_text_sql([sql.Identifier(name) for name in columns])
-        key = build_row_text_sql([sql.Identifier(name) for name in self.table.key]) if self.table.key else row
-        copy = "1" if self.table.key else "row_number() OVER (PARTITION BY sha256(textsend({})))"
+    def _list_values(self, columns: Sequence[str]) -> list[sql.Composable]:
+        """Return what is compared of two rows with the same key. Without a key, their digest is the key."""
+        if not self.table.key:
+            return []
+        return [_build_digest_sql(columns)] if self._uses_digests else list(map(sql.Identifier, columns))
+
+    def _select_rows(self, table: sql.Composable, columns: Sequence[str], chosen: str) -> sql.Composed:
+        if self.table.key:
+            key = sql.SQL("textsend({})").format(build_row_text_sql(list(map(sql.Identifier, self.table.key))))
+        else:
+            key = _build_digest_sql(columns)
         return sql.SQL(_SIDE).format(
             key=key,
-            copy=sql.SQL(copy).format(row),
-            row=row,
+            copy=sql.SQL("1" if self.table.key else "row_number() OVER (PARTITION BY {})").format(key),
+            values=sql.Composed(
+                [
+                    sql.SQL(", {} AS {}").format(value, sql.Identifier(f"value_{place}"))
+                    for place, value in enumerate(self._list_values(columns))
+                ]
+            ),
             table=table,
             rows=sql.SQL(self.table.rows or "true"),
             chosen=sql.SQL(chosen).format(self._unmatched),
@@ -169,3 +193,7 @@ class Difference:
                 all_values=join_with_commas([*(values[name] for name in self._compared), *kept]),
             ),
         )
+
+
+def _build_digest_sql(columns: Sequence[str]) -> sql.Composed:
+    return sql.SQL("sha256(textsend({}))").format(build_row_text_sql(list(map(sql.Identifier, columns))))
