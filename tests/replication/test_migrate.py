@@ -12,6 +12,7 @@ from flask_hsmx_cluster.replication.migration import migrator, set_aside
 from flask_hsmx_cluster.replication.migration.api import Model
 from flask_hsmx_cluster.replication.migration.worker_api import FindMisfits
 from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
+from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.migration_config import RENEW_TIMEOUT_S, SESSION_NAME
 from tests.support.waiting import wait_until
@@ -72,6 +73,23 @@ def test_migrate_command_migrates_every_row_once_and_keeps_local_columns(form: F
     assert a.ask("aside")["sets"] == []
     gateways.fail_over()
     a.sql("INSERT INTO log VALUES (1)")
+
+
+def test_what_a_takeover_does_not_need_is_set_up_when_writes_have_resumed(form: Form) -> None:
+    gateways, history = form(sql("CREATE SEQUENCE visit; ALTER TABLE guest ALTER seen SET DEFAULT nextval('visit')"))
+    a, b = gateways.a, gateways.b
+    may_draw = f"SELECT has_sequence_privilege('{APPLY_ROLE}', 'visit', 'USAGE')"
+
+    def look_during_pause(phase: str) -> None:
+        if phase == "published":
+            assert not b.ask("look")["checks"]["renew"]
+            assert b.sql(may_draw) == [(False,)]
+
+    b.migrate(history, at=look_during_pause)
+    assert [b.check()["renew"], b.check()["renew"]] == [True, False]
+    a.migrate(history)
+    assert a.sql(may_draw) == b.sql(may_draw) == [(True,)]
+    assert not a.check()["renew"]
 
 
 @pytest.mark.thorough

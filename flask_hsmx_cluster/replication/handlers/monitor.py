@@ -105,7 +105,7 @@ class Monitor:
             checked["findings"] = []
         else:
             self._installer.tables.poll(connection, self._installer.declared, self._databases.setup.scope)
-            checked["renew"] = self._installer.tables.needs_repair
+            checked["renew"] = self._installer.tables.needs_repair or self._migrator.awaits_setup
             if writable or (follows and not following["under_way"]):
                 self._migrator.views.poll(connection)
         listening = check_server_listens_on_links(connection, self._databases.setup.listen)
