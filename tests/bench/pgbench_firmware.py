@@ -1,4 +1,4 @@
-"""A firmware that shares pgbench's tables. Like a hotel's, it also has a bulk table, and so a second stream."""
+"""A firmware that shares pgbench's tables. A bulk table, such as a hotel's accounting, gives it a second stream."""
 
 import os
 
@@ -10,7 +10,7 @@ from flask_hsmx_cluster import HSMXCluster
 from sample_app.lab.bare_firmware import read_environment
 
 TABLES = ("pgbench_accounts", "pgbench_branches", "pgbench_tellers", "pgbench_history")
-CREATE_BULK_TABLE = "CREATE TABLE accounting (id integer PRIMARY KEY)"
+BULK_TABLE = "accounting"
 
 
 def create_app() -> Flask:
@@ -19,6 +19,7 @@ def create_app() -> Flask:
     app.config.update(read_environment())
     app.config["SQLALCHEMY_DATABASE_URI"] = os.environ.get("SQLALCHEMY_DATABASE_URI", "postgresql+psycopg://hsmx@/hsmx")
     db = SQLAlchemy(app)
-    db.Table("accounting", sa.Column("id", sa.Integer, primary_key=True), info={"cluster": "bulk"})
+    if os.environ.get("FIRMWARE_HAS_BULK_TABLE"):
+        db.Table(BULK_TABLE, sa.Column("id", sa.Integer, primary_key=True), info={"cluster": "bulk"})
     HSMXCluster(app, db, allow_unprotected=True, scope=dict.fromkeys(TABLES, "shared"))
     return app

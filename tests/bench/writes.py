@@ -4,6 +4,9 @@ All three commit synchronously, run on the same two gateways, and replicate over
 use TLS too, and otherwise PostgreSQL's default settings. The three take short turns in a changing order, and each ratio
 compares the turns of one run.
 
+In the cases ``bulk_...``, the firmware has a bulk table, and plain logical replication has a second stream too. They
+get a lab of their own, as does ``--former``. So compare only the ratios between labs.
+
 *cpu*: the processor time of all of PostgreSQL's processes on the active or the passive gateway, for each transaction.
 """
 
@@ -25,22 +28,28 @@ from sample_app.lab.postgres import PostgresServer, binaries
 from sample_app.lab.privileges import NO_CAPABILITIES, POSTGRES_UID
 from tests.support.waiting import wait_until
 
-from .pgbench_firmware import CREATE_BULK_TABLE, TABLES
+from . import former, pgbench_firmware
+from .pgbench_firmware import BULK_TABLE, TABLES
 from .results import Results
 from .stages import Figures
 
-APP = "tests.bench.pgbench_firmware:create_app"
+APP = "pgbench_firmware:create_app"
 CONTENDERS = ("this", "logical", "physical")
 CLIENTS = (1, 4)
 #: The length of a turn, s. It includes what the agents do once a second.
 TURN_S = 2
 #: pgbench's scale. Four clients need four branches, or they wait for each other's commits.
 SCALE = 4
-UNITS = {
+_FIGURES = {
     **{f"{clients}_tps_{name}": "1/s" for clients in CLIENTS for name in CONTENDERS},
     **{f"{clients}_this_by_{name}": "ratio" for clients in CLIENTS for name in CONTENDERS[1:]},
     **{f"{n}_cpu_{role}_{name}": "us" for n in CLIENTS for role in ("active", "passive") for name in CONTENDERS},
 }
+#: What the cases of each lab begin with.
+_PREFIXES = ("", former.case(""), "bulk_", former.case("bulk_"))
+UNITS = {prefix + name: unit for prefix in _PREFIXES for name, unit in _FIGURES.items()}
+_CREATE_BULK_TABLE = f"CREATE TABLE {BULK_TABLE} (id integer PRIMARY KEY)"
+_STREAMS = "SELECT FROM pg_stat_replication WHERE state = 'streaming'"
 _STANDBY = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync' AND state = 'streaming'"
 
 
@@ -116,23 +125,31 @@ def _copy_server(servers: Servers) -> None:
     servers.active.start()
 
 
-def _wait_for_standby(active: PostgresServer) -> None:
-    _execute(active, "ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
+def _wait_for_standby(active: PostgresServer, name: str) -> None:
+    _execute(active, f"ALTER SYSTEM SET synchronous_standby_names = '{name}'", "SELECT pg_reload_conf()")
     wait_until(lambda: _execute(active, _STANDBY))
 
 
+def _subscribe(lab: Lab, servers: Servers, name: str, tables: Sequence[str], synchronous: bool) -> None:
+    _execute(servers.active, f"CREATE PUBLICATION {name} FOR TABLE {', '.join(tables)}")
+    _execute(
+        servers.passive,
+        f"CREATE SUBSCRIPTION {name} CONNECTION 'host={_sync_address(lab.a)} port=5433 user=postgres dbname=hsmx' "
+        f"PUBLICATION {name} WITH (copy_data = false, synchronous_commit = {'on' if synchronous else 'off'})",
+    )
+
+
 @contextlib.contextmanager
-def _logical(lab: Lab) -> Iterator[Servers]:
+def _logical(lab: Lab, has_bulk_table: bool) -> Iterator[Servers]:
     with _plain_servers(lab, "logical", 5433, wal_level="logical") as servers:
         _copy_server(servers)
         servers.passive.start()
-        _execute(servers.active, f"CREATE PUBLICATION plain FOR TABLE {', '.join(TABLES)}")
-        _execute(
-            servers.passive,
-            f"CREATE SUBSCRIPTION plain CONNECTION 'host={_sync_address(lab.a)} port=5433 user=postgres dbname=hsmx' "
-            "PUBLICATION plain WITH (copy_data = false, synchronous_commit = on)",
-        )
-        _wait_for_standby(servers.active)
+        _subscribe(lab, servers, "plain", TABLES, synchronous=True)
+        if has_bulk_table:
+            for server in servers:
+                _execute(server, _CREATE_BULK_TABLE)
+            _subscribe(lab, servers, "bulk", [BULK_TABLE], synchronous=False)
+        _wait_for_standby(servers.active, "plain")
         yield servers
 
 
@@ -144,23 +161,29 @@ def _physical(lab: Lab) -> Iterator[Servers]:
         with (servers.passive.data / "postgresql.conf").open("a") as configuration:
             configuration.write(f"primary_conninfo = 'host={_sync_address(lab.a)} port=5434 user=postgres'\n")
         servers.passive.start()
-        _wait_for_standby(servers.active)
+        _wait_for_standby(servers.active, "*")
         yield servers
 
 
 @contextlib.contextmanager
-def contenders(heartbeat_ms: int = 100) -> Iterator[dict[str, Servers]]:
+def contenders(has_bulk_table: bool, is_former: bool) -> Iterator[dict[str, Servers]]:
     """Give the three pairs of servers, each with pgbench's tables and a synchronous standby."""
     with Lab(sync="switch", backup="switch", app=APP, postgres=True) as lab:
+        if is_former:
+            former.install(lab)
+        for gateway in lab.gateways:
+            shutil.copy(pgbench_firmware.__file__, gateway.directory)
+            gateway.environment["FIRMWARE_HAS_BULK_TABLE"] = "yes" if has_bulk_table else ""
         lab.start()
         this = Servers(*(gateway.postgres_in_place() for gateway in lab.gateways))
         pgbench(this.active, "--initialize", "--quiet", "--scale", SCALE)
         pgbench(this.passive, "--initialize", "--init-steps", "dtp")
-        for server in this:
-            _execute(server, CREATE_BULK_TABLE, user="hsmx")
-        with _logical(lab) as logical, _physical(lab) as physical:
-            form(lab, heartbeat_ms=heartbeat_ms, timeout_s=200)
+        for server in this if has_bulk_table else ():
+            _execute(server, _CREATE_BULK_TABLE, user="hsmx")
+        with _logical(lab, has_bulk_table) as logical, _physical(lab) as physical:
+            form(lab, heartbeat_ms=100, timeout_s=200)
             wait_until(lambda: _execute(this.active, _STANDBY) == [(SUBSCRIPTION,)])
+            wait_until(lambda: all(len(_execute(x.active, _STREAMS)) == 1 + has_bulk_table for x in (this, logical)))
             for server in (*this, *logical, physical.active):
                 _execute(server, "VACUUM ANALYZE", "CHECKPOINT")
             yield {"this": this, "logical": logical, "physical": physical}
@@ -208,17 +231,22 @@ def _run(pairs: dict[str, Servers], order: Sequence[str]) -> Figures:
 
 
 def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) -> None:
-    """Do the missing runs. Each gives all cases, and takes about 13 s."""
-    if (missing := runs - min(map(results.count, cases))) <= 0:
-        return
-    with contenders() as pairs:
+    """Do the missing runs. Each gives all cases of its lab, and takes about 13 s."""
+    for prefix in _PREFIXES:
+        wanted = [case for case in cases if case.removeprefix(prefix) in _FIGURES and case.startswith(prefix)]
+        if (missing := runs - min(map(results.count, wanted), default=runs)) > 0:
+            _measure_in_one_lab(results, prefix, missing)
+
+
+def _measure_in_one_lab(results: Results, prefix: str, runs: int) -> None:
+    with contenders("bulk" in prefix, prefix.startswith(former.case(""))) as pairs:
         for servers in pairs.values():  # the first change of each page after a checkpoint logs the whole page
             pgbench(servers.active, "--no-vacuum", "--client", CLIENTS[-1], "--time", TURN_S)
-        for order in itertools.islice(itertools.cycle(itertools.permutations(CONTENDERS)), missing):
+        for order in itertools.islice(itertools.cycle(itertools.permutations(CONTENDERS)), runs):
             try:
-                figures = _run(pairs, order)
+                figures = {prefix + case: value for case, value in _run(pairs, order).items()}
             except (LabError, AssertionError) as error:
-                results.add_failure(cases[0], str(error))
+                results.add_failure(f"{prefix}1_tps_this", str(error))
             else:
                 results.add(figures)
-                print(*(f"{case} {figures[case]:.2f}" for case in UNITS if "_by_" in case), sep=", ", file=sys.stderr)
+                print(*(f"{case} {figures[case]:.2f}" for case in figures if "_by_" in case), sep=", ", file=sys.stderr)

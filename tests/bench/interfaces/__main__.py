@@ -30,6 +30,8 @@ def parse_options() -> argparse.Namespace:
     )
     parser.add_argument("--cases", default=",".join(CASES), help="separated by commas (default: all)")
     parser.add_argument("--sizes", default="usual,large", help=f"of {', '.join(SCALES)} (default: %(default)s)")
+    parser.add_argument("--steps", default="", help="only these of each case, such as migrate (default: all)")
+    parser.add_argument("--runs", type=int, default=1, help="of each case and size (default: %(default)s)")
     parser.add_argument("--former", metavar="COMMIT", help="this commit, too, in turn")
     parser.add_argument("--only-former", action="store_true", help="leave this tree out")
     parser.add_argument("--timeout", type=float, default=300, help="for each step, s (default: %(default)s)")
@@ -41,6 +43,12 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"the cases are {', '.join(CASES)}")
     if set(options.sizes) - set(SCALES):
         parser.error(f"the sizes are {', '.join(SCALES)}")
+    steps = dict.fromkeys(step.__name__ for name in options.cases for step in CASES[name].steps)
+    options.steps = options.steps.split(",") if options.steps else list(steps)
+    if set(options.steps) - set(steps):
+        parser.error(f"the steps of these cases are {', '.join(steps)}")
+    if options.runs < 1:
+        parser.error("--runs must be at least 1")
     if options.only_former and not options.former:
         parser.error("--only-former needs --former")
     if not options.timeout > 0:
@@ -64,12 +72,13 @@ def main() -> int:
     options = parse_options()
     runs = []
     commits = [options.former] if options.only_former else filter(None, (THIS_TREE, options.former))
-    for name, scale, commit in product(options.cases, options.sizes, commits):
-        size = CASES[name].large.divide(SCALES[scale])
+    for name, scale, _run, commit in product(options.cases, options.sizes, range(options.runs), commits):
+        case = Case(CASES[name].large, tuple(step for step in CASES[name].steps if step.__name__ in options.steps))
+        size = case.large.divide(SCALES[scale])
         print(f"\n{name}, {scale}, {commit}: {size.describe()}\n{HEADING}", flush=True)
         meter = Meter(options.timeout)
         with meter.attempt("the rest of the case"):
-            run_case(CASES[name], size, "" if commit == THIS_TREE else commit, options.timeout, meter)
+            run_case(case, size, "" if commit == THIS_TREE else commit, options.timeout, meter)
         lines = [dataclasses.asdict(line) for line in meter.lines]
         runs.append({"case": name, "size": scale, "commit": commit, **dataclasses.asdict(size), "lines": lines})
         if options.json:
