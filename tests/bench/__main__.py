@@ -65,7 +65,7 @@ def main() -> int:
         help="measure anew; else the runs that this commit, or what is simulated, has had already count",
     )
     parser.add_argument("--seconds", type=float, default=fuzz.SECONDS, help="fuzz: time of each run (default: 300)")
-    parser.add_argument("--former", default="", metavar="COMMIT", help="failover, data, writes: this commit, too")
+    parser.add_argument("--former", default="", metavar="COMMIT", help="failover, data, patroni, writes: that, too")
     options = parser.parse_args()
     fuzz.SECONDS = options.seconds
     bench = BENCHES[options.name]

@@ -2,20 +2,27 @@
 
 import time
 from collections.abc import Sequence
+from contextlib import nullcontext
 
 from sample_app.lab import LabError
 from sample_app.lab.measure import longest_gap_ms
 
+from .. import former
 from ..data_lab import STATEMENT
 from ..results import Results
 from ..seller import Seller
-from .contenders import Contender, open_patroni, open_this_tree
+from .contenders import Contender, open_former_commit, open_patroni, open_this_tree
 
 _EVENTS = ("request", "poweroff")
 UNITS = {
     case: unit
     for event in _EVENTS
-    for case, unit in ((event, "ms"), (f"{event}_patroni", "ms"), (f"{event}_share", "share"))
+    for case, unit in (
+        (event, "ms"),
+        (former.case(event), "ms"),
+        (f"{event}_patroni", "ms"),
+        (f"{event}_share", "share"),
+    )
 }
 #: The client writes for this many seconds before the event, and after the takeover, when commits may wait once more.
 _BEFORE_S = 1
@@ -23,11 +30,17 @@ _AFTER_S = 4
 
 
 def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) -> None:
-    with open_this_tree() as this, open_patroni() as patroni:
+    with (
+        open_this_tree() as this,
+        open_patroni() as patroni,
+        open_former_commit() if former.COMMIT else nullcontext() as older,
+    ):
         for event in (event for event in _EVENTS if any(case.startswith(event) for case in cases)):
             for _ in range(runs - results.count(event)):
                 try:
                     own_ms, patroni_ms = _measure_pause_ms(this, event), _measure_pause_ms(patroni, event)
+                    if older:
+                        results.add({former.case(event): _measure_pause_ms(older, event)})
                 except (LabError, AssertionError) as error:
                     results.add_failure(event, str(error))
                     return

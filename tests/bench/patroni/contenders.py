@@ -16,7 +16,7 @@ from sample_app.lab import Gateway, Lab, LabError, privileges
 from sample_app.lab.postgres import binaries
 from sample_app.lab.privileges import GROUP, NO_CAPABILITIES, POSTGRES_UID
 
-from .. import data_lab
+from .. import data_lab, former
 from ..phases import Phases
 
 #: The least values that Patroni accepts, in seconds.
@@ -166,6 +166,12 @@ def _ask(gateway: Gateway, path: str, body: str | None = None) -> bool:
 @contextlib.contextmanager
 def open_this_tree() -> Iterator[Contender]:
     with data_lab.hotel() as hotel:
+        yield ThisTree(hotel)
+
+
+@contextlib.contextmanager
+def open_former_commit() -> Iterator[Contender]:
+    with data_lab.hotel(install=former.install) as hotel:
         yield ThisTree(hotel)
 
 
