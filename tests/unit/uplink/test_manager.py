@@ -357,6 +357,15 @@ def test_many_networks_are_tested_in_short_runs_with_no_pause_until_each_has_a_r
         assert counts == [*range(1, 251, 32), 251]
 
 
+def test_routine_tests_are_not_repeated_in_each_of_those_runs(pair):
+    networks = tuple(Network(ip_interface(f"172.20.{n}.1/24"), f"lan{n}") for n in range(1, 251))
+    pair.settings = replace(SETTINGS, networks=networks)
+    pair.b.trace = Mock(wraps=pair.b.trace)
+    while not all(watch.is_traced for watch in pair.b.tests.get_site().watches) and pair.b.trace.call_count < 999:
+        pair.b.tests.check()
+    assert pair.b.trace.call_count == 250 + 2 * manager.MAX_DUE  # those in turn, and those without heartbeats
+
+
 def test_a_test_that_raises_is_not_repeated_without_a_pause(pair):
     pair.settings = TWELVE
     pair.b.result = OSError("Too many open files")
