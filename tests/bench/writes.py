@@ -49,7 +49,7 @@ _FIGURES = {
 _PREFIXES = ("", former.case(""), "bulk_", former.case("bulk_"))
 UNITS = {prefix + name: unit for prefix in _PREFIXES for name, unit in _FIGURES.items()}
 _CREATE_BULK_TABLE = f"CREATE TABLE {BULK_TABLE} (id integer PRIMARY KEY)"
-_STREAMS = "SELECT FROM pg_stat_replication WHERE state = 'streaming'"
+_STREAMS = "SELECT pid FROM pg_stat_replication WHERE state = 'streaming'"
 _STANDBY = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync' AND state = 'streaming'"
 
 
