@@ -38,6 +38,10 @@ class IncidentSummary(TypedDict):
     says that the former active gateway forwarded guests' traffic throughout the failover. ``successor`` names the
     gateway that was seen to take over while only ``node``'s release of the role is recorded; otherwise it is empty.
     ``probed`` is what a rehearsal has measured of this failover in the guest networks.
+
+    ``cause`` is the key of the alarm that the incident names as its cause, if any. A fault that came several ``times``
+    has their sum as its length. ``length_unknown`` says that it still lasts, or that nobody has seen all of it.
+    ``all_offline`` is true for an outage of all guests.
     """
 
     id: str
@@ -51,6 +55,10 @@ class IncidentSummary(TypedDict):
     text: str
     outage: OutageJson | None
     lasted_s: NotRequired[int | None]
+    length_unknown: NotRequired[bool]
+    times: NotRequired[int]
+    cause: NotRequired[str]
+    all_offline: NotRequired[bool]
     during_outage: NotRequired[bool]
     drained: NotRequired[bool]
     rehearsal: bool

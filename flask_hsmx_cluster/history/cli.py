@@ -93,7 +93,11 @@ def _print_incident(incident: api.IncidentDetails) -> None:
     echo(f"{text.describe_incident(incident)}, {format_time(incident['at'], 'seconds')} (incident {incident['id']})")
     echo(text.describe_reason(incident))
     if figure := text.describe_figure(incident):
-        echo(f"{figure}." if incident.get("lasted_s") else f"{figure}. {text.describe_outage_method(incident)}")
+        echo(
+            f"{figure}."
+            if not (incident["failover"] or incident["outage"])
+            else f"{figure}. {text.describe_outage_method(incident)}"
+        )
     for event in incident["events"]:
         _print_event(event, "clock", text.describe_severity(event["severity"])[1], indent=15)
     for note in text.list_clock_corrections(incident):

@@ -4,6 +4,7 @@ import math
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from ..core.decision import reasons
 from .api import OutageJson
 from .archive import ArchivedEvent, EventHeader
 from .facts import get_facts
@@ -45,7 +46,7 @@ def _find_failover_events(events: Sequence[EventHeader]) -> set[EventHeader]:
             if last_active not in (None, event.node) or event.at - announced_at[event.node] < MAX_HANDOVER_S:
                 moves.add(event)
             last_active = event.node
-            latest[event.node] = event
+            latest = {event.node: event}
         elif event.kind == "passive":
             moves.add(event)
             last_active = "" if last_active in (None, event.node) else last_active
@@ -75,12 +76,19 @@ def find_outage(moves: Sequence[EventHeader], bodies: Mapping[EventHeader, Archi
     return None
 
 
-def find_split_brains(events: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> set[EventHeader]:
-    """Return one event for each split-brain. The gateway that steps down always records it, and the other one may."""
-    step_downs = [event for event, body in bodies.items() if event.kind == "passive" and "split-brain" in body["text"]]
-    reports = (event for event in events if event.kind == "both_active")
-    alone = (event for event in reports if all(abs(event.at - other.at) > MAX_LOSS_DELAY_S for other in step_downs))
-    return {*step_downs, *alone, *_find_unnoticed_split_brains(events)}
+def list_split_brains(
+    events: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]
+) -> list[list[EventHeader]]:
+    """Return the reports of each split-brain, the step-down first. A takeover or a second report begins the next."""
+    groups: list[list[EventHeader]] = [[]]
+    for event in events:
+        is_step_down = event in bodies and get_facts(bodies[event]).get("cause") == reasons.SPLIT_BRAIN
+        is_report = is_step_down or event.kind == "both_active"
+        if event.kind == "active" or (is_report and any(other.node == event.node for other in groups[-1])):
+            groups.append([])
+        if is_report:
+            groups[-1].insert(0 if is_step_down else 1, event)
+    return [*filter(None, groups), *([event] for event in _find_unnoticed_split_brains(events))]
 
 
 def _find_unnoticed_split_brains(events: Sequence[EventHeader]) -> Iterator[EventHeader]:

@@ -1,147 +1,121 @@
-"""Finds the faults in both gateways' events: what each began with, what it caused, and when it ended. Pure."""
+"""Joins both gateways' events of alarms, so that each fault counts once, with what followed from it. Pure functions."""
 
 import math
-import re
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right, insort
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
-from operator import attrgetter
+from functools import cache
+from operator import attrgetter, itemgetter
 
-from ..core.health.alarm_journal import EVENT_PREFIX, SAME_FAULT_S
-from ..core.health.alarm_kinds import LINK_KINDS, NO_CABLE, PEER_ABSENT, PEER_PREFIX, identify
+from ..core.health.alarm_events import CAUSE_DELAY_S, EVENT_PREFIX
+from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from .archive import EventHeader
-from .timeline import JOIN_MARGIN_S, MAX_LOSS_DELAY_S
+from .gaps import GatewayTimeline
 
-#: An alarm raised within JOIN_MARGIN_S of a gateway's join is no fault if it clears within this many seconds.
-MAX_CATCH_UP_S = 60.0
-_CATCHING_UP = re.compile("alarm_(peer|joining|degraded|path_.+|files_failed_.+)")
-#: These kinds of event report the same condition as the alarm with that key.
-_ALARM_KEYS = {
-    **dict.fromkeys(("peer_lost", "peer_stopped", "hold", "wait", "alarm_hold"), "peer"),
-    "degraded": "degraded",
-    "data_stale": "stale",
-    "rehearsal_failed": "rehearsal",
-}
-_AT = attrgetter("at")
+#: Names a fault alike for both gateways: the key of its alarm, and the node id of the gateway that has it, if one.
+_FaultId = tuple[str, str]
 
 
 @dataclass(eq=False)
 class Report:
-    """One gateway's report of a fault.
+    """One gateway's report of one time of an alarm.
 
-    :param key: the key of the fault's alarm.
-    :param end: the event that the fault is over.
+    :param events: its start, and the events in which it became worse.
+    :param until: its end, or else when its gateway stopped.
     """
 
-    start: EventHeader
-    key: str
+    events: list[EventHeader]
+    until: float
     end: EventHeader | None = None
 
     @property
-    def at(self) -> float:
-        return self.start.at
+    def start(self) -> EventHeader:
+        return self.events[0]
 
     @property
-    def is_alarm(self) -> bool:
-        return self.start.kind.startswith(EVENT_PREFIX)
-
-    @property
-    def until(self) -> float:
-        """An event that is no alarm stands only for the moments until its alarm is raised."""
-        if not self.is_alarm:
-            return self.at + MAX_LOSS_DELAY_S
-        return self.end.at if self.end else math.inf
-
-    def get_key_on(self, node: str) -> str:
-        """Return the key that this fault has on a gateway."""
-        return self.key if node == self.start.node else _swap_gateways(self.key)
+    def key(self) -> str:
+        return self.start.kind.removeprefix(EVENT_PREFIX)
 
 
-def list_reports(events: Sequence[EventHeader]) -> list[Report]:
-    """Return the reports of faults in sorted events."""
-    expected = _find_join_alarms(events)
+@dataclass(eq=False)
+class Fault:
+    """The overlapping reports of one fault.
+
+    :param lead: the report that knows most about it.
+    :param events: the starts of its reports, the lead's first, and of what followed from it.
+    """
+
+    lead: Report
+    events: list[EventHeader]
+    is_planned: bool
+
+
+def list_faults(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTimeline]) -> list[Fault]:
+    """Return the faults of sorted events, apart from those that follow from a recorded one."""
+    members = [node for node, lane in lanes.items() if lane.member]
+
+    @cache
+    def identify_fault(key: str, node: str) -> _FaultId:
+        kind, _, of_peer = identify(key)
+        if kind.is_shared or key in ("peer", "hold"):
+            return "peer" if key == "hold" else key, ""
+        return key.removeprefix(PEER_PREFIX), next((each for each in members if each != node), "") if of_peer else node
+
+    groups = defaultdict[_FaultId, list[list[Report]]](list)
+    for report in _list_reports(events, lanes):
+        same = groups[identify_fault(report.key, report.start.node)]
+        if same and any(_is_same_time(other, report) for other in same[-1]):
+            same[-1].append(report)
+        else:
+            same.append([report])
+    found = [(name, _build_fault(reports)) for name, same in groups.items() for reports in same]
+    faults = []
+    lines = defaultdict[_FaultId, list[tuple[float, Fault]]](list)
+    for name, fault in sorted(found, key=lambda pair: (bool(pair[1].lead.start.follows), pair[1].lead.start)):
+        start = fault.lead.start
+        cause = identify_fault(start.follows, start.node)
+        causes = lines[cause] if cause != name else []
+        if index := bisect_right(causes, start.at + CAUSE_DELAY_S, key=itemgetter(0)):
+            line = causes[index - 1][1]
+            line.events += fault.events
+        else:
+            faults.append(line := fault)
+        insort(lines[name], (start.at, line), key=itemgetter(0))
+    return faults
+
+
+def _list_reports(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTimeline]) -> list[Report]:
+    """Pair starts and ends in the order in which they were stored, because a clock may have been set in between."""
     reports = []
-    raised = defaultdict[tuple[str, str], list[Report]](list)
-    for event in events:
-        if event.severity == "info":
-            for report in raised.pop((event.node, "degraded" if event.kind == "synchronous" else event.kind), ()):
-                report.end = event if event.at <= report.until else None
-        elif is_report(event) and event not in expected:
-            reports.append(Report(event, _ALARM_KEYS.get(event.kind) or event.kind.removeprefix(EVENT_PREFIX)))
-            raised[event.node, event.kind].append(reports[-1])
-    return reports
+    raised: dict[tuple[str, str], Report] = {}
+    for event in sorted((event for event in events if event.kind.startswith(EVENT_PREFIX)), key=attrgetter("id")):
+        report = raised.pop((event.node, event.kind), None)
+        explanation = event.follows, event.maintenance
+        if report and event.severity != "info" and explanation == (report.start.follows, report.start.maintenance):
+            report.events.append(event)
+            raised[event.node, event.kind] = report
+            continue
+        if report:  # it is over, or has outlived what explained it
+            report.end, report.until = event, min(report.until, event.at) if event.unseen else event.at
+        if event.severity != "info":
+            stopped_at = lanes[event.node].find_next(event.at, "off") if event.node in lanes else math.inf
+            reports.append(raised.setdefault((event.node, event.kind), Report([event], stopped_at)))
+    return sorted(reports, key=attrgetter("start"))
 
 
-def is_report(event: EventHeader) -> bool:
-    return event.kind in _ALARM_KEYS or event.kind.startswith(EVENT_PREFIX)
+def _is_same_time(earlier: Report, later: Report) -> bool:
+    return later.start.at < earlier.until and (earlier.start.node, earlier.key) != (later.start.node, later.key)
 
 
-def group_reports(reports: Sequence[Report]) -> list[list[Report]]:
-    """Return the reports of each fault and of its consequences. The report that names the fault best comes first."""
-    parents = {report: _find_parent(report, reports) for report in reports}
-    groups = defaultdict[Report, list[Report]](list)
-    for report in reports:
-        chain = [report]
-        while (parent := parents[chain[-1]]) and parent not in chain:
-            chain.append(parent)
-        cycle = chain[chain.index(parent) :] if parent else chain[-1:]
-        groups[min(cycle, key=attrgetter("start"))].append(report)
-    return [sorted(group, key=lambda report: _rank(report, root)) for root, group in groups.items()]
-
-
-def _rank(report: Report, root: Report) -> tuple[bool, ...]:
-    return (
-        report.get_key_on(root.start.node) != root.key,
-        report.start.kind != EVENT_PREFIX + report.key,
-        report.key.startswith(PEER_PREFIX),
+def _build_fault(reports: list[Report]) -> Fault:
+    """A gateway knows its own fault best. Of a shared one, only one may know the cause, or have seen the end."""
+    reports.sort(
+        key=lambda report: (
+            report.key.startswith(PEER_PREFIX) or report.key == "hold",
+            not report.start.follows,
+            report.end is None or report.end.unseen,
+        )
     )
-
-
-def _find_parent(report: Report, reports: Sequence[Report]) -> Report | None:
-    """Return an earlier report of the same fault, or else that of its cause, which may be noticed a little later."""
-    first = bisect_left(reports, report.at - SAME_FAULT_S, key=_AT)
-    last = bisect_right(reports, report.at + MAX_LOSS_DELAY_S, key=_AT)
-    node = report.start.node
-    near = [other for other in reports[first:last] if other.until >= report.at]
-    same = (other for other in near[: near.index(report)] if other.get_key_on(node) == report.key)
-    # What was too short for an alarm explains none.
-    others = [other for other in near if other is not report and other.is_alarm >= report.is_alarm]
-    causes = (
-        other for name in _list_causes(report.key) for other in others if fnmatchcase(other.get_key_on(node), name)
-    )
-    return next(same, None) or next(causes, None)
-
-
-def _list_causes(key: str) -> Iterator[str]:
-    """Yield patterns for the keys of the alarms that can cause this one, the likeliest first."""
-    kind, subject, of_peer = identify(key)
-    if of_peer or kind.name in LINK_KINDS:
-        yield "peer"
-    causes = [cause for cause in kind.caused_by if cause != NO_CABLE]  # it causes nothing while a backup link works
-    if kind.name in LINK_KINDS:
-        port = subject.partition(" ")[0]  # a guest network's path is named after its port
-        causes = [cause.replace("*", port) for cause in (*causes, "path_*")]
-    yield from map(_swap_gateways, causes) if of_peer else causes
-
-
-def _swap_gateways(key: str) -> str:
-    kind, _, of_peer = identify(key)
-    return key.removeprefix(PEER_PREFIX) if of_peer or kind.is_shared or key in PEER_ABSENT else PEER_PREFIX + key
-
-
-def _find_join_alarms(events: Sequence[EventHeader]) -> set[EventHeader]:
-    """Return the alarms that were raised only because a new member was still catching up."""
-    expected = set()
-    for joined in (event for event in events if event.kind == "joined"):
-        first = bisect_left(events, joined.at - JOIN_MARGIN_S, key=_AT)
-        last = bisect_right(events, joined.at + MAX_CATCH_UP_S, key=_AT)
-        raised: dict[tuple[str, str], EventHeader] = {}
-        for event in events[first:last]:
-            key = event.node, event.kind
-            if event.severity == "info" and key in raised:
-                expected.add(raised.pop(key))
-            elif event.at <= joined.at + JOIN_MARGIN_S and _CATCHING_UP.fullmatch(event.kind):
-                raised[key] = event
-    return expected
+    events = [event for report in reports for event in report.events]
+    return Fault(reports[0], events, all(report.start.maintenance for report in reports))

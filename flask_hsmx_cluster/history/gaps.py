@@ -35,8 +35,12 @@ class GatewayTimeline(NamedTuple):
 
     def find_end_of_term(self, since: float) -> float:
         """Return when the gateway next ceased to be active, or infinity."""
+        return self.find_next(since, "passive", "off", "unknown")
+
+    def find_next(self, since: float, *states: str) -> float:
+        """Return when the gateway next entered one of these states, or infinity."""
         first = bisect_left(self.points, since, key=itemgetter(0))
-        return next((at for at, state in islice(self.points, first, None) if state != "active"), math.inf)
+        return next((at for at, state in islice(self.points, first, None) if state in states), math.inf)
 
 
 @dataclass(frozen=True)

@@ -5,8 +5,10 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from operator import itemgetter
 
 from ..core.decision import reasons
+from ..core.health.alarms import WEB_APP
 from ..core.health.cause_wording import APP_IS_SILENT
 from ..core.health.events import EventFacts
 from ..core.health.status import Status
@@ -148,7 +150,8 @@ class OutageRecorder(Manager):
             # In a partial outage, such as a wait, guests may go on browsing.
             headline = verdict["text"] if verdict["state"] == "offline" else ""
             text = join_sentences([headline, verdict["cause"]], ": ")
-            (self._outage or self._begin(text, verdict["since_s"] or 0.0)).seen_at = boot_time_s()
+            facts = EventFacts(cause=verdict["alarm"] or "", total=bool(headline))
+            (self._outage or self._begin(text, verdict["since_s"] or 0.0, facts)).seen_at = boot_time_s()
         elif self._outage and not (verdict["state"] == "unknown" and is_cause_upstream(verdict)):
             # While the test of the uplink fails, the guests may only have given up.
             self._end_if_over(self._outage, status, is_known=verdict["state"] != "unknown")
@@ -179,11 +182,12 @@ class OutageRecorder(Manager):
 
     def _record_cut_off(self, status: Status) -> None:
         alarms = list_alarms_of(status, own=True)
-        unplugged_s = min(alarms[f"carrier_{port}"]["since_s"] for port in get_guest_path(status)["ports"])
+        last = min((alarms[f"carrier_{port}"] for port in get_guest_path(status)["ports"]), key=itemgetter("since_s"))
+        unplugged_s = last["since_s"]
         # The other gateway is likely to be dead only if it fell silent while the guests' cable was still there.
         is_suspicion = _measure_alone_s(status) < unplugged_s + OBSERVATION_LAG_S
         began_at = max(boot_time_s() - min(unplugged_s, status["node"]["since_s"]), self._earliest_start)
-        facts = EventFacts(began_at=_to_wall_time(began_at), suspected=is_suspicion)
+        facts = EventFacts(began_at=_to_wall_time(began_at), suspected=is_suspicion, cause=last["key"])
         text = Sentence(
             "%(name)s has no carrier towards the guests, and does not hear the other gateway.",
             name=status["node"]["name"],
@@ -199,14 +203,14 @@ class OutageRecorder(Manager):
     def _follow_handover(self) -> None:
         """Wait for the guests who got no answer here. A handover can cure a fault before any verdict names it."""
         if self._measure_app_outage_s():
-            (self._outage or self._begin(APP_IS_SILENT, 0.0)).seen_at = boot_time_s()
+            (self._outage or self._begin(APP_IS_SILENT, 0.0, {"cause": WEB_APP})).seen_at = boot_time_s()
         snapshot = self._heartbeat.snapshot()
         if snapshot["unanswered_s"] and (self._outage or reasons.get_code(snapshot["node"]["why"]) == reasons.FAULT):
-            outage = self._outage or self._begin(_SUSPICION, 0.0)
+            outage = self._outage or self._begin(_SUSPICION, 0.0, {"suspected": True})
             outage.seen_at = boot_time_s()
             outage.awaited = set(snapshot["unanswered_s"])
 
-    def _begin(self, text: str, noticed_s: float) -> _Outage:
+    def _begin(self, text: str, noticed_s: float, facts: EventFacts) -> _Outage:
         """Date an outage from the guests' last answer. In a network that was idle, that says nothing of the fault."""
         ages = self._heartbeat.snapshot()["unanswered_s"].values()
         now = boot_time_s()
@@ -215,7 +219,7 @@ class OutageRecorder(Manager):
         age_s = max(0.0, min(age_s, now - self._earliest_start))
         self._outage = _Outage(now - age_s, now)
         evidence = Sentence("It began about %(seconds)s s earlier.", seconds=round(age_s))
-        facts = EventFacts(began_at=_to_wall_time(now - age_s), suspected=text is _SUSPICION)
+        facts = EventFacts(began_at=_to_wall_time(now - age_s), suspected=False, total=False) | facts
         self._store.record("guests_offline", "critical", text, [evidence], facts)
         return self._outage
 
@@ -234,13 +238,8 @@ class OutageRecorder(Manager):
         ended_at = max(outage.served_at, outage.seen_at)
         # An alarm can outlast this outage. Guests are then served for at least one look before the next one.
         self._earliest_start = max(self._earliest_start, ended_at + OUTAGE_INTERVAL_S)
-        seconds = max(1, round(ended_at - outage.began_at))
-        if is_served:
-            text = Sentence("The outage lasted about %(seconds)s s.", seconds=seconds)
-        else:
-            text = Sentence(
-                "The outage lasted at least %(seconds)s s. This gateway did not see its end.", seconds=seconds
-            )
+        # The text gives no length, because this record may be only a part of the pair's outage.
+        text = Sentence("The outage is over.") if is_served else Sentence("This gateway did not see the outage end.")
         facts = EventFacts(began_at=_to_wall_time(outage.began_at), ended_at=_to_wall_time(ended_at))
         self._store.record("guests_served" if is_served else "guests_unknown", "info", text, facts=facts)
         self._outage = None

@@ -35,6 +35,7 @@ class Outage:
     :param ended_at: infinite while it lasts.
     :param witness: the name of the gateway that saw it last.
     :param is_served: whether that gateway saw its end.
+    :param is_certain: False for a cut-off of which nobody knows yet whether the other gateway served.
     """
 
     start: EventHeader
@@ -43,10 +44,11 @@ class Outage:
     ended_at: float
     witness: str
     is_served: bool
+    is_certain: bool = True
 
     def as_dict(self) -> OutageJson | None:
-        """Return the JSON form; None while the outage lasts."""
-        if self.ended_at == math.inf:
+        """Return the JSON form; None while its length is unknown."""
+        if self.ended_at == math.inf or not self.is_certain:
             return None
         return {
             "ms": 1000 * max(1, round(self.ended_at - self.began_at)),
@@ -60,7 +62,7 @@ class Outage:
 def list_outages(
     events: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent], lanes: Mapping[str, GatewayTimeline]
 ) -> list[Outage]:
-    """Return the pair's outages, oldest first. They do not overlap.
+    """Return the pair's outages, oldest first. The certain ones do not overlap.
 
     :param events: all events, sorted by time.
     :param bodies: at least the events of :data:`KINDS` and :data:`CUT_OFF_KINDS`.
@@ -68,7 +70,8 @@ def list_outages(
     """
     witnesses = {event.node for event in bodies if event.kind in KINDS}
     records = [record for node in witnesses for record in _read_records(node, events, bodies)]
-    records += _list_cut_off_outages(events, bodies, lanes)
+    cut_offs = list(_list_cut_off_outages(events, bodies, lanes))
+    records += [each for each in cut_offs if each.is_certain]
     outages: list[Outage] = []
     for record in sorted(records, key=attrgetter("began_at", "start")):
         if not outages or not _continues(outages[-1], record):
@@ -82,7 +85,15 @@ def list_outages(
                 events=(*first.events, *record.events),
                 began_at=first.began_at,
             )
-    return outages
+    doubts = [each for each in cut_offs if not each.is_certain]
+    # An outage that goes on from such a cut-off may have begun with it.
+    outages = [
+        replace(each, is_served=False)
+        if any(doubt.began_at < each.began_at and _continues(doubt, each) for doubt in doubts)
+        else each
+        for each in outages
+    ]
+    return sorted([*outages, *doubts], key=attrgetter("began_at", "start"))
 
 
 def _continues(outage: Outage, record: Outage) -> bool:
@@ -116,7 +127,7 @@ def _read_records(
 def _list_cut_off_outages(
     events: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent], lanes: Mapping[str, GatewayTimeline]
 ) -> Iterator[Outage]:
-    """Yield the parts of the cut-offs in which the other gateway is known to have served nobody either."""
+    """Yield the parts of the cut-offs in which the other gateway is not known to have served."""
     marks = [event for event in events if event.kind in (*CUT_OFF_KINDS, "started")]
     cut_offs = dict(_read_cut_offs(marks, bodies, lanes))
     reunions = [event.at for event in events if event.kind == "peer_back"]
@@ -133,10 +144,11 @@ def _list_cut_off_outages(
         is_dead = not (is_heard or get_facts(bodies[start]).get("suspected"))
         for since, until in _subtract((began_at, ended_at), served):
             is_recorded = any(lane.joined_at <= since and until <= lane.recorded_until for lane in others.values())
-            if MIN_CUT_OFF_S <= until - since < math.inf and (is_dead or is_recorded):
+            if until - since >= MIN_CUT_OFF_S:
+                is_certain = until < math.inf and (is_dead or is_recorded)
                 first = start if since == began_at else next((mark for mark in marks if mark.at > since), start)
                 is_served = until < ended_at or _get_state(lanes[start.node], until) != "off"
-                yield Outage(start, (first,), since, until, bodies[start]["node"], is_served)
+                yield Outage(start, (first,), since, until, bodies[start]["node"], is_served, is_certain)
 
 
 def _read_cut_offs(

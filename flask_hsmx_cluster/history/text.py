@@ -21,6 +21,7 @@ from .api import (
     NoActiveGatewayPeriodJson,
     RolePeriodJson,
 )
+from .facts import get_facts
 
 
 def get_time_span_labels() -> dict[str, str]:
@@ -54,7 +55,7 @@ def describe_incident(incident: IncidentSummary) -> str:
     if incident.get("maintenance"):
         return _("In maintenance: %(what)s", what=describe_event_kind(incident["kind"]))
     if not incident["failover"]:
-        return describe_event(incident)
+        return _("Guests were offline") if incident.get("all_offline") else describe_event_kind(incident["kind"])
     if incident["kind"] == "passive" and not incident.get("successor"):
         move = _("%(name)s became passive", name=incident["node"])
     else:
@@ -70,6 +71,8 @@ def describe_reason(incident: IncidentSummary) -> str:
     if incident["failover"] and not incident.get("successor"):  # else the reason's "it" is not the title's gateway
         why = text.values.get("why") if isinstance(text, Sentence) else text.partition(": ")[2]
         return _("Reason: %(why)s.", why=_(why)) if why else _(text)
+    if incident["kind"] == "cut_off":
+        return _("%(text)s Whether guests were offline is known once the gateways meet again.", text=_(text))
     if incident["kind"] == "guests_offline" and incident["node"] in (text := _strip_headline(text)):
         return _(text)
     return _("%(name)s: %(text)s", name=incident["node"], text=_(text))
@@ -84,8 +87,16 @@ def _strip_headline(text: str) -> str:
 
 def describe_figure(incident: IncidentSummary) -> str:
     """Return an incident's figure with its label; empty if it has none."""
+    times = incident.get("times", 1)
+    if incident.get("length_unknown"):
+        return _("Length unknown")
     if lasted_s := incident.get("lasted_s"):
-        return _("Lasted about %(time)s", time=format_estimate(lasted_s))
+        time = format_estimate(lasted_s)
+        if times > 1:
+            return _("%(count)s times, about %(time)s in all", count=number(times), time=time)
+        return _("Lasted about %(time)s", time=time)
+    if times > 1:
+        return _("%(count)s times", count=number(times))
     if not (time := format_outage(incident)):
         return ""
     if incident["failover"] and incident.get("during_outage"):  # guests have lost more than this
@@ -117,6 +128,8 @@ def format_probed_outage(outage: ProbedOutage) -> str:
 def describe_outage_method(incident: IncidentSummary) -> str:
     """Return what the outage figure measures, and what it leaves out."""
     measured = incident["outage"]
+    if incident.get("length_unknown"):
+        return _("This gateway could not reach the guests then. The other gateway's record of that time is missing.")
     if measured and measured["until"] in ("served", "unknown"):
         return _(
             "Estimated by %(name)s, from the fault or the guests' last answer until they were served again, or until "
@@ -255,12 +268,11 @@ def summarize_metric(metric: str, points: list[GraphPoint], peak_at: str | None)
     ]
 
 
-def describe_event(event: EventJson | IncidentSummary) -> str:
+def describe_event(event: EventJson) -> str:
     """Return the title of an event, distinguishing a raised alarm from a cleared alarm."""
     if event["kind"].startswith("alarm_") and event["severity"] == "info":
         return _("Alarm cleared: %(what)s", what=_describe_alarm(event["kind"].removeprefix("alarm_")))
-    # Only a total outage's text begins with this verdict.
-    if event["kind"] == "guests_offline" and event["text"].startswith(HEADLINES["offline"]):
+    if get_facts(event).get("total"):
         return _("Guests were offline")
     return describe_event_kind(event["kind"])
 

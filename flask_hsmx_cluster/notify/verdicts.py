@@ -7,7 +7,7 @@ import math
 from collections import Counter
 from collections.abc import Collection
 
-from ..core.health.alarm_journal import SAME_FAULT_S
+from ..core.health.alarm_events import SAME_FAULT_S
 from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from ..core.health.status import VerdictState, VerdictStatus
 from ..core.health.verdict import HEADLINES, NOT_FULLY_PROTECTED, is_cause_upstream

@@ -1,5 +1,6 @@
 """The sheet of a rehearsal, as it is stored, sent to the other gateway and shown. The hints bound every field."""
 
+import math
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from datetime import datetime
@@ -58,6 +59,8 @@ class Outage:
         """Return the figure of a measured outage. ARP and neighbour discovery ask too seldom for an exact one."""
         if not self.ended:
             return {"ms": self.ms or 0.0, "bound": "lower"}
+        if self.resolution_ms and (self.ms or 0.0) < self.resolution_ms:  # too short to be measured
+            return {"ms": math.ceil((self.ms or 0.0) + self.resolution_ms), "bound": "upper"}
         return {"ms": self.ms or 0.0, "bound": None if self.method == "ping" else "upper"}
 
 

@@ -27,6 +27,8 @@ from .interface import Participant
 from .subprocesses import CommandFailed, Program
 from .worker_api import GUEST_CHECKS, GuestChecksReport, GuestChecksSetup, GuestCheckTarget
 
+#: A second attempt may take this many seconds longer than one that has just worked.
+RETRY_MARGIN_S = 0.2
 _DNS_PORT = 53
 _DHCP_SERVER = 67
 _DHCP_CLIENT = 68
@@ -156,10 +158,14 @@ def probe_uplink(device: str, address: str, targets: Sequence[tuple[str, int]], 
             raise GuestProbeFailed(
                 Sentence("The kernel does not forward guests' packets: %(switch)s is 0.", switch=switch)
             )
+    with contextlib.suppress(GuestProbeFailed):
+        return probe_internet(targets, limit_s, source=address)
+    began_at = boot_time_s()
+    probe_internet(targets, limit_s)
+    # The line may have come back between the two attempts. Then it answers about as quickly as it has just done.
     try:
-        probe_internet(targets, limit_s, source=address)
+        probe_internet(targets, min(limit_s / 2, len(targets) * (RETRY_MARGIN_S + boot_time_s() - began_at)), address)
     except GuestProbeFailed:
-        probe_internet(targets, limit_s)
         raise GuestProbeFailed(
             Sentence(
                 "The gateway reaches the internet, but not from %(address)s: NAT or a route is wrong.", address=address

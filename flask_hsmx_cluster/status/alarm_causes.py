@@ -1,6 +1,6 @@
 """Finds the root cause of each alarm. The rules read kinds, roles and ports, never a text."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NotRequired, TypedDict
 
 from ..core.health.alarm_kinds import DATABASE_DOWN, LINK_KINDS, NO_CABLE, PEER_ABSENT, PEER_PREFIX, AlarmKind, identify
@@ -18,6 +18,8 @@ _PEER_MAINTENANCE = (*LINK_KINDS, "peer", "restart", "scopes_differ")
 _REPORTED_MAINTENANCE = ("data_behind", "table_missing", "column_missing")
 #: What a guest check of each kind depends on, besides its port.
 _GUEST_CHECK_CAUSES = {"portal": DATABASE_DOWN, "dns": ("uplink_*",), "uplink": ("unreachable_*", "uplink_*")}
+#: After a failover for a fault, the former active gateway may need this many seconds until it confirms writes.
+_REJOIN_S = 20.0
 
 
 class GatewayNameAndRole(RoleStatus):
@@ -70,11 +72,19 @@ def _find_root_cause(key: str, direct: Mapping[str, str | None]) -> str | None:
 
 
 def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], status: AlarmContext) -> str | None:
-    for candidate in _list_candidates(alarm["key"], status):
+    for candidate in (*_list_candidates(alarm["key"], status), *_list_causes_of_failover(alarm["key"], by_key, status)):
         cause = by_key.get(candidate)
         if cause and (candidate in PLANNED or cause["severity"] == "critical" or alarm["severity"] != "critical"):
             return candidate
     return None
+
+
+def _list_causes_of_failover(key: str, keys: Iterable[str], status: AlarmContext) -> list[str]:
+    """Return the former active gateway's faults, for the pause of confirmed writes after a failover."""
+    kind, _, of_peer = identify(key)
+    if kind.name != "degraded" or status["node"]["since_s"] >= _REJOIN_S:
+        return []
+    return [other for other in keys if (read := identify(other)).kind.stops and read.of_peer != of_peer]
 
 
 def _list_candidates(key: str, status: AlarmContext) -> list[str]:

@@ -144,7 +144,7 @@ class CommitMode:
             # A handover accepts no writes, and has its own timeout for the last ones.
             if self._may_wait and state.now - self._lost_since >= DEGRADE_AFTER_S and not is_stopping_writes:
                 self._lag = (
-                    Sentence("its database is too slow")
+                    Sentence("no confirmation has arrived in time")  # a pulled cable looks like a slow database
                     if event.streaming
                     else Sentence("its database is not replicating")
                 )

@@ -529,8 +529,10 @@ class Core(GatewayState):
         self.passive.end_claim_attempt()
         self.active.stop_renewing()  # renewals start only when the addresses are claimed
 
-    def step_down(self, why: str, phase: Phase, evidence: tuple[str, ...] = (), keep_handover: bool = False) -> None:
-        """Release the addresses and become passive. ``why`` and ``evidence`` go to the event log.
+    def step_down(
+        self, why: str, phase: Phase, evidence: tuple[str, ...] = (), keep_handover: bool = False, cause: str = ""
+    ) -> None:
+        """Release the addresses and become passive. ``why``, ``evidence`` and ``cause`` go to the event log.
 
         :param keep_handover: this is a step of a handover, which goes on with the grant.
         """
@@ -547,6 +549,7 @@ class Core(GatewayState):
             Sentence("Became passive: %(why)s", why=why),
             evidence,
             reasons.get_code(why),
+            cause,
         )
         if not keep_handover:
             self.send(MessageType.BEAT)

@@ -523,6 +523,7 @@ class Note:
     text: str
     evidence: tuple[str, ...] = ()
     reason: str = ""  #: the code of the reason for a change of role
+    cause: str = ""  #: the code of what has caused it, if the history needs that
 
 
 @dataclass(slots=True)

@@ -11,6 +11,8 @@ from .model import HandoverReason
 
 #: The code of every reason that is not planned. Events store the codes, so they never change.
 FAULT = "fault"
+#: The cause of the step-down that ends a split-brain.
+SPLIT_BRAIN = "split_brain"
 
 
 class PlannedReason(Sentence):

@@ -134,9 +134,15 @@ class GatewayState:
         self.emit(Send(kind))
 
     def log_event(
-        self, kind: str, severity: Severity, text: str, evidence: tuple[str, ...] = (), reason: str = ""
+        self,
+        kind: str,
+        severity: Severity,
+        text: str,
+        evidence: tuple[str, ...] = (),
+        reason: str = "",
+        cause: str = "",
     ) -> None:
-        self.emit(Note(kind, severity, text, evidence, reason))
+        self.emit(Note(kind, severity, text, evidence, reason, cause))
 
     def emit(self, effect: Effect) -> None:
         self._out.append(effect)

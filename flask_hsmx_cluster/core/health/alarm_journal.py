@@ -1,36 +1,31 @@
-"""Writes the start and the end of each alarm to the events and to the log."""
+"""Follows each alarm from its start to its end, for the log, the notifications and the events."""
 
 import logging
 import math
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from ..i18n.sentence import Sentence
-from .blind_spots import compute_recheck_s, list_hiding_alarms
+from .alarm_events import EVENT_PREFIX, SAME_FAULT_S, AlarmEvents, Record
+from .alarm_kinds import identify
+from .blind_spots import PROMPT_KINDS, PROMPT_RECHECK_S, compute_recheck_s, list_hiding_alarms
 from .events import EventJson
 from .log import get_log_level
-from .status import AlarmJson
+from .status import AlarmJson, AlarmStatus
 
 log = logging.getLogger(__name__)
-#: The kind of an alarm's events is this prefix and the alarm's key. The event of its end has the severity ``info``.
-EVENT_PREFIX = "alarm_"
-#: An alarm that returns within this many seconds is taken for one lasting fault. It ends once it stays away as long.
-SAME_FAULT_S = 120.0
 
 
 @dataclass
 class _Entry:
-    """An alarm whose start is recorded, and whose end is not. Times are seconds on the boot clock.
+    """An alarm that is not over for the log and the notifications. Times are seconds on the boot clock.
 
-    :ivar severity: the worst that is recorded.
     :ivar is_flapping: it has come back soon after its end.
     :ivar unchecked_until: until when its absence proves nothing, because its check may not have run.
     :ivar level: the level at which it was logged; 0 if it was not.
     """
 
     text: str
-    severity: str
     is_flapping: bool = False
     absent_since: float = math.inf
     unchecked_until: float = -math.inf
@@ -42,13 +37,18 @@ class _Entry:
 
 
 class AlarmJournal:
-    """Keeps one start and one end for each fault, even if its alarm comes and goes or the agent restarts.
+    """Reports one start and one end for each fault, even if its alarm comes and goes or the agent restarts.
 
-    :param record: stores an event without waiting, given its kind, severity, text and evidence.
+    Only the events have each time of such an alarm.
+
+    :param defer: runs a function soon, in a thread that may wait.
     """
 
-    def __init__(self, record: Callable[[str, str, str, tuple[str, ...]], None]) -> None:
-        self._record = record
+    def __init__(self, record: Record, defer: Callable[[Callable[[], None]], None] = lambda call: call()) -> None:
+        self._events = AlarmEvents(record)
+        self._defer = defer
+        #: Called when :meth:`store_events` has something to do.
+        self.on_change: Callable[[], None] = lambda: None
         self._lock = threading.Lock()
         self._open: dict[str, _Entry] = {}
         self._ended_at: dict[str, float] = {}
@@ -60,47 +60,69 @@ class AlarmJournal:
         with self._lock:
             for start in starts:
                 key = start["kind"].removeprefix(EVENT_PREFIX)
-                entry = _Entry(start["text"], start["severity"], absent_since=now)
-                entry.unchecked_until = now + compute_recheck_s(key)
+                self._events.resume(start, now)
+                entry = _Entry(start["text"], absent_since=now, unchecked_until=now + compute_recheck_s(key))
                 self._open.setdefault(key, entry)
 
-    def note_raised(self, alarm: AlarmJson, now: float) -> None:
-        """Record the start of an alarm, and the first time that it becomes critical."""
+    def note_raised(self, alarm: AlarmJson, since: float, now: float) -> None:
+        """Note the start of an alarm whose condition has held since a time, or a change of its severity."""
         key = alarm["key"]
         with self._lock:
             if key not in self._open:
-                self._open[key] = _Entry(alarm["text"], "", now - self._ended_at.pop(key, -math.inf) < SAME_FAULT_S)
+                self._open[key] = _Entry(alarm["text"], now - self._ended_at.pop(key, -math.inf) < SAME_FAULT_S)
             entry = self._open[key]
+            checkable_s = now - entry.unchecked_until + compute_recheck_s(key)
+            if not entry.is_raised and identify(key).kind.name in PROMPT_KINDS and checkable_s > PROMPT_RECHECK_S:
+                self._events.end(key, entry.text, entry.absent_since, is_seen=False)
             entry.absent_since = math.inf
             entry.unchecked_until = -math.inf
-            if entry.severity not in (alarm["severity"], "critical"):
-                entry.severity = alarm["severity"]
-                self._record(EVENT_PREFIX + key, alarm["severity"], alarm["text"], ())
+            self._events.begin(alarm, since, now)
+        self._defer(self.on_change)
 
     def note_cleared(self, alarms: Iterable[AlarmJson], now: float) -> None:
-        """Record the end of alarms that have vanished together, unless a lasting fault hides them."""
+        """Note the end of alarms that have vanished together, unless a lasting fault hides them."""
         with self._lock:
             # If both registries had an alarm, the other one may have ended it.
             texts = {alarm["key"]: alarm["text"] for alarm in alarms if alarm["key"] in self._open}
             for key, text in texts.items():
                 self._open[key].text = text
                 self._open[key].absent_since = now
-            for key in texts:
+            for key, text in texts.items():
                 if self._is_hidden(key):
                     self._open[key].unchecked_until = now + compute_recheck_s(key)
-                elif not self._open[key].is_flapping:
+                    continue
+                self._events.end(key, text, now, is_seen=True)
+                if not self._open[key].is_flapping:
                     self._ended_at[key] = now
                     self._end(key)
+        self._defer(self.on_change)
 
     def end_quiet_alarms(self, now: float) -> None:
-        """Record the end of each open alarm that has stayed away although it could be checked."""
+        """Note the end of each open alarm that has stayed away although it could be checked."""
         with self._lock:
             for key, entry in list(self._open.items()):
                 if now < entry.unchecked_until:
                     if self._is_hidden(key):
                         entry.unchecked_until = now + compute_recheck_s(key)
-                elif (absent_s := now - entry.absent_since) >= SAME_FAULT_S:
-                    self._end(key, Sentence("It has not been seen for %(seconds)s s.", seconds=f"{absent_s:.0f}"))
+                elif not entry.is_raised:
+                    self._events.end(key, entry.text, entry.absent_since, is_seen=False)
+                    if now - entry.absent_since >= SAME_FAULT_S:
+                        self._end(key)
+
+    def has_news(self, now: float) -> bool:
+        with self._lock:
+            return self._events.has_news(now)
+
+    def list_just_ended(self, now: float) -> list[AlarmStatus]:
+        with self._lock:
+            return self._events.list_just_ended(now)
+
+    def store_events(
+        self, causes: Mapping[str, str | None], planned: Collection[str], now: float, wait: bool = True
+    ) -> None:
+        """See :meth:`.AlarmEvents.store`."""
+        with self._lock:
+            self._events.store(causes, planned, now, wait)
 
     def list_unresolved(self, now: float) -> list[str]:
         """Return the keys of the alarms that are raised, or that have vanished without being checked."""
@@ -120,8 +142,7 @@ class AlarmJournal:
         is_behind_alarm = any(self._open[other].is_raised for other in hiding & self._open.keys())
         return is_behind_alarm or (self.misses_peer and "peer" in hiding)
 
-    def _end(self, key: str, *evidence: str) -> None:
+    def _end(self, key: str) -> None:
         entry = self._open.pop(key)
-        self._record(EVENT_PREFIX + key, "info", Sentence("Over: %(text)s", text=entry.text), evidence)
         if entry.level:
             log.warning("Cleared: %s", entry.text)

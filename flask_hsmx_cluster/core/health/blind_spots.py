@@ -4,6 +4,9 @@ from .alarm_kinds import DATABASE_DOWN, LINK_KINDS, PEER_ABSENT, PEER_DATABASE_D
 
 #: Once a check can run again, it finds a lasting fault within this many seconds.
 RECHECK_S = 45.0
+#: The heartbeat finds these kinds of fault within so many seconds. One that comes later is a new fault.
+PROMPT_KINDS = ("peer", "hold", "path_*", "carrier_*")
+PROMPT_RECHECK_S = 10.0
 
 _SCHEMA = ("schema_*", "schema_partition")
 _DEFINITIONS = ("definitions_differ", "indexes_differ")

@@ -26,6 +26,12 @@ class EventFacts(TypedDict, total=False):
     may have served. A ``routine`` event is
     not notified, because an alarm follows if the trouble lasts. ``upgrade`` marks the takeover of an upgrade.
     ``probed`` is what a rehearsal has measured of a failover.
+
+    ``cause`` is the key of the alarm that caused an outage, ``split_brain`` for the step-down that ends one, or
+    ``fault`` for a failover that was given up because both gateways have a fault. An outage is ``total`` if all guests
+    were offline. The start of an alarm names the alarm that it ``follows`` from, and says whether a gateway's
+    ``maintenance`` explained it, or whether it is ``flapping``. Its end says how many ``times`` it came, and for how
+    long it was observed in all (``lasted_s``), unless the moment of its end is ``unseen``.
     """
 
     reason: Annotated[str, max_length(32)]
@@ -37,6 +43,14 @@ class EventFacts(TypedDict, total=False):
     routine: bool
     upgrade: bool
     probed: ProbedOutage
+    cause: str
+    total: bool
+    follows: str
+    maintenance: bool
+    flapping: bool
+    times: Annotated[int, between(1, 2**62)]
+    lasted_s: Annotated[float, between(0, MAX_TIME)]
+    unseen: bool
 
 
 @named("Event")

@@ -3,8 +3,9 @@
 import math
 from collections.abc import Callable, Sequence
 
+from .alarm_events import OUTLIVE_DELAY_S
 from .alarm_kinds import identify
-from .alarms import OUTLIVE_DELAY_S, Alarm, AlarmRegistry
+from .alarms import Alarm, AlarmRegistry
 from .snapshot import Snapshot
 from .status import AlarmStatus
 from .verdict import find_trouble

@@ -523,6 +523,8 @@ class NodeRuntime:
 
     def _record_note(self, note: events.Note) -> None:
         facts: EventFacts = {"reason": note.reason} if note.reason else {}
+        if note.cause:
+            facts["cause"] = note.cause
         if note.kind == "passive":
             facts["drained"] = self.drained_at() != NEVER
         self.writer.record(note.kind, note.severity, note.text, note.evidence, facts)

@@ -262,6 +262,7 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
                 "cables, and both gateways' firewalls.",
                 peer=core.plan.peer_name,
             ),
+            unnoticed_s=min(_measure_silence_s(core, path, now) for path in core.paths.values()),
         )
         return
     if not is_peer_heard_steadily(core, now):
@@ -276,6 +277,7 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
             join_sentences([text, Sentence("No link is left to replicate the data.")]) if is_critical else text,
             _advise_on_silent_path(runtime, core.paths[name]),
             subject=name,
+            unnoticed_s=_measure_silence_s(core, core.paths[name], now),
         )
     for name, path in core.paths.items():
         loss = path.loss_percent(core.plan.timing.interval_s)
@@ -291,6 +293,12 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
                 Sentence("Check the cable and the switch port."),
                 subject=name,
             )
+
+
+def _measure_silence_s(core: Core, path: PathEvidence, now: float) -> float:
+    """Return for how long a path is known to have been down. While the peer was away, its silence proved nothing."""
+    since = max(path.added_at, core.contact_since, path.heard_at or path.added_at)
+    return max(0.0, now - since - core.plan.timing.interval_s)
 
 
 def _advise_on_silent_path(runtime: NodeRuntime, path: PathEvidence) -> str:
@@ -310,7 +318,8 @@ def _list_peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
         return
     peer = core.plan.peer_name
     causes = core.peer.causes
-    silent_ports = {path.path.port for path in core.paths.values() if _get_path_state(core, path, now) == "down"}
+    down = (path for path in core.paths.values() if _get_path_state(core, path, now) == "down")
+    silent_ports = {path.path.port: _measure_silence_s(core, path, now) for path in down}
     for index, name in enumerate(core.plan.ports):
         if name not in silent_ports:
             continue
@@ -321,6 +330,7 @@ def _list_peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
                 Sentence("Interface %(name)s of %(peer)s has no carrier.", name=name, peer=peer),
                 build_carrier_alarm(name, guest_ports=core.guest_ports.all()).remedy,
                 subject=name,
+                unnoticed_s=min(silent_ports[name], core.plan.timing.path_down_s),
             )
         elif Cause(CauseKind.UNSEEN, index) in causes:
             yield Alarm(
@@ -360,6 +370,7 @@ def _list_data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
             )
             if core.is_peer_shown_as_reachable()
             else Sentence("This ends automatically when %(peer)s is back and has caught up.", peer=core.plan.peer_name),
+            unnoticed_s=delay_s,
         )
 
 

@@ -34,6 +34,11 @@ def wall_time(timespec: str = "milliseconds") -> str:
     return datetime.now(UTC).isoformat(timespec=timespec)
 
 
+def wall_time_ago(seconds: float) -> str:
+    """Return what the wall clock, as it is set now, showed so many seconds ago."""
+    return (datetime.now(UTC) - timedelta(seconds=seconds)).isoformat(timespec="milliseconds")
+
+
 def machine_boot_id() -> str:
     """Return the kernel's random id of this boot of the machine."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()

@@ -54,13 +54,19 @@ class StoreWriter:
         self.submit(lambda: self._attempt(name))
 
     def record(
-        self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = (), facts: EventFacts | None = None
+        self,
+        kind: str,
+        severity: str,
+        text: str,
+        evidence: tuple[str, ...] = (),
+        facts: EventFacts | None = None,
+        at: str = "",
     ) -> None:
         """Queue an event for the event log."""
         event_log.log_event(kind, severity, text, evidence, facts)
         if kind in self._callbacks:
             self.submit(self._callbacks[kind])  # run the callback before the write, because the disk may be slow
-        at = wall_time()
+        at = at or wall_time()
 
         def write() -> None:
             self.quiet_period.wait()

@@ -534,11 +534,17 @@ class NodeStore:
                 session.execute(delete(m.FAILED_TAKEOVER))
 
     def record(
-        self, kind: str, severity: str, text: str, evidence: Sequence[str] = (), facts: EventFacts | None = None
+        self,
+        kind: str,
+        severity: str,
+        text: str,
+        evidence: Sequence[str] = (),
+        facts: EventFacts | None = None,
+        at: str = "",
     ) -> None:
         """Write an event to the log, and store it."""
         event_log.log_event(kind, severity, text, evidence, facts)
-        self.store_event(kind, severity, text, evidence, facts)
+        self.store_event(kind, severity, text, evidence, facts, at)
 
     def store_event(
         self,
