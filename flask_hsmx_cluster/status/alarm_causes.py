@@ -17,7 +17,11 @@ _PEER_MAINTENANCE = (*LINK_KINDS, "peer", "restart", "scopes_differ")
 #: The active gateway's alarms that the gateway in maintenance folds under its maintenance.
 _REPORTED_MAINTENANCE = ("data_behind", "table_missing", "column_missing")
 #: What a guest check of each kind depends on, besides its port.
-_GUEST_CHECK_CAUSES = {"portal": DATABASE_DOWN, "dns": ("uplink_*",), "uplink": ("unreachable_*", "uplink_*")}
+_GUEST_CHECK_CAUSES = {
+    "portal": DATABASE_DOWN,
+    "dns": ("uplink_*",),
+    "uplink": ("routing_*", "unreachable_*", "uplink_*"),
+}
 #: After a failover for a fault, the former active gateway may need this many seconds until it confirms writes.
 _REJOIN_S = 20.0
 
@@ -72,19 +76,21 @@ def _find_root_cause(key: str, direct: Mapping[str, str | None]) -> str | None:
 
 
 def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], status: AlarmContext) -> str | None:
-    for candidate in (*_list_candidates(alarm["key"], status), *_list_causes_of_failover(alarm["key"], by_key, status)):
+    for candidate in (*_list_candidates(alarm["key"], status), *_list_causes_among(by_key, alarm["key"], status)):
         cause = by_key.get(candidate)
         if cause and (candidate in PLANNED or cause["severity"] == "critical" or alarm["severity"] != "critical"):
             return candidate
     return None
 
 
-def _list_causes_of_failover(key: str, keys: Iterable[str], status: AlarmContext) -> list[str]:
-    """Return the former active gateway's faults, for the pause of confirmed writes after a failover."""
+def _list_causes_among(keys: Iterable[str], key: str, status: AlarmContext) -> list[str]:
+    """Return the possible causes of an alarm that may be about any port."""
     kind, _, of_peer = identify(key)
-    if kind.name != "degraded" or status["node"]["since_s"] >= _REJOIN_S:
-        return []
-    return [other for other in keys if (read := identify(other)).kind.stops and read.of_peer != of_peer]
+    if kind.name == "degraded" and status["node"]["since_s"] < _REJOIN_S:  # the fault that has moved the role
+        return [other for other in keys if (read := identify(other)).kind.stops and read.of_peer != of_peer]
+    if kind.name in ("routing_*", "unreachable_*"):  # one switch turns forwarding off on all ports
+        return sorted(other for other in keys if other < key and identify(other)[::2] == (kind, of_peer))
+    return []
 
 
 def _list_candidates(key: str, status: AlarmContext) -> list[str]:

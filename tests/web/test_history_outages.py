@@ -45,16 +45,20 @@ def about_30_s() -> list[Any]:
 def test_a_lone_gateway_without_its_guest_cable_has_an_outage(firmware: Flask, pair: SimulatedPair) -> None:
     pair.a.power_off()
     pair.wait(20)
-    [failover] = list_incidents(pair.b)
+    failover, no_spare = list_incidents(pair.b)
     pair.b.cut("lan")
     pair.wait(30)
     pair.b.restore("lan")
-    same, outage = list_incidents(pair.b)
-    assert same == failover
+    *same, outage = list_incidents(pair.b)
+    assert same == [failover, no_spare]
     assert text.describe_incident(outage) == "Guests were offline"
     assert list_outages_s(pair.b) == about_30_s()
     pair.a.power_on()
-    assert list_incidents(pair.a) == list_incidents(pair.b) == [failover, outage]
+    assert list_incidents(pair.a) == list_incidents(pair.b)
+    assert list_incidents(pair.a)[::2] == [failover, outage]
+    opened = pair.b.call("incident", id=outage["id"])
+    assert text.describe_figure(opened) == text.describe_figure(outage)
+    assert [event for event in opened["events"] if "lasted" in event["text"]] == [], "no event has another length"
     page = firmware.test_client().get(f"{PREFIX}/history/incidents/{failover['id']}").text
     assert f'{outage["id"]}">Guests were offline</a>' in page
 
@@ -65,6 +69,8 @@ def test_a_takeover_without_a_guest_cable_is_an_outage_once_the_gateways_meet(pa
     pair.a.power_off()
     pair.wait(30)
     assert list_outages_s(pair.b) == []
+    figures = {line["kind"]: text.describe_figure(line) for line in list_incidents(pair.b)}
+    assert figures["active"] == figures["cut_off"] == "Length unknown"
     pair.a.power_on()
     pair.wait(10)
     assert list_outages_s(pair.a) == list_outages_s(pair.b) == about_30_s()
@@ -82,14 +88,85 @@ def test_a_cut_off_is_no_outage_while_the_other_gateway_serves(pair: SimulatedPa
     assert list_outages_s(pair.a) == list_outages_s(pair.b) == about_30_s()
 
 
+def list_faults(gateway: Gateway) -> list[tuple[str, str, int | None]]:
+    return [
+        (each["kind"], each["severity"], each["lasted_s"]) for each in list_incidents(gateway) if not each["failover"]
+    ]
+
+
+def about(seconds: int) -> Any:
+    return pytest.approx(seconds, abs=2)
+
+
 @pytest.mark.slow
-def test_a_fault_that_returns_has_its_own_line_and_length(pair: SimulatedPair) -> None:
-    for _ in range(2):
+def test_a_fault_that_returns_has_a_line_and_a_length_each_time_at_once(pair: SimulatedPair) -> None:
+    for _ in range(3):
         pair.cut("sync")
-        pair.wait(30)
+        pair.wait(10)
         pair.restore("sync")
+        pair.wait(10)
+    assert [(kind, seconds) for kind, _, seconds in list_faults(pair.a)] == 3 * [("alarm_path_sync", about(15))]
+
+
+@pytest.mark.slow
+def test_a_later_power_cut_does_not_lengthen_a_fault(pair: SimulatedPair) -> None:
+    for seconds in (0, 15):
+        pair.b.cut("lan")
+        pair.wait(seconds)
+        pair.b.restore("lan")
+    pair.wait(78)
+    pair.b.power_off()
     pair.wait(130)
-    assert [incident["lasted_s"] for incident in list_incidents(pair.a)] == 2 * about_30_s()
+    cable = "alarm_carrier_lan0", "critical"
+    assert list_faults(pair.a) == [(*cable, about(5)), (*cable, about(20)), ("alarm_peer", "critical", None)]
+
+
+@pytest.mark.slow
+def test_a_guest_cable_of_the_active_gateway_is_one_fault_and_one_failover(pair: SimulatedPair) -> None:
+    pair.a.cut("lan")
+    pair.wait(15)
+    pair.a.restore("lan")
+    for gateway in pair.gateways:
+        assert sorted(each["kind"] for each in list_incidents(gateway)) == ["active", "alarm_carrier_lan0"]
+
+
+@pytest.mark.slow
+def test_both_uplinks_are_one_outage(pair: SimulatedPair) -> None:
+    with pair.act():
+        pair.a.cut("wan")
+        pair.b.cut("wan")
+    pair.wait(13)
+    pair.restore("wan")
+    assert [(each["kind"], each["cause"]) for each in list_incidents(pair.a)] == [("guests_offline", "carrier_wan0")]
+
+
+@pytest.mark.slow
+def test_a_power_cut_says_how_long_there_was_no_spare(pair: SimulatedPair) -> None:
+    pair.a.power_off()
+    pair.wait(55)
+    pair.a.power_on()
+    assert list_faults(pair.a) == list_faults(pair.b) == [("alarm_peer", "critical", about(60))]
+
+
+@pytest.mark.slow
+def test_a_maintenance_that_ended_while_the_other_gateway_was_off_explains_nothing(pair: SimulatedPair) -> None:
+    pair.a.call("maintenance", on=True, duration_s=3600)
+    pair.b.power_off()
+    pair.a.call("maintenance", on=False)
+    pair.b.power_on()
+    pair.b.make_active()
+    pair.a.power_off()
+    pair.a.power_on()
+    for gateway in pair.gateways:
+        assert [line[:2] for line in list_faults(gateway)] == 2 * [("alarm_peer", "critical")]
+
+
+@pytest.mark.slow
+def test_an_absence_that_outlasts_its_maintenance_becomes_critical(pair: SimulatedPair) -> None:
+    pair.b.call("maintenance", on=True, duration_s=60)
+    pair.b.power_off()
+    pair.wait(100)
+    assert [line[:2] for line in list_faults(pair.a)] == [("alarm_peer", "info"), ("alarm_peer", "critical")]
 
 
 @pytest.mark.slow

@@ -66,7 +66,13 @@ def test_starting_a_failover_rehearsal_produces_a_report_on_both_gateways(pair, 
     for page in (other.get(sheet), other.get(f"{sheet}/live"), client.get(sheet)):
         assert "data-running" not in page.text
         assert page.text.count("<h1") == 1
-        for fact in ("Rehearsal 1 passed", "Who &lt;anna&gt;", "Active at the end A", "By ping, resolution"):
+        for fact in (
+            "Rehearsal 1 passed",
+            "Gateways A, B",
+            "Who &lt;anna&gt;",
+            "Active at the end A",
+            "By ping, resolution",
+        ):
             assert fact in visible_text(page)
     assert sheet in client.get(PAGE).text
 

@@ -79,8 +79,11 @@ class AlarmJournal:
             self._events.begin(alarm, since, now)
         self._defer(self.on_change)
 
-    def note_cleared(self, alarms: Iterable[AlarmJson], now: float) -> None:
-        """Note the end of alarms that have vanished together, unless a lasting fault hides them."""
+    def note_cleared(self, alarms: Iterable[AlarmJson], now: float, recovered_at: Mapping[str, float]) -> None:
+        """Note the end of alarms that have vanished together, unless a lasting fault hides them.
+
+        :param recovered_at: when the faults ended whose alarms have stayed longer.
+        """
         with self._lock:
             # If both registries had an alarm, the other one may have ended it.
             texts = {alarm["key"]: alarm["text"] for alarm in alarms if alarm["key"] in self._open}
@@ -91,7 +94,7 @@ class AlarmJournal:
                 if self._is_hidden(key):
                     self._open[key].unchecked_until = now + compute_recheck_s(key)
                     continue
-                self._events.end(key, text, now, is_seen=True)
+                self._events.end(key, text, recovered_at.get(key, now), is_seen=True)
                 if not self._open[key].is_flapping:
                     self._ended_at[key] = now
                     self._end(key)

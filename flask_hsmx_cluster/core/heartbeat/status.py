@@ -192,7 +192,9 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
             Sentence("Shared routes: %(problem)s.", problem=runtime.lease.route_problem),
             Sentence("Check the router address of each route."),
         )
-    yield from (alarm for cause, alarm in HEALTH_ALARMS.items() if cause in core.health.causes)
+    for cause, alarm in HEALTH_ALARMS.items():
+        if cause in core.health.causes:
+            yield alarm._replace(is_recovering=cause not in core.health.present())
     yield from _list_data_alarms(runtime, now)
     yield from _list_stale_data_alarms(core, freshness, now)
     if core.phase in (Phase.HOLDING, Phase.WAITING) and not peer_restarting:

@@ -1,11 +1,19 @@
 """Each outage, failover, split-brain and fault has a line of its own."""
 
+import math
+
 import pytest
 
 from flask_hsmx_cluster.history import text, timeline
 from flask_hsmx_cluster.history.archive import EventHeader
 from flask_hsmx_cluster.history.gaps import GatewayTimeline
-from flask_hsmx_cluster.history.incidents import Incident, choose_incidents_for_timeline, list_incidents
+from flask_hsmx_cluster.history.incidents import (
+    Incident,
+    choose_incidents_for_timeline,
+    find_events_around_incident,
+    find_incident_of,
+    list_incidents,
+)
 
 REQUESTED = "an operator requested a failover"
 #: A gateway's name, an event's kind and severity, and its facts. An older version has a text instead.
@@ -30,12 +38,16 @@ def summarize_incidents(*events: Event) -> list[dict]:
 
 def find_incidents(bodies: dict[EventHeader, dict]) -> list[Incident]:
     events = timeline.sort_events(bodies)
-    return list_incidents(events, bodies, {})
+    return list_incidents(events, bodies, {name: GatewayTimeline([], math.inf) for name in "AB"})
+
+
+def select_header_facts(content: str | dict) -> dict:
+    return {} if isinstance(content, str) else {name: content[name] for name in content.keys() & EventHeader._fields}
 
 
 def make_bodies(events: tuple[Event, ...]) -> dict[EventHeader, dict]:
     return {
-        EventHeader(at, node, number, kind, severity): {
+        EventHeader(at, node, number, kind, severity, **select_header_facts(content)): {
             "at": timeline.iso(at),
             "kind": kind,
             "node": node,
@@ -62,7 +74,7 @@ def test_each_failover_has_its_own_cause_and_outage() -> None:
     )
     assert [(entry["text"], entry["outage"]["ms"], entry["severity"]) for entry in incidents if entry["failover"]] == [
         (f"Became active: {REQUESTED}", 5, "info"),
-        ("Became active: B stopped answering", 160, "critical"),
+        ("Became active: B stopped answering", 160, "info"),
         ("Became active: A had a fault", 9, "info"),
         ("Became active: B stopped answering", 170, "info"),
         ("Became active: A stopped answering", 180, "info"),
@@ -89,8 +101,8 @@ def test_failovers_are_separate_if_only_one_gateway_recorded_them() -> None:
 
 
 def test_the_loss_of_the_passive_gateway_is_not_part_of_an_earlier_handover() -> None:
-    incidents = summarize_incidents(*make_handover_events(0, "A", "B"), (20, "B", "peer_lost", "warning", ""))
-    assert [(entry["kind"], entry["severity"]) for entry in incidents] == [("active", "info"), ("peer_lost", "warning")]
+    incidents = summarize_incidents(*make_handover_events(0, "A", "B"), (20, "B", "alarm_peer", "critical", ""))
+    assert [(each["kind"], each["severity"]) for each in incidents] == [("active", "info"), ("alarm_peer", "critical")]
 
 
 @pytest.mark.parametrize("at", [6, 60])
@@ -154,26 +166,9 @@ def test_only_failovers_caused_by_a_rehearsal_are_labelled_as_rehearsal(
     assert [entry["rehearsal"] for entry in incidents] == [False, False, True, *expected]
 
 
-@pytest.mark.parametrize(
-    ("kind", "raised", "cleared", "count"),
-    [
-        ("alarm_peer", -0.05, 0.8, 0),
-        ("alarm_degraded", -0.04, 20, 0),
-        ("alarm_peer", -0.05, 600, 1),
-        ("alarm_peer", 30, 31, 1),
-        ("alarm_carrier_lan0", 1, 2, 1),
-    ],
-)
-def test_alarms_during_a_new_members_initial_sync_are_not_an_incident(
-    kind: str, raised: float, cleared: float, count: int
-) -> None:
-    events = (0, "A", "joined", "info", ""), (raised, "A", kind, "critical", ""), (cleared, "A", kind, "info", "")
-    assert len(summarize_incidents(*events)) == count
-
-
-def make_outage_events(node: str, began_at: float, ended_at: float) -> list[Event]:
+def make_outage_events(node: str, began_at: float, ended_at: float, cause: str = "") -> list[Event]:
     return [
-        (began_at + 3, node, "guests_offline", "critical", {"began_at": began_at}),
+        (began_at + 3, node, "guests_offline", "critical", {"began_at": began_at, "cause": cause}),
         (ended_at, node, "guests_served", "info", {"began_at": began_at, "ended_at": ended_at}),
     ]
 
@@ -267,17 +262,17 @@ def test_a_drained_failover_is_no_outage(forwarded: bool, in_time: bool) -> None
 
 
 @pytest.mark.parametrize(
-    ("kind", "at", "title"),
+    ("facts", "kinds"),
     [
-        ("alarm_peer", 1, "alarm_peer"),
-        ("alarm_peer_database", 2, "alarm_peer_database"),
-        ("alarm_peer", 60, "degraded"),
-        ("alarm_state_disk", 1, "degraded"),
+        ({"follows": "peer_database"}, ["alarm_database"]),
+        ({}, ["alarm_degraded", "alarm_database"]),
+        ({"follows": "database"}, ["alarm_degraded", "alarm_database"]),
     ],
+    ids=["its stored cause", "it only came at the same time", "its cause is not recorded"],
 )
-def test_degraded_writes_are_titled_by_their_cause(kind: str, at: float, title: str) -> None:
-    incidents = summarize_incidents((0, "A", "degraded", "critical", ""), (at, "A", kind, "critical", ""))
-    assert [incident["kind"] for incident in incidents] == ([kind] if title == kind else [title, kind])
+def test_only_a_stored_cause_folds_an_alarm(facts: dict, kinds: list[str]) -> None:
+    events = (0, "A", "alarm_degraded", "critical", facts), (1, "B", "alarm_database", "critical", {})
+    assert [incident["kind"] for incident in summarize_incidents(*events)] == kinds
 
 
 TAKEOVER = [*make_takeover_events(0, "B", "A stopped answering", 160), (0.5, "B", "peer_lost", "warning", "")]
@@ -289,8 +284,9 @@ STEP_DOWN = "Became passive: both gateways were active (split-brain), and B had 
     [
         [(40, "B", "both_active", "critical", ""), (40.1, "A", "passive", "warning", STEP_DOWN)],
         [(40, "A", "passive", "warning", STEP_DOWN)],
+        [(39.9, "B", "double", "critical", ""), (40, "A", "passive", "warning", {"cause": "split_brain"})],
     ],
-    ids=["both notice it", "the loser notices it first"],
+    ids=["both notice it", "the loser notices it first", "in any words"],
 )
 def test_a_split_brain_has_its_own_line_and_length(end: list[Event]) -> None:
     takeover, incident = summarize_incidents(*TAKEOVER, *end)
@@ -353,7 +349,7 @@ def test_a_split_brain_with_an_outage_is_listed_once_and_in_order() -> None:
         (40, "B", "both_active", "critical", ""),
         (40.1, "A", "passive", "warning", STEP_DOWN),
     )
-    assert [entry["kind"] for entry in incidents] == ["active", "both_active", "guests_offline"]
+    assert [entry["kind"] for entry in incidents] == ["active", "both_active", "guests_offline", "alarm_peer"]
     assert incidents[1]["at"] < incidents[2]["at"]
 
 
@@ -367,18 +363,18 @@ def test_a_takeover_hides_no_dead_spare_and_no_failed_rehearsal(at: float, kinds
 def test_on_the_strip_an_outage_outranks_a_failover() -> None:
     bodies = make_bodies((*TAKEOVER, (1, "B", "alarm_peer", "critical", ""), *make_outage_events("B", 180, 210)))
     [(mark, more)] = choose_incidents_for_timeline(find_incidents(bodies), span_s=3600)
-    assert (mark.lead.kind, more) == ("guests_offline", 1)
+    assert (mark.lead.kind, more) == ("guests_offline", 2)
 
 
-def make_alarm_events(node: str, key: str, began_at: float, ended_at: float) -> list[Event]:
-    return [(began_at, node, f"alarm_{key}", "critical", ""), (ended_at, node, f"alarm_{key}", "info", "")]
+def make_alarm_events(node: str, key: str, began_at: float, ended_at: float, **facts: object) -> list[Event]:
+    return [(began_at, node, f"alarm_{key}", "critical", facts), (ended_at, node, f"alarm_{key}", "info", {"times": 1})]
 
 
 #: Each begins at 0, and is over after 15 s. With the kind and the figure of its line.
 HAPPENINGS = {
     "a failover": (make_handover_events(0, "B", "A"), "active", "Outage: 5 ms"),
     "an outage": (
-        [*make_alarm_events("B", "carrier_wan0", 0, 14), *make_outage_events("B", 0, 15)],
+        [*make_alarm_events("B", "carrier_wan0", 0, 14), *make_outage_events("B", 0, 15, "carrier_wan0")],
         "guests_offline",
         "Outage: about 15 s",
     ),
@@ -389,10 +385,10 @@ HAPPENINGS = {
     ),
     "the spare's guest cable": (
         [
-            *make_alarm_events("B", "path_lan0 (Ethernet)", 0, 15),
+            *make_alarm_events("B", "path_lan0 (Ethernet)", 0, 15, follows="peer_carrier_lan0"),
             *make_alarm_events("B", "peer_carrier_lan0", 0.2, 15),
             *make_alarm_events("A", "carrier_lan0", 0.5, 13.5),
-            *make_alarm_events("A", "path_lan0 (Ethernet)", 1, 15),
+            *make_alarm_events("A", "path_lan0 (Ethernet)", 1, 15, follows="carrier_lan0"),
         ],
         "alarm_carrier_lan0",
         "Lasted about 13 s",
@@ -402,7 +398,7 @@ HAPPENINGS = {
             (0, "B", "degraded", "critical", ""),
             *make_alarm_events("A", "database", 2, 14),
             *make_alarm_events("B", "peer_database", 2.5, 14),
-            *make_alarm_events("B", "degraded", 5, 15),
+            *make_alarm_events("B", "degraded", 5, 15, follows="peer_database"),
         ],
         "alarm_database",
         "Lasted about 12 s",
@@ -412,8 +408,9 @@ HAPPENINGS = {
 
 def postpone(event: Event, seconds: float) -> Event:
     at, node, kind, severity, content = event
-    later = content if isinstance(content, str) else {name: time + seconds for name, time in content.items()}
-    return at + seconds, node, kind, severity, later
+    if isinstance(content, dict):
+        content = content | {name: time + seconds for name, time in content.items() if name.endswith("_at")}
+    return at + seconds, node, kind, severity, content
 
 
 @pytest.mark.parametrize("apart_s", [17, 70, 600])
@@ -429,13 +426,14 @@ def test_no_later_event_changes_a_line(first: str, apart_s: float) -> None:
 
 
 def test_a_fault_that_outlasts_its_outage_has_its_own_line() -> None:
-    incidents = summarize_incidents(*make_alarm_events("A", "carrier_wan0", 0, 900), *make_outage_events("A", 0, 20))
+    outage = make_outage_events("A", 0, 20, "carrier_wan0")
+    incidents = summarize_incidents(*make_alarm_events("A", "carrier_wan0", 0, 900), *outage)
     assert [text.describe_figure(entry) for entry in incidents] == ["Lasted about 15 min", "Outage: about 20 s"]
 
 
 def test_a_moment_without_heartbeats_hides_no_pulled_cable() -> None:
     incidents = summarize_incidents((0, "B", "hold", "warning", ""), *make_alarm_events("A", "path_sync", 5, 20))
-    assert [entry["kind"] for entry in incidents] == ["hold", "alarm_path_sync"]
+    assert [entry["kind"] for entry in incidents] == ["alarm_path_sync"]
 
 
 def test_a_wait_for_data_hides_no_pulled_cable() -> None:
@@ -444,10 +442,27 @@ def test_a_wait_for_data_hides_no_pulled_cable() -> None:
     assert [entry["kind"] for entry in incidents] == ["alarm_carrier_wan0", "guests_offline"]
 
 
-@pytest.mark.parametrize(("end_at", "lasted_s"), [(5, 5), (86400, None)], ids=["a moment", "its agent died"])
-def test_writes_that_were_unconfirmed_too_briefly_for_an_alarm_have_a_figure(end_at: int, lasted_s: int | None) -> None:
-    [incident] = summarize_incidents((0, "B", "degraded", "critical", ""), (end_at, "B", "synchronous", "info", ""))
-    assert incident["lasted_s"] == lasted_s
+def test_a_pause_of_confirmed_writes_that_is_too_short_for_an_alarm_is_inside_the_cables_line() -> None:
+    pause = (0, "B", "degraded", "critical", ""), (2, "B", "synchronous", "info", "")
+    bodies = make_bodies((*pause, *make_alarm_events("B", "path_sync", 0, 12)))
+    [incident] = find_incidents(bodies)
+    assert incident.lead.kind == "alarm_path_sync"
+    assert "degraded" in [event.kind for event in find_events_around_incident(incident, timeline.sort_events(bodies))]
+
+
+@pytest.mark.parametrize(
+    ("end", "figure"),
+    [
+        ([], "Length unknown"),
+        ([(50, "A", "alarm_disk", "info", {"times": 1, "unseen": True})], "Length unknown"),
+        ([(50, "A", "alarm_disk", "info", {"times": 3, "lasted_s": 18})], "3 times, about 18 s in all"),
+        ([(-50, "A", "alarm_disk", "info", {"times": 1, "lasted_s": 18})], "Lasted about 18 s"),
+    ],
+    ids=["it lasts", "its end was not seen", "it came and went", "the clock was set back"],
+)
+def test_a_line_gives_the_observed_length(end: list[Event], figure: str) -> None:
+    [incident] = summarize_incidents((0, "A", "alarm_disk", "warning", {}), *end)
+    assert text.describe_figure(incident) == figure
 
 
 def test_faults_at_the_same_time_have_a_line_each() -> None:
@@ -456,19 +471,19 @@ def test_faults_at_the_same_time_have_a_line_each() -> None:
     assert kinds == ["active", "alarm_carrier_lan1", "alarm_path_sync", "alarm_disk"]
 
 
-def test_every_warning_belongs_to_a_line_so_that_former_links_lead_there() -> None:
+def test_a_link_to_any_warning_leads_to_a_page_that_shows_it() -> None:
     events = [*TAKEOVER, (-60, "A", "stall", "warning", ""), (-30, "A", "stall", "warning", "")]
     bodies = make_bodies((*events, *(event for happening, _, _ in HAPPENINGS.values() for event in happening)))
-    listed = [event for incident in find_incidents(bodies) for event in incident.events]
+    incidents = find_incidents(bodies)
+    listed = [event for incident in incidents for event in incident.events]
     assert len(listed) == len(set(listed))
-    assert {event for event in bodies if event.severity != "info"} <= set(listed)
+    for event in bodies:
+        assert event in find_events_around_incident(find_incident_of(event, incidents), timeline.sort_events(bodies))
 
 
-@pytest.mark.parametrize(
-    ("at", "key", "is_planned"), [(10, "peer", True), (10, "degraded", True), (10, "disk", False), (70, "peer", False)]
-)
-def test_maintenance_explains_the_absence_of_its_gateway(at: float, key: str, is_planned: bool) -> None:
-    announcement = (0, "A", "peer_maintenance", "info", {"began_at": 0, "ended_at": 60})
-    [incident] = summarize_incidents(announcement, *make_alarm_events("A", key, at, at + 30))
+@pytest.mark.parametrize("is_planned", [True, False])
+def test_only_an_alarms_own_event_says_that_maintenance_explains_it(is_planned: bool) -> None:
+    announcement = (0, "A", "peer_maintenance", "info", {"began_at": 0, "ended_at": 3600})
+    [incident] = summarize_incidents(announcement, *make_alarm_events("A", "peer", 10, 40, maintenance=is_planned))
     assert incident["severity"] == ("info" if is_planned else "critical")
     assert text.describe_incident(incident).startswith("In maintenance") == is_planned

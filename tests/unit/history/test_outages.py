@@ -38,7 +38,9 @@ class Gateway:
         self.recorder.start()
 
     def record(self, kind, _severity, text, _evidence=(), facts=None):
-        self.events.append((kind, text.values.get("seconds")))
+        assert not any(map(str.isdigit, text)), "only the incident gives a length"
+        seconds = str(max(1, round(facts["ended_at"] - facts["began_at"]))) if "ended_at" in facts else None
+        self.events.append((kind, seconds))
         self.stored.append({"kind": kind, "at": iso(self.now), "facts": facts})
 
     def snapshot(self):

@@ -4,7 +4,8 @@ import logging
 
 import pytest
 
-from flask_hsmx_cluster.core.health.alarm_journal import SAME_FAULT_S, AlarmJournal
+from flask_hsmx_cluster.core.health.alarm_events import CALM_S, MAX_SINGLE_TIMES, SAME_FAULT_S
+from flask_hsmx_cluster.core.health.alarm_journal import AlarmJournal
 from flask_hsmx_cluster.core.health.alarm_kinds import KINDS, identify
 from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry, attribute_to_gateway
 from flask_hsmx_cluster.core.health.blind_spots import HIDDEN_KINDS, KINDS_OF_ONE_ROLE
@@ -34,6 +35,7 @@ def test_an_alarm_that_both_registries_raise_has_one_start_and_one_end() -> None
     for alarms in ([Alarm("peer_database", "critical", "It is down.")], []):
         for registry in registries:
             registry.update(alarms, 0.0)
+    journal.store_events({}, (), 10.0)
     assert severities == ["critical", "info"]
 
 
@@ -51,14 +53,15 @@ def test_an_alarm_ends_only_when_it_can_be_checked_again(key: str, hiding: str, 
         for now in range(since, until, 5):
             registry.update([Alarm(each, "warning", "It fails.") for each in keys], now)
             journal.end_quiet_alarms(now)
+            journal.store_events({}, (), now)
         return key in journal.list_unresolved(until)
 
-    assert is_open_after(0, 10, key) and is_open_after(10, 600, hiding) and is_open_after(600, 620)
+    assert is_open_after(0, 10, key) and is_open_after(10, 600, hiding) and is_open_after(600, 605)
     assert (f"alarm_{key}", "info") not in events
     if has_lasted:
-        assert is_open_after(620, 625, key) and not is_open_after(625, 630)
+        assert is_open_after(605, 625, key) and not is_open_after(625, 630)
     else:
-        assert not is_open_after(620, 660)
+        assert not is_open_after(605, 660)
     assert [severity for kind, severity in events if kind == f"alarm_{key}"] == ["warning", "info"]
 
 
@@ -115,7 +118,7 @@ def test_every_kind_of_alarm_waits_for_its_delay_and_leaves_a_start_and_an_end(s
     for seconds in (4, 16, 100):
         shown = site.hold(seconds, *alarms)
         assert shown == [alarm.key for alarm, kind in alarms.items() if kind.delay_s <= site.now]
-    assert site.hold(1) == []
+    assert site.hold(5) == []
     expected = [(f"alarm_{alarm.key}", severity) for alarm in alarms for severity in ("warning", "info")]
     assert sorted(site.events()) == sorted(expected)
 
@@ -133,18 +136,85 @@ def test_a_condition_that_ends_within_its_delay_leaves_nothing(site: Site) -> No
     assert site.events() == []
 
 
-def test_an_alarm_that_comes_and_goes_is_recorded_and_logged_as_one_lasting_fault(
+def test_an_alarm_that_comes_and_goes_is_recorded_each_time_and_logged_as_one_lasting_fault(
     site: Site, caplog: pytest.LogCaptureFixture
 ) -> None:
     for _ in range(7):
         assert (site.hold(20, DISK), site.hold(10)) == (["disk"], []), "the status says what holds now"
-    assert site.events() == [START, END, START]
+    assert site.events() == [START, END] * 7
     assert sum(record.levelno >= logging.WARNING for record in caplog.records) == 3
     site.hold(SAME_FAULT_S)
-    assert site.events() == [START, END] * 2
-    site.hold(5, DISK)
-    site.hold(5)
-    assert site.events() == [START, END] * 3
+    assert sum(record.levelno >= logging.WARNING for record in caplog.records) == 4
+    assert site.events() == [START, END] * 7
+
+
+class Journal:
+    """A journal without an agent. It looks at the conditions once in each step."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.events: list[tuple[str, str, dict]] = []
+        self.journal = AlarmJournal(
+            lambda kind, level, _text, _why, facts, _at: self.events.append((kind, level, facts))
+        )
+        self.registry = AlarmRegistry(self.journal)
+
+    def hold(self, seconds: int, *alarms: Alarm, step_s: int = 1, cause: str | None = None) -> None:
+        for _ in range(seconds // step_s):
+            self.registry.update(alarms, self.now)
+            self.journal.end_quiet_alarms(self.now)
+            self.journal.store_events({alarm.key: cause for alarm in alarms}, (), self.now)
+            self.now += step_s
+
+    def list_ends(self, key: str = "disk") -> list[dict]:
+        return [facts for kind, level, facts in self.events if (kind, level) == (f"alarm_{key}", "info")]
+
+
+@pytest.mark.parametrize("pause_s", [10, 130, 1000])
+def test_an_alarm_that_flaps_for_days_stores_few_events_and_counts_every_time(pause_s: int) -> None:
+    journal = Journal()
+    times = 3 * 86400 // (10 + pause_s)
+    for _ in range(times):
+        journal.hold(10, DISK, step_s=10)
+        journal.hold(pause_s, step_s=10)
+    journal.hold(round(CALM_S), step_s=10)
+    assert len(journal.events) <= 2 * (MAX_SINGLE_TIMES + 5)
+    assert sum(end["times"] for end in journal.list_ends()) == times
+    assert sum(end["lasted_s"] for end in journal.list_ends()) == 10 * times
+    journal.hold(10, DISK)
+    journal.hold(1)
+    assert journal.list_ends()[-1] == {"times": 1, "lasted_s": 10}, "after a calm hour, each time is listed again"
+
+
+def test_a_length_is_that_of_the_fault_and_not_of_its_alarm() -> None:
+    journal = Journal()
+    journal.hold(10, DISK._replace(unnoticed_s=4))
+    journal.hold(5, DISK._replace(is_recovering=True))
+    journal.hold(1)
+    assert journal.list_ends() == [{"times": 1, "lasted_s": 14}]
+
+
+def test_a_fault_that_ended_unseen_has_no_length_and_does_not_lengthen_the_next() -> None:
+    journal = Journal()
+    cable = Alarm("path_sync", "warning", "It is silent.")
+    for seconds, alarms in (10, [cable]), (60, [Alarm("peer", "critical", "Gone.")]), (20, []), (7, [cable]), (1, []):
+        journal.hold(seconds, *alarms)
+    assert journal.list_ends("path_sync") == [{"times": 1, "unseen": True}, {"times": 1, "lasted_s": 7}]
+
+
+@pytest.mark.parametrize(("outlives_s", "starts"), [(20, [{"follows": "peer"}]), (40, [{"follows": "peer"}, {}])])
+def test_a_start_awaits_its_cause_and_is_stored_anew_if_it_outlives_that(outlives_s: int, starts: list[dict]) -> None:
+    journal = Journal()
+    journal.hold(2, DISK)
+    journal.hold(10, DISK, cause="peer")
+    journal.hold(outlives_s, DISK)
+    assert [facts for _, _, facts in journal.events] == starts
+
+
+def test_an_agent_that_stops_stores_the_alarms_that_await_their_cause(site: Site) -> None:
+    site.hold(1, DISK)
+    site.world.a.agent.status.cancel()
+    assert site.events() == [START]
 
 
 def test_an_alarm_that_becomes_critical_is_recorded_once_more(site: Site) -> None:

@@ -73,6 +73,11 @@ def test_the_longest_outage_is_the_largest_figure_of_the_guest_networks():
     assert longest.as_probed() == {"ms": 207, "bound": "upper"}
 
 
+def test_a_figure_is_no_finer_than_its_resolution() -> None:
+    assert Outage("10.0.0.1", "lan0", "ping", 0.4, 9.2).as_probed() == {"ms": 10, "bound": "upper"}
+    assert Outage("10.0.0.1", "lan0", "ping", 30, 4.5).as_probed() == {"ms": 30, "bound": None}
+
+
 def test_a_probe_record_has_a_size_limit_and_keeps_its_longest_gap():
     after = simulate_probes(lambda ms: ms >= 1010 and ms % 10 == 0 and not 1500 < ms < 1700, clock_s=500)
     assert len(after.spans) == MAX_SPANS

@@ -23,17 +23,24 @@ def alarm(key, **fields):
     return {"key": key, "severity": severity, "text": "", "remedy": "", "since_s": 1.0, **fields}
 
 
-def causes(*keys, roles=("active", "passive"), maintenance=""):
+def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0):
     """Return each alarm's cause. ``maintenance`` is ``own`` or ``peer``."""
     status = {
-        "node": {"name": "A", "role": roles[0], "maintenance_left_s": 60 if maintenance == "own" else None},
+        "node": {
+            "name": "A",
+            "role": roles[0],
+            "since_s": since_s,
+            "maintenance_left_s": 60 if maintenance == "own" else None,
+        },
         "peer": {"name": "B", "role": roles[1], "maintenance": maintenance == "peer"},
         "paths": [
             {"name": name, "kind": name, "port": port, "state": "down" if f"path_{name}" in keys else "up"}
             for name, port in PORTS.items()
         ],
         "services": {
-            "guest_checks": [{"name": kind, "kind": kind, "port": "lan0"} for kind in ("portal", "dhcp", "dns")]
+            "guest_checks": [
+                {"name": kind, "kind": kind, "port": "lan0"} for kind in ("portal", "dhcp", "dns", "uplink")
+            ]
         },
         "guest_path": {"ports": ["lan0"], "uplinks": ["wan0"], "served_s": {}},
         "pppoe": [{"name": "fibre", "port": "wan0"}],
@@ -52,6 +59,7 @@ def causes(*keys, roles=("active", "passive"), maintenance=""):
         ("peer_apply_stopped", "peer_schema_column_missing", "degraded"),
         ("loss_service", "loss_lan0 (Ethernet)"),
         ("services", "service_DHCP"),
+        ("routing_lan0", "routing_lan1", "routing_wan0", "standby_uplink"),
         ("peer_missing_lan0", "peer_guests_dhcp", "peer_uplink_lan0"),
     ],
     ids=lambda keys: keys[0],
@@ -59,6 +67,12 @@ def causes(*keys, roles=("active", "passive"), maintenance=""):
 def test_dependent_alarms_are_grouped_under_their_root_cause_in_any_order(keys):
     for order in itertools.permutations(keys):
         assert causes(*order) == {keys[0]: None, **dict.fromkeys(keys[1:], keys[0])}
+
+
+@pytest.mark.parametrize(("fault", "pause"), [("peer_carrier_lan0", "degraded"), ("carrier_lan0", "peer_degraded")])
+def test_a_pause_of_confirmed_writes_follows_from_the_fault_that_has_just_moved_the_role(fault, pause):
+    assert causes(fault, pause, since_s=6)[pause] == fault
+    assert causes(fault, pause, since_s=600)[pause] is None
 
 
 @pytest.mark.parametrize(
