@@ -41,7 +41,7 @@ class Gateway:
         assert not any(map(str.isdigit, text)), "only the incident gives a length"
         seconds = str(max(1, round(facts["ended_at"] - facts["began_at"]))) if "ended_at" in facts else None
         self.events.append((kind, seconds))
-        self.stored.append({"kind": kind, "at": iso(self.now), "facts": facts})
+        self.stored.append({"kind": kind, "at": iso(self.now), "text": text, "evidence": [], "facts": facts})
 
     def snapshot(self):
         return {

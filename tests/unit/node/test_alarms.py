@@ -211,6 +211,13 @@ def test_a_start_awaits_its_cause_and_is_stored_anew_if_it_outlives_that(outlive
     assert [facts for _, _, facts in journal.events] == starts
 
 
+def test_a_silent_peer_is_one_fault_before_and_after_the_takeover(site: Site) -> None:
+    silence = Alarm("peer", "critical", "It is unreachable.")
+    site.hold(10, silence, Alarm("hold", "critical", "It may still serve."))
+    site.hold(60, silence)
+    assert site.events().count(("alarm_peer", "critical")) == 1
+
+
 def test_an_agent_that_stops_stores_the_alarms_that_await_their_cause(site: Site) -> None:
     site.hold(1, DISK)
     site.world.a.agent.status.cancel()

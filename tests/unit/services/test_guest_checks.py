@@ -1,5 +1,6 @@
 """Guest checks: their declaration, and when their results cause a failover. Also the refresh of services."""
 
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -363,3 +364,21 @@ def test_a_gateway_without_a_peer_advises_no_failover(pair: Pair) -> None:
     remedies = [alarm.remedy for alarm in pair.active.monitor.alarms()]
     assert len(remedies) == 2
     assert not [remedy for remedy in remedies if "fail" in remedy]
+
+
+@pytest.mark.parametrize("is_nat_wrong", [True, False])
+def test_nat_is_not_blamed_for_an_outage_that_ends_during_the_probe(
+    monkeypatch: pytest.MonkeyPatch, is_nat_wrong: bool
+) -> None:
+    sources: list[str] = []
+
+    def probe_internet(_targets: object, _limit_s: float, source: str = "") -> None:
+        sources.append(source)
+        if len(sources) == 1 or (source and is_nat_wrong):
+            raise GuestProbeFailed("The internet is not reachable.")
+
+    monkeypatch.setattr(guest_checks, "probe_internet", probe_internet)
+    monkeypatch.setattr(Path, "read_text", lambda _path: "1")
+    with pytest.raises(GuestProbeFailed, match="NAT") if is_nat_wrong else nullcontext():
+        guest_checks.probe_uplink("lan0", "10.0.0.1", [("192.0.2.1", 443)], 2.0)
+    assert sources == ["10.0.0.1", "", "10.0.0.1"]
