@@ -24,6 +24,8 @@ _GUEST_CHECK_CAUSES = {
 }
 #: After a failover for a fault, the former active gateway may need this many seconds until it confirms writes.
 _REJOIN_S = 20.0
+#: Replication and copies may need this many seconds to move between the sync link and the backup link.
+_CHANGE_OF_CABLE_S = 10.0
 
 
 class GatewayNameAndRole(RoleStatus):
@@ -44,8 +46,8 @@ class AlarmContext(TypedDict):
 def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> list[AlarmStatus]:
     """Return the alarms, each with ``cause`` set to the key of its root-cause alarm, or to None.
 
-    A less severe alarm is never the cause, except for planned work. An entry for maintenance is added while maintenance
-    causes an alarm.
+    A less severe alarm is never the cause, except for planned work, and for the sync link while its traffic moves to
+    the backup link. An entry for maintenance is added while maintenance causes an alarm.
     """
     alarms = _downgrade_restored_database_alarm(alarms, status)
     by_key = {alarm["key"]: alarm for alarm in alarms}
@@ -80,7 +82,8 @@ def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], st
         cause = by_key.get(candidate)
         if cause and (candidate in PLANNED or cause["severity"] == "critical" or alarm["severity"] != "critical"):
             return candidate
-    return None
+    is_moving = NO_CABLE in identify(alarm["key"]).kind.caused_by and alarm["since_s"] < _CHANGE_OF_CABLE_S
+    return NO_CABLE if is_moving and NO_CABLE in by_key else None
 
 
 def _list_causes_among(keys: Iterable[str], key: str, status: AlarmContext) -> list[str]:

@@ -225,6 +225,15 @@ def test_writes_do_not_wait_for_a_peer_database_that_is_not_replicating(world: W
     assert world.machines["a"].database.synchronous
 
 
+def test_a_missing_confirmation_is_not_blamed_on_the_database(world: World) -> None:
+    """PostgreSQL still counts the follower as connected when its cable has just been pulled."""
+    for _ in range(4):
+        world.machines["a"].send_event(events.FollowerStateReported(streaming=True, caught_up=False))
+        world.run(0.25)
+    [note] = (note for note in world.machines["a"].notes if note.kind == "degraded")
+    assert note.text.endswith("no confirmation has arrived in time")
+
+
 def test_commits_that_do_not_wait_are_not_reported_as_synchronous(world: World) -> None:
     active_gateway = world.machines["a"]
     passive_gateway = world.machines["b"]

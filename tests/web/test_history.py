@@ -67,9 +67,11 @@ def test_status_page_gives_the_reason_for_the_last_failover_and_links_the_incide
         "21:02:00.002",
         "Asia/Tokyo",
         "5 of 5 probes unanswered",
-        "The agent has started",
+        "Alarm: other gateway unreachable",
     ):
         assert expected in incident
+    [no_spare] = re.findall(r'rel="next" href="([^"]+)"', client.get(link).text)
+    assert "The agent has started" in strip_tags(client.get(no_spare).text)
 
 
 @pytest.mark.slow

@@ -110,11 +110,13 @@ class AlarmEvents:
         return any(now - period.began_at < OUTLIVE_DELAY_S or not period.stored for period in self._unfinished)
 
     def list_just_ended(self, now: float) -> list[AlarmStatus]:
-        """Return the alarms that are over, but may still need a cause or be one."""
+        """Return the alarms that are over, but may still need a cause or be that of one which began before or at their end."""
+        first = min((period.began_at for period in self._unfinished if not period.stored), default=now)
+        since = max(first - CAUSE_DELAY_S, now - OUTLIVE_DELAY_S)
         return [
-            {**period.alarm, "since_s": now - period.began_at, "cause": None}
+            {**period.alarm, "since_s": period.ended_at - period.raised_at, "cause": None}
             for period in self._latest.values()
-            if period.ended_at < math.inf and (now - period.ended_at < CAUSE_DELAY_S or not period.stored)
+            if period.ended_at < math.inf and (period.ended_at > since or not period.stored)
         ]
 
     def store(self, causes: Mapping[str, str | None], planned: Collection[str], now: float, wait: bool = True) -> None:

@@ -45,7 +45,10 @@ def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0):
         "guest_path": {"ports": ["lan0"], "uplinks": ["wan0"], "served_s": {}},
         "pppoe": [{"name": "fibre", "port": "wan0"}],
     }
-    return {folded["key"]: folded["cause"] for folded in assign_root_causes([alarm(key) for key in keys], status)}
+    return {
+        folded["key"]: folded["cause"]
+        for folded in assign_root_causes([alarm(key, since_s=since_s) for key in keys], status)
+    }
 
 
 @pytest.mark.parametrize(
@@ -69,8 +72,11 @@ def test_dependent_alarms_are_grouped_under_their_root_cause_in_any_order(keys):
         assert causes(*order) == {keys[0]: None, **dict.fromkeys(keys[1:], keys[0])}
 
 
-@pytest.mark.parametrize(("fault", "pause"), [("peer_carrier_lan0", "degraded"), ("carrier_lan0", "peer_degraded")])
-def test_a_pause_of_confirmed_writes_follows_from_the_fault_that_has_just_moved_the_role(fault, pause):
+@pytest.mark.parametrize(
+    ("fault", "pause"),
+    [("peer_carrier_lan0", "degraded"), ("carrier_lan0", "peer_degraded"), ("path_sync", "degraded")],
+)
+def test_a_short_pause_of_confirmed_writes_follows_from_what_has_moved_the_role_or_the_replication(fault, pause):
     assert causes(fault, pause, since_s=6)[pause] == fault
     assert causes(fault, pause, since_s=600)[pause] is None
 
