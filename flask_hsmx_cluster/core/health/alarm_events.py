@@ -110,7 +110,7 @@ class AlarmEvents:
         return any(now - period.began_at < OUTLIVE_DELAY_S or not period.stored for period in self._unfinished)
 
     def list_just_ended(self, now: float) -> list[AlarmStatus]:
-        """Return the alarms that are over, but may still need a cause or be that of one which began before or at their end."""
+        """Return the alarms that are over, but may still need a cause, or be the cause of one that awaits it."""
         first = min((period.began_at for period in self._unfinished if not period.stored), default=now)
         since = max(first - CAUSE_DELAY_S, now - OUTLIVE_DELAY_S)
         return [
