@@ -113,11 +113,14 @@ class AlarmEvents:
         """Return the alarms that are over, but may still need a cause, or be the cause of one that awaits it."""
         first = min((period.began_at for period in self._unfinished if not period.stored), default=now)
         since = max(first - CAUSE_DELAY_S, now - OUTLIVE_DELAY_S)
-        return [
-            {**period.alarm, "since_s": period.ended_at - period.raised_at, "cause": None}
-            for period in self._latest.values()
-            if period.ended_at < math.inf and (period.ended_at > since or not period.stored)
-        ]
+        ended: list[AlarmStatus] = []
+        for period in self._latest.values():
+            if period.ended_at < math.inf and (period.ended_at > since or not period.stored):
+                # Only a warning can follow from a warning. An alarm that is over hides nothing urgent there.
+                severity = period.stored or "warning"
+                lasted_s = period.ended_at - period.raised_at
+                ended.append({**period.alarm, "severity": severity, "since_s": lasted_s, "cause": None})
+        return ended
 
     def store(self, causes: Mapping[str, str | None], planned: Collection[str], now: float, wait: bool = True) -> None:
         """Store the events that are due.

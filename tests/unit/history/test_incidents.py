@@ -166,6 +166,10 @@ def test_only_failovers_caused_by_a_rehearsal_are_labelled_as_rehearsal(
     assert [entry["rehearsal"] for entry in incidents] == [False, False, True, *expected]
 
 
+def test_a_join_is_no_fault() -> None:
+    assert summarize_incidents((0, "A", "joined", "info", ""), *make_alarm_events("B", "joining", 0, 9)) == []
+
+
 def make_outage_events(node: str, began_at: float, ended_at: float, cause: str = "") -> list[Event]:
     return [
         (began_at + 3, node, "guests_offline", "critical", {"began_at": began_at, "cause": cause}),

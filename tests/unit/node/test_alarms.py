@@ -211,6 +211,24 @@ def test_a_start_awaits_its_cause_and_is_stored_anew_if_it_outlives_that(outlive
     assert [facts for _, _, facts in journal.events] == starts
 
 
+def list_causes(site: Site) -> dict[str, str | None]:
+    starts = (event for event in site.world.a.store.events(100) if event["severity"] != "info")
+    return {event["kind"]: event.get("facts", {}).get("follows") for event in starts}
+
+
+def test_a_fault_that_moves_the_role_at_once_is_stored_under_its_lasting_alarm(site: Site) -> None:
+    site.hold(1, Alarm("unreachable_*", "critical", "It forwards nothing.", subject="lan0"))
+    site.hold(5, Alarm("routing_*", "warning", "It forwards nothing.", subject="lan0"))
+    assert list_causes(site) == {"alarm_unreachable_lan0": "routing_lan0", "alarm_routing_lan0": None}
+
+
+@pytest.mark.parametrize(("up_s", "cause"), [(0, "peer"), (60, None)])
+def test_a_database_that_is_still_starting_is_part_of_the_absence(site: Site, up_s: int, cause: str | None) -> None:
+    site.now = site.world.a.agent.membership.started_at + up_s
+    site.hold(10, Alarm("data_problem", "critical", "It is starting up."))
+    assert list_causes(site) == {"alarm_data_problem": cause}
+
+
 def test_a_silent_peer_is_one_fault_before_and_after_the_takeover(site: Site) -> None:
     silence = Alarm("peer", "critical", "It is unreachable.")
     site.hold(10, silence, Alarm("hold", "critical", "It may still serve."))
