@@ -1,6 +1,6 @@
 """Finds the root cause of each alarm. The rules read kinds, roles and ports, never a text."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
 from ..core.health.alarm_kinds import DATABASE_DOWN, LINK_KINDS, NO_CABLE, PEER_ABSENT, PEER_PREFIX, AlarmKind, identify
@@ -26,6 +26,8 @@ _GUEST_CHECK_CAUSES = {
 _REJOIN_S = 20.0
 #: Replication and copies may need this many seconds to move between the sync link and the backup link.
 _CHANGE_OF_CABLE_S = 10.0
+#: Two faults that begin within this many seconds may have one cause.
+_TOGETHER_S = 10.0
 
 
 class GatewayNameAndRole(RoleStatus):
@@ -86,13 +88,18 @@ def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], st
     return NO_CABLE if is_moving and NO_CABLE in by_key else None
 
 
-def _list_causes_among(keys: Iterable[str], key: str, status: AlarmContext) -> list[str]:
+def _list_causes_among(keys: Mapping[str, AlarmStatus], key: str, status: AlarmContext) -> list[str]:
     """Return the possible causes of an alarm that may be about any port."""
     kind, _, of_peer = identify(key)
     if kind.name == "degraded" and status["node"]["since_s"] < _REJOIN_S:  # the fault that has moved the role
         return [other for other in keys if (read := identify(other)).kind.stops and read.of_peer != of_peer]
     if kind.name in ("routing_*", "unreachable_*"):  # one switch turns forwarding off on all ports
         return sorted(other for other in keys if other < key and identify(other)[::2] == (kind, of_peer))
+    if kind.name == "arbiter":  # its way is not known, but it fell silent when that cable was pulled
+        cables = (
+            other for other in keys if (read := identify(other)).kind.name == "carrier_*" and read.of_peer == of_peer
+        )
+        return [other for other in cables if abs(keys[other]["since_s"] - keys[key]["since_s"]) < _TOGETHER_S]
     return []
 
 

@@ -166,6 +166,12 @@ def test_only_failovers_caused_by_a_rehearsal_are_labelled_as_rehearsal(
     assert [entry["rehearsal"] for entry in incidents] == [False, False, True, *expected]
 
 
+def test_a_stall_that_made_a_gateway_unreachable_is_one_line() -> None:
+    stalls = ((at, "B", "late", "warning", "") for at in (10.5, 300))
+    incidents = summarize_incidents(*make_alarm_events("A", "peer", 0, 11), *stalls)
+    assert [incident["kind"] for incident in incidents] == ["alarm_peer", "late"]
+
+
 def test_a_join_is_no_fault() -> None:
     assert summarize_incidents((0, "A", "joined", "info", ""), *make_alarm_events("B", "joining", 0, 9)) == []
 

@@ -62,6 +62,7 @@ def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0):
         ("peer_apply_stopped", "peer_schema_column_missing", "degraded"),
         ("loss_service", "loss_lan0 (Ethernet)"),
         ("services", "service_DHCP"),
+        ("carrier_lan0", "arbiter"),
         ("routing_lan0", "routing_lan1", "routing_wan0", "standby_uplink"),
         ("peer_missing_lan0", "peer_guests_dhcp", "peer_uplink_lan0"),
     ],
