@@ -20,7 +20,7 @@ def get_facts(event: ArchivedEvent | EventJson) -> EventFacts:
 
 def _parse_former_event(event: ArchivedEvent | EventJson) -> EventFacts:
     text = event["text"]
-    evidence = " ".join(event["evidence"])
+    evidence = " ".join(event.get("evidence", ()))  # a host's template may pass an incident
     match event["kind"]:
         case "passive" if text.startswith("Became passive: both gateways were active"):
             return {"cause": reasons.SPLIT_BRAIN}
@@ -31,9 +31,9 @@ def _parse_former_event(event: ArchivedEvent | EventJson) -> EventFacts:
         case "announced" if number := re.search(r"(\d{1,12}) ms", text):
             return {"gap_ms": int(number[1])}
         case "guests_offline":
+            facts = EventFacts(total=text.startswith(HEADLINES["offline"]))
             number = re.search(r"(\d{1,9}) s", evidence)
-            began_at = parse_time(event["at"]) - int(number[1] if number else 0)
-            return {"began_at": began_at, "total": text.startswith(HEADLINES["offline"])}
+            return facts | {"began_at": parse_time(event["at"]) - int(number[1])} if number else facts
         case "guests_served" | "guests_unknown" if number := re.search(r"(\d{1,9}) s", text):
             ended_at = parse_time(event["at"])
             return {"began_at": ended_at - int(number[1]), "ended_at": ended_at}

@@ -173,7 +173,8 @@ def test_a_stall_that_made_a_gateway_unreachable_is_one_line() -> None:
 
 
 def test_a_join_is_no_fault() -> None:
-    assert summarize_incidents((0, "A", "joined", "info", ""), *make_alarm_events("B", "joining", 0, 9)) == []
+    setting_up = make_alarm_events("B", "not_following", 9, 15, follows="joining")
+    assert summarize_incidents(*make_alarm_events("B", "joining", 0, 9), *setting_up) == []
 
 
 def make_outage_events(node: str, began_at: float, ended_at: float, cause: str = "") -> list[Event]:

@@ -229,6 +229,12 @@ def test_a_database_that_is_still_starting_is_part_of_the_absence(site: Site, up
     assert list_causes(site) == {"alarm_data_problem": cause}
 
 
+def test_replication_that_is_still_being_set_up_follows_from_the_join(site: Site) -> None:
+    site.world.a.agent.status.on_join()
+    site.hold(10, Alarm("not_following", "critical", "It is refused."), DISK)
+    assert list_causes(site) == {"alarm_not_following": "joining", "alarm_disk": None}
+
+
 def test_a_silent_peer_is_one_fault_before_and_after_the_takeover(site: Site) -> None:
     silence = Alarm("peer", "critical", "It is unreachable.")
     site.hold(10, silence, Alarm("hold", "critical", "It may still serve."))
