@@ -30,7 +30,7 @@ def notes() -> list[tuple[Any, ...]]:
 
 @pytest.fixture
 def loop(notes: list[tuple[Any, ...]]) -> HeartbeatLoop:
-    writer: Any = SimpleNamespace(record=lambda *arguments: notes.append(arguments))
+    writer: Any = SimpleNamespace(submit=lambda job: job(), record=lambda *arguments: notes.append(arguments))
     return HeartbeatLoop(writer, ActiveTermFile(Path("/nowhere")), 5555)
 
 
