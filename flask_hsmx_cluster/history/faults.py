@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cache
 from operator import attrgetter, itemgetter
 
-from ..core.health.alarm_events import CAUSE_DELAY_S, EVENT_PREFIX
+from ..core.health.alarm_events import CAUSE_DELAY_S, EVENT_PREFIX, OUTLIVE_DELAY_S
 from ..core.health.alarm_kinds import PEER_PREFIX, identify
 from .archive import EventHeader
 from .gaps import GatewayTimeline
@@ -71,17 +71,18 @@ def list_faults(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTimeli
             same.append([report])
     found = [(name, _build_fault(reports)) for name, same in groups.items() for reports in same]
     faults = []
-    lines = defaultdict[_FaultId, list[tuple[float, Fault]]](list)
+    lines = defaultdict[_FaultId, list[tuple[float, float, Fault]]](list)
     for name, fault in sorted(found, key=lambda pair: (bool(pair[1].lead.start.follows), pair[1].lead.start)):
         start = fault.lead.start
         cause = identify_fault(start.follows, start.node)
         causes = lines[cause] if cause != name else []
-        if index := bisect_right(causes, start.at + CAUSE_DELAY_S, key=itemgetter(0)):
-            line = causes[index - 1][1]
+        index = bisect_right(causes, start.at + CAUSE_DELAY_S, key=itemgetter(0))
+        if index and start.at <= causes[index - 1][1] + OUTLIVE_DELAY_S:
+            line = causes[index - 1][2]
             line.events += fault.events
         else:
             faults.append(line := fault)
-        insort(lines[name], (start.at, line), key=itemgetter(0))
+        insort(lines[name], (start.at, fault.lead.until, line), key=itemgetter(0))
     return faults
 
 

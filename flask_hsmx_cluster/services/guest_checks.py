@@ -163,8 +163,9 @@ def probe_uplink(device: str, address: str, targets: Sequence[tuple[str, int]], 
     began_at = boot_time_s()
     probe_internet(targets, limit_s)
     # The line may have come back between the two attempts. Then it answers about as quickly as it has just done.
+    took_s = boot_time_s() - began_at
     try:
-        probe_internet(targets, min(limit_s / 2, len(targets) * (RETRY_MARGIN_S + boot_time_s() - began_at)), address)
+        probe_internet(targets, max(0.01, min(limit_s - took_s, len(targets) * (RETRY_MARGIN_S + took_s))), address)
     except GuestProbeFailed:
         raise GuestProbeFailed(
             Sentence(

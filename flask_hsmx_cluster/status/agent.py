@@ -28,6 +28,7 @@ class StatusDiagnosisManager(Manager):
             "node": {"name": self._node_name, **snapshot["node"]},
             "peer": snapshot["peer"],
             "paths": snapshot["paths"],
+            "is_for_events": snapshot.get("is_for_events", False),
             "guest_path": snapshot["guest_path"],
             "services": self._reporter.get_section(services_api.STATUS, snapshot),
             "pppoe": self._reporter.get_section(pppoe_api.STATUS, snapshot),

@@ -26,8 +26,6 @@ _GUEST_CHECK_CAUSES = {
 _REJOIN_S = 20.0
 #: Replication and copies may need this many seconds to move between the sync link and the backup link.
 _CHANGE_OF_CABLE_S = 10.0
-#: Two faults that begin within this many seconds may have one cause.
-_TOGETHER_S = 10.0
 
 
 class GatewayNameAndRole(RoleStatus):
@@ -43,13 +41,15 @@ class AlarmContext(TypedDict):
     services: NotRequired[ServicesStatus | None]
     pppoe: NotRequired[list[ConnectionStatus]]
     guest_path: NotRequired[GuestPathStatus | None]
+    #: Only events fold the short pauses after a failover or a change of cable, so that no message waits for them.
+    is_for_events: NotRequired[bool]
 
 
 def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> list[AlarmStatus]:
     """Return the alarms, each with ``cause`` set to the key of its root-cause alarm, or to None.
 
-    A less severe alarm is never the cause, except for planned work, and for the sync link while its traffic moves to
-    the backup link. An entry for maintenance is added while maintenance causes an alarm.
+    A less severe alarm is never the cause, except for planned work, and in events for the sync link while its traffic
+    moves to the backup link. An entry for maintenance is added while maintenance causes an alarm.
     """
     alarms = _downgrade_restored_database_alarm(alarms, status)
     by_key = {alarm["key"]: alarm for alarm in alarms}
@@ -85,21 +85,17 @@ def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], st
         if cause and (candidate in PLANNED or cause["severity"] == "critical" or alarm["severity"] != "critical"):
             return candidate
     is_moving = NO_CABLE in identify(alarm["key"]).kind.caused_by and alarm["since_s"] < _CHANGE_OF_CABLE_S
-    return NO_CABLE if is_moving and NO_CABLE in by_key else None
+    is_new = NO_CABLE in by_key and by_key[NO_CABLE]["since_s"] < _REJOIN_S
+    return NO_CABLE if is_moving and is_new and status.get("is_for_events") else None
 
 
 def _list_causes_among(keys: Mapping[str, AlarmStatus], key: str, status: AlarmContext) -> list[str]:
     """Return the possible causes of an alarm that may be about any port."""
     kind, _, of_peer = identify(key)
-    if kind.name == "degraded" and status["node"]["since_s"] < _REJOIN_S:  # the fault that has moved the role
+    if kind.name == "degraded" and status.get("is_for_events") and status["node"]["since_s"] < _REJOIN_S:
         return [other for other in keys if (read := identify(other)).kind.stops and read.of_peer != of_peer]
     if kind.name in ("routing_*", "unreachable_*"):  # one switch turns forwarding off on all ports
         return sorted(other for other in keys if other < key and identify(other)[::2] == (kind, of_peer))
-    if kind.name == "arbiter":  # its way is not known, but it fell silent when that cable was pulled
-        cables = (
-            other for other in keys if (read := identify(other)).kind.name == "carrier_*" and read.of_peer == of_peer
-        )
-        return [other for other in cables if abs(keys[other]["since_s"] - keys[key]["since_s"]) < _TOGETHER_S]
     return []
 
 

@@ -73,14 +73,14 @@ class AlarmEvents:
         self._unfinished: list[_Period] = []  # those whose end is not stored
 
     def resume(self, start: EventJson, now: float) -> None:
-        """Continue a period that an earlier agent has left open. One that counted its times has lost the count."""
+        """Continue a period that an earlier agent has left open. After a reboot or a lost count, it has no length."""
         key = start["kind"].removeprefix(EVENT_PREFIX)
         facts = start.get("facts", EventFacts())
         if pending := self._latest.get(key):  # the heartbeat loop has been quicker
             self._unfinished.remove(pending)
         alarm = AlarmJson(key=key, severity=start["severity"], text=start["text"], remedy="")
         period = _Period(alarm, -math.inf, -math.inf, None, stored=start["severity"], facts=facts, explained_at=now)
-        period.is_end_unseen = "flapping" in facts
+        period.is_end_unseen = "flapping" in facts or start["at"] < wall_time_ago(now)
         self._add(period)
 
     def begin(self, alarm: AlarmJson, at: float, now: float) -> None:
@@ -136,7 +136,7 @@ class AlarmEvents:
             if not period.stored:
                 if cause := causes.get(key):
                     period.facts["follows"] = cause
-                elif wait and now - period.raised_at < CAUSE_DELAY_S:
+                elif wait and now - period.raised_at < CAUSE_DELAY_S and not key.startswith("carrier_"):
                     continue
                 if period.patience_s:  # one maintenance does not explain all of its times
                     period.facts["flapping"] = True

@@ -172,6 +172,11 @@ def test_a_stall_that_made_a_gateway_unreachable_is_one_line() -> None:
     assert [incident["kind"] for incident in incidents] == ["alarm_peer", "late"]
 
 
+def test_a_cause_that_is_long_over_folds_nothing() -> None:
+    events = *make_alarm_events("A", "peer", 0, 11), *make_alarm_events("A", "database", 900, 910, follows="peer")
+    assert [incident["kind"] for incident in summarize_incidents(*events)] == ["alarm_peer", "alarm_database"]
+
+
 def test_a_join_is_no_fault() -> None:
     setting_up = make_alarm_events("B", "not_following", 9, 15, follows="joining")
     assert summarize_incidents(*make_alarm_events("B", "joining", 0, 9), *setting_up) == []

@@ -186,6 +186,21 @@ def test_an_alarm_that_flaps_for_days_stores_few_events_and_counts_every_time(pa
     assert journal.list_ends()[-1] == {"times": 1, "lasted_s": 10}, "after a calm hour, each time is listed again"
 
 
+def test_a_lost_carrier_is_stored_at_once_because_the_power_may_follow() -> None:
+    journal = Journal()
+    journal.hold(1, Alarm("carrier_lan0", "critical", "No carrier."))
+    assert journal.events == [("alarm_carrier_lan0", "critical", {})]
+
+
+def test_an_alarm_from_before_a_reboot_has_no_length() -> None:
+    journal = Journal()
+    start = {"kind": "alarm_disk", "severity": "warning", "text": "", "at": "2020-01-01T00:00:00.000+00:00"}
+    journal.journal.resume([start], journal.now)
+    journal.hold(5, DISK)
+    journal.hold(1)
+    assert journal.list_ends() == [{"times": 1, "unseen": True}]
+
+
 def test_a_length_is_that_of_the_fault_and_not_of_its_alarm() -> None:
     journal = Journal()
     journal.hold(10, DISK._replace(unnoticed_s=4))

@@ -23,7 +23,7 @@ def alarm(key, **fields):
     return {"key": key, "severity": severity, "text": "", "remedy": "", "since_s": 1.0, **fields}
 
 
-def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0):
+def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0, is_for_events=False):
     """Return each alarm's cause. ``maintenance`` is ``own`` or ``peer``."""
     status = {
         "node": {
@@ -43,6 +43,7 @@ def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0):
             ]
         },
         "guest_path": {"ports": ["lan0"], "uplinks": ["wan0"], "served_s": {}},
+        "is_for_events": is_for_events,
         "pppoe": [{"name": "fibre", "port": "wan0"}],
     }
     return {
@@ -62,7 +63,6 @@ def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0):
         ("peer_apply_stopped", "peer_schema_column_missing", "degraded"),
         ("loss_service", "loss_lan0 (Ethernet)"),
         ("services", "service_DHCP"),
-        ("carrier_lan0", "arbiter"),
         ("routing_lan0", "routing_lan1", "routing_wan0", "standby_uplink"),
         ("peer_missing_lan0", "peer_guests_dhcp", "peer_uplink_lan0"),
     ],
@@ -78,8 +78,9 @@ def test_dependent_alarms_are_grouped_under_their_root_cause_in_any_order(keys):
     [("peer_carrier_lan0", "degraded"), ("carrier_lan0", "peer_degraded"), ("path_sync", "degraded")],
 )
 def test_a_short_pause_of_confirmed_writes_follows_from_what_has_moved_the_role_or_the_replication(fault, pause):
-    assert causes(fault, pause, since_s=6)[pause] == fault
-    assert causes(fault, pause, since_s=600)[pause] is None
+    assert causes(fault, pause, since_s=6, is_for_events=True)[pause] == fault
+    assert causes(fault, pause, since_s=6)[pause] is None, "no message waits"
+    assert causes(fault, pause, since_s=600, is_for_events=True)[pause] is None
 
 
 @pytest.mark.parametrize(
@@ -88,6 +89,7 @@ def test_a_short_pause_of_confirmed_writes_follows_from_what_has_moved_the_role_
         ("carrier_lan1", "path_service", "path_sync"),
         ("peer", "stale", "quarantine_b", "wal_kept"),
         ("database", "guests_dhcp"),
+        ("carrier_lan0", "arbiter"),
         ("path_sync", "files_failed_portal"),
         ("routing_lan0", "uplink_lan0"),  # a warning would hide a critical alarm
         ("of_a_later_version", "peer_of_a_later_version"),
