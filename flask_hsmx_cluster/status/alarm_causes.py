@@ -17,7 +17,15 @@ _PEER_MAINTENANCE = (*LINK_KINDS, "peer", "restart", "scopes_differ")
 #: The active gateway's alarms that the gateway in maintenance folds under its maintenance.
 _REPORTED_MAINTENANCE = ("data_behind", "table_missing", "column_missing")
 #: What a guest check of each kind depends on, besides its port.
-_GUEST_CHECK_CAUSES = {"portal": DATABASE_DOWN, "dns": ("uplink_*",), "uplink": ("unreachable_*", "uplink_*")}
+_GUEST_CHECK_CAUSES = {
+    "portal": DATABASE_DOWN,
+    "dns": ("uplink_*",),
+    "uplink": ("routing_*", "unreachable_*", "uplink_*"),
+}
+#: After a failover for a fault, the former active gateway may need this many seconds until it confirms writes.
+_REJOIN_S = 20.0
+#: Replication and copies may need this many seconds to move between the sync link and the backup link.
+_CHANGE_OF_CABLE_S = 10.0
 
 
 class GatewayNameAndRole(RoleStatus):
@@ -33,13 +41,15 @@ class AlarmContext(TypedDict):
     services: NotRequired[ServicesStatus | None]
     pppoe: NotRequired[list[ConnectionStatus]]
     guest_path: NotRequired[GuestPathStatus | None]
+    #: Only events fold the short pauses after a failover or a change of cable, so that no message waits for them.
+    is_for_events: NotRequired[bool]
 
 
 def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> list[AlarmStatus]:
     """Return the alarms, each with ``cause`` set to the key of its root-cause alarm, or to None.
 
-    A less severe alarm is never the cause, except for planned work. An entry for maintenance is added while maintenance
-    causes an alarm.
+    A less severe alarm is never the cause, except for planned work, and in events for the sync link while its traffic
+    moves to the backup link. An entry for maintenance is added while maintenance causes an alarm.
     """
     alarms = _downgrade_restored_database_alarm(alarms, status)
     by_key = {alarm["key"]: alarm for alarm in alarms}
@@ -70,11 +80,23 @@ def _find_root_cause(key: str, direct: Mapping[str, str | None]) -> str | None:
 
 
 def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], status: AlarmContext) -> str | None:
-    for candidate in _list_candidates(alarm["key"], status):
+    for candidate in (*_list_candidates(alarm["key"], status), *_list_causes_among(by_key, alarm["key"], status)):
         cause = by_key.get(candidate)
         if cause and (candidate in PLANNED or cause["severity"] == "critical" or alarm["severity"] != "critical"):
             return candidate
-    return None
+    is_moving = NO_CABLE in identify(alarm["key"]).kind.caused_by and alarm["since_s"] < _CHANGE_OF_CABLE_S
+    is_new = NO_CABLE in by_key and by_key[NO_CABLE]["since_s"] < _REJOIN_S
+    return NO_CABLE if is_moving and is_new and status.get("is_for_events") else None
+
+
+def _list_causes_among(keys: Mapping[str, AlarmStatus], key: str, status: AlarmContext) -> list[str]:
+    """Return the possible causes of an alarm that may be about any port."""
+    kind, _, of_peer = identify(key)
+    if kind.name == "degraded" and status.get("is_for_events") and status["node"]["since_s"] < _REJOIN_S:
+        return [other for other in keys if (read := identify(other)).kind.stops and read.of_peer != of_peer]
+    if kind.name in ("routing_*", "unreachable_*"):  # one switch turns forwarding off on all ports
+        return sorted(other for other in keys if other < key and identify(other)[::2] == (kind, of_peer))
+    return []
 
 
 def _list_candidates(key: str, status: AlarmContext) -> list[str]:

@@ -23,22 +23,33 @@ def alarm(key, **fields):
     return {"key": key, "severity": severity, "text": "", "remedy": "", "since_s": 1.0, **fields}
 
 
-def causes(*keys, roles=("active", "passive"), maintenance=""):
+def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0, is_for_events=False):
     """Return each alarm's cause. ``maintenance`` is ``own`` or ``peer``."""
     status = {
-        "node": {"name": "A", "role": roles[0], "maintenance_left_s": 60 if maintenance == "own" else None},
+        "node": {
+            "name": "A",
+            "role": roles[0],
+            "since_s": since_s,
+            "maintenance_left_s": 60 if maintenance == "own" else None,
+        },
         "peer": {"name": "B", "role": roles[1], "maintenance": maintenance == "peer"},
         "paths": [
             {"name": name, "kind": name, "port": port, "state": "down" if f"path_{name}" in keys else "up"}
             for name, port in PORTS.items()
         ],
         "services": {
-            "guest_checks": [{"name": kind, "kind": kind, "port": "lan0"} for kind in ("portal", "dhcp", "dns")]
+            "guest_checks": [
+                {"name": kind, "kind": kind, "port": "lan0"} for kind in ("portal", "dhcp", "dns", "uplink")
+            ]
         },
         "guest_path": {"ports": ["lan0"], "uplinks": ["wan0"], "served_s": {}},
+        "is_for_events": is_for_events,
         "pppoe": [{"name": "fibre", "port": "wan0"}],
     }
-    return {folded["key"]: folded["cause"] for folded in assign_root_causes([alarm(key) for key in keys], status)}
+    return {
+        folded["key"]: folded["cause"]
+        for folded in assign_root_causes([alarm(key, since_s=since_s) for key in keys], status)
+    }
 
 
 @pytest.mark.parametrize(
@@ -52,6 +63,7 @@ def causes(*keys, roles=("active", "passive"), maintenance=""):
         ("peer_apply_stopped", "peer_schema_column_missing", "degraded"),
         ("loss_service", "loss_lan0 (Ethernet)"),
         ("services", "service_DHCP"),
+        ("routing_lan0", "routing_lan1", "routing_wan0", "standby_uplink"),
         ("peer_missing_lan0", "peer_guests_dhcp", "peer_uplink_lan0"),
     ],
     ids=lambda keys: keys[0],
@@ -62,11 +74,22 @@ def test_dependent_alarms_are_grouped_under_their_root_cause_in_any_order(keys):
 
 
 @pytest.mark.parametrize(
+    ("fault", "pause"),
+    [("peer_carrier_lan0", "degraded"), ("carrier_lan0", "peer_degraded"), ("path_sync", "degraded")],
+)
+def test_a_short_pause_of_confirmed_writes_follows_from_what_has_moved_the_role_or_the_replication(fault, pause):
+    assert causes(fault, pause, since_s=6, is_for_events=True)[pause] == fault
+    assert causes(fault, pause, since_s=6)[pause] is None, "no message waits"
+    assert causes(fault, pause, since_s=600, is_for_events=True)[pause] is None
+
+
+@pytest.mark.parametrize(
     "keys",
     [
         ("carrier_lan1", "path_service", "path_sync"),
         ("peer", "stale", "quarantine_b", "wal_kept"),
         ("database", "guests_dhcp"),
+        ("carrier_lan0", "arbiter"),
         ("path_sync", "files_failed_portal"),
         ("routing_lan0", "uplink_lan0"),  # a warning would hide a critical alarm
         ("of_a_later_version", "peer_of_a_later_version"),
