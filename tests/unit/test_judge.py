@@ -239,7 +239,9 @@ def test_only_a_fault_that_guests_feel_may_move_the_role_to_a_dead_app(harm: Har
 
 
 def test_repairs_after_a_wait_come_in_either_order_and_also_at_a_sale() -> None:
-    episodes = [draw_episode(1, number, lab.SITES, replace(lab.PACE, waits=1.0)) for number in range(1, 60)]
+    episodes = [
+        draw_episode(1, number, lab.SITES, replace(lab.PACE, waits=1.0, tries_history=False)) for number in range(1, 60)
+    ]
     repairs = [step.faults for episode in episodes for step in episode.steps]
     assert len({(first.target, last.ends_at_sale) for first, last in repairs}) == 4
     assert {round(last.end - first.end) for first, last in repairs if not last.ends_at_sale} == set(range(11))

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, replace
 from enum import Flag, auto
-from typing import Literal
+from typing import Literal, NamedTuple
 
 Service = Literal["browse", "buy"]
 SERVICES: tuple[Service, ...] = ("browse", "buy")
@@ -39,6 +39,21 @@ class Trait(Flag):
     ONE_NETWORK = auto()  #: the guests of the other networks are still served
     SILENCES = auto()  #: the guests' attempts do not reach the gateway
     UPSTREAM = auto()  #: the provider fails both gateways alike
+
+
+class Sign(NamedTuple):
+    """One thing that a fault breaks. It may have one line in the history.
+
+    :param keys: patterns for the keys of the alarms and events that name it truly. The first is its own name.
+    :param watched: it stops something that a gateway uses all the time, so its line and its length are due.
+    :param shared: it is between the gateways or beyond them, so either of them may be named.
+    :param hidden_by: the own names of other signs, on either gateway, beside which it can't be seen.
+    """
+
+    keys: tuple[str, ...]
+    watched: bool = False
+    shared: bool = False
+    hidden_by: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -41,11 +41,11 @@ def _find_missing(record: Record, gateway: str, listed: list[Listed]) -> Iterato
     for outage in merge(record.outages["browse"]):
         lost_s = sum(part.seconds for part in outage.without(record.stalls))
         told_s = _measure_within(outage, (each.span for each in listed))
-        if lost_s > MIN_OUTAGE_S and (not told_s or told_s < lost_s - _allow_s(lost_s)):
+        if lost_s > MIN_OUTAGE_S and (not told_s or told_s < lost_s - allow_s(lost_s)):
             text = f"guests were offline for {lost_s:.1f} s from {outage.start:.1f} s; {gateway} lists {told_s:.1f} s"
             unseen = (blow for blow in record.blows if not blow.harm.visible and blow.span.overlaps(outage))
             excuse = next((f"no history shows {blow.kind}" for blow in unseen), "")
-            yield _build_finding(record, "outage not in the history", text, outage, excuse)
+            yield build_finding(record, "outage not in the history", text, outage, excuse)
 
 
 def _find_invented(record: Record, gateway: str, listed: list[Listed]) -> Iterator[Finding]:
@@ -53,10 +53,10 @@ def _find_invented(record: Record, gateway: str, listed: list[Listed]) -> Iterat
     possible = [*record.outages["browse"], *record.outages["buy"], *record.untried, *record.stalls]
     for span, kind in listed:
         lost_s = _measure_within(span, possible)
-        if span.end > 0 and (span.seconds > lost_s + _allow_s(lost_s) or (kind == "outage" and not lost_s)):
+        if span.end > 0 and (span.seconds > lost_s + allow_s(lost_s) or (kind == "outage" and not lost_s)):
             text = f"{gateway} lists {span.seconds:.1f} s from {span.start:.1f} s ({kind}); guests lost {lost_s:.1f} s"
             excuse = "a blackout counts from the last record" if kind == "blackout" else ""
-            yield _build_finding(record, "history invents an outage", text, span, excuse)
+            yield build_finding(record, "history invents an outage", text, span, excuse)
 
 
 def _measure_within(span: Span, others: Iterable[Span]) -> float:
@@ -65,11 +65,12 @@ def _measure_within(span: Span, others: Iterable[Span]) -> float:
     return sum(min(wide.end, each.end) - max(wide.start, each.start) for each in merge(others) if each.overlaps(wide))
 
 
-def _allow_s(seconds: float) -> float:
+def allow_s(seconds: float) -> float:
     return max(ERROR_S, ERROR_SHARE * seconds)
 
 
-def _build_finding(record: Record, name: str, text: str, span: Span, excuse: str) -> Finding:
+def build_finding(record: Record, name: str, text: str, span: Span, excuse: str = "") -> Finding:
+    """Return a violation of a history, or with an excuse what is counted apart."""
     if any(blow.kind == "clock_agent" for blow in record.blows):
         excuse = "a history is dated by a wrong clock"
     during = ", ".join(str(blow) for blow in record.blows if blow.span.overlaps(span)) or "no fault"

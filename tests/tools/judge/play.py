@@ -94,7 +94,8 @@ class Player:
             if event == 0:
                 fault = step.faults[number]
                 holder = self._record.holder
-                gateway = {"active": holder, "passive": other(holder), "other": other(gateway)}[fault.target]
+                targets = {"active": holder, "passive": other(holder), "other": other(gateway), "same": gateway}
+                gateway = targets[fault.target]
                 if done := self._deal(fault, gateway):
                     dealt[number] = done
                 elif self._episode.cell and fault is not step.faults[-1]:
@@ -103,8 +104,10 @@ class Player:
                 self._pair.selling = False
             elif number in dealt:
                 blow, repair = dealt[number]
+                began = self._pair.now()
                 repair()
                 blow.end = self._pair.now()
+                blow.repaired_in_s = blow.end - began
             self._deed_at = self._pair.now()
         last = dealt.get(len(step.faults) - 1)
         self._record.event = last[0] if last else None
@@ -144,10 +147,12 @@ class Player:
 
     def _deal(self, fault: Fault, gateway: str) -> tuple[Blow, Repair] | None:
         kind = self._episode.site.kinds[fault.kind]
-        blow = Blow(fault.kind, kind.harm, None if kind.whole else gateway, self._pair.now(), traits=kind.traits)
+        struck = None if kind.whole else gateway
+        blow = Blow(fault.kind, kind.harm, struck, self._pair.now(), traits=kind.traits, signs=kind.signs)
         repair = self._pair.inject(fault, gateway)
         if repair is None:
             return None
+        blow.dealt_in_s = self._pair.now() - blow.start
         self._healthy &= kind.harm in HEALTHY
         self._record.blows.append(blow)
         return blow, repair

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
-from .harms import SERVICES, Harm, Service, Trait
+from .harms import SERVICES, Harm, Service, Sign, Trait
 
 GATEWAYS = ("a", "b")
 FOREVER = float("inf")
@@ -38,6 +38,8 @@ class Blow:
     """A fault as it was dealt.
 
     :param gateway: None if it struck the pair.
+    :param dealt_in_s: how long the judge needed to cause it, from ``start`` on.
+    :param repaired_in_s: the same for its repair, such as a boot, until ``end``.
     """
 
     kind: str
@@ -46,6 +48,9 @@ class Blow:
     start: float
     end: float = FOREVER
     traits: Trait = Trait.NONE
+    signs: tuple[Sign, ...] = ()
+    dealt_in_s: float = 0.0
+    repaired_in_s: float = 0.0
 
     def __str__(self) -> str:
         return f"{self.kind} on {self.gateway or 'both'} from {self.start:.1f} to {self.end:.1f} s"
@@ -72,6 +77,30 @@ class Listed(NamedTuple):
 
     span: Span
     kind: Literal["outage", "failover", "gap", "blackout"]
+
+
+class Line(NamedTuple):
+    """One incident of a gateway's history.
+
+    :param key: the alarm or event that it names as its cause, without ``peer_``; "" if it names none.
+    :param gateway: the one that it blames, or that took over.
+    :param seconds: its length, of all ``times`` together. None: it gives none.
+    :param is_planned: it is filed under maintenance, or as harmless.
+    """
+
+    at: float
+    kind: Literal["fault", "outage", "failover", "split-brain"]
+    key: str
+    gateway: str
+    seconds: float | None = None
+    times: int = 1
+    is_planned: bool = False
+    text: str = ""
+
+    def __str__(self) -> str:
+        length = "no length" if self.seconds is None else f"{self.seconds:.0f} s"
+        times = f" in {self.times} times" if self.times > 1 else ""
+        return f"{self.key or self.kind} of {self.gateway} at {self.at:.1f} s, {length}{times} ({self.text[:160]})"
 
 
 class Write(NamedTuple):
@@ -131,7 +160,9 @@ class Record:
     :param broken: the safety invariants that the stage found broken, with a text for each.
     :param stalls: when the machine that runs the judge stood still.
     :param untried: when no guest tried to browse, or none tried to buy.
-    :param histories: what each gateway's history lists at the end.
+    :param overloads: when that machine had hardly an idle processor.
+    :param histories: the outages that each gateway's history lists at the end.
+    :param lines: all its incidents, oldest first.
     """
 
     own_s: float = 0.0
@@ -151,7 +182,9 @@ class Record:
     broken: dict[str, str] = field(default_factory=dict)
     stalls: list[Span] = field(default_factory=list)
     untried: list[Span] = field(default_factory=list)
+    overloads: list[Span] = field(default_factory=list)
     histories: dict[str, list[Listed]] = field(default_factory=dict)
+    lines: dict[str, list[Line]] = field(default_factory=dict)
     logs: list[str] = field(default_factory=list)
     holder: str = GATEWAYS[0]
 

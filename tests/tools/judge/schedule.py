@@ -5,10 +5,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from .harms import BOOT_S, DEATH, FACT, SILENT, Harm, Trait
+from .harms import BOOT_S, DEATH, FACT, SILENT, Harm, Sign, Trait
 
-#: A role when the fault begins, or the gateway that the step's previous fault has spared.
-Target = Literal["active", "passive", "other"]
+#: A role when the fault begins, or the gateway that the step's previous fault has spared or struck.
+Target = Literal["active", "passive", "other", "same"]
 ROLES: tuple[Target, ...] = ("active", "passive")
 #: A fault that guests do not notice lasts about this long, so that the product can.
 NOTICE_S = 10.0
@@ -22,6 +22,8 @@ _FAILURES = {"pull_wan": 4, "pull_lan": 2, "reboot": 2, "power_cut": 1, "stop_ag
 REPAIRS_APART_S = 10.0
 #: An ordinary event lasts longer than any rule needs to take it for a fault.
 ORDINARY_S = 45.0
+#: A fault that is repeated for the history lasts between these times, and so does the pause before its repetition.
+REPEATED_S = (6.0, 10.0)
 
 
 @dataclass(frozen=True)
@@ -32,6 +34,7 @@ class Kind:
     :param whole: it strikes the pair, not one gateway.
     :param alone: nothing else may happen meanwhile, because it takes away what a second fault needs.
     :param longest_s: it ends by then.
+    :param signs: what it breaks, on a stage with a history.
     """
 
     harm: Harm
@@ -40,6 +43,11 @@ class Kind:
     alone: bool = False
     longest_s: float = float("inf")
     traits: Trait = Trait.NONE
+    signs: tuple[Sign, ...] = ()
+
+    @property
+    def is_watched(self) -> bool:
+        return any(sign.watched for sign in self.signs)
 
 
 @dataclass(frozen=True)
@@ -113,12 +121,14 @@ class Pace:
     :param repeats: how often the same fault comes at most.
     :param longest_s: of the faults and rests that are drawn to be long.
     :param waits: the share of the steps that make writes wait, and end that wait by two repairs.
+    :param tries_history: each episode ends with one more step, which tempts the history to guess.
     """
 
     steps: int
     repeats: int
     longest_s: float
     waits: float = 0.0
+    tries_history: bool = False
 
 
 def draw_episode(seed: int, number: int, sites: list[Site], pace: Pace) -> Episode:
@@ -129,7 +139,8 @@ def draw_episode(seed: int, number: int, sites: list[Site], pace: Pace) -> Episo
     dealer = _Dealer(random.Random(f"{seed} {number}"), site, pace)
     count = dealer.dice.randint((pace.steps + 1) // 2, pace.steps)
     names = [deck[turn % len(deck)], *(dealer.draw_kind() for _ in range(count - 1))]
-    return Episode(seed, number, site, tuple(map(dealer.draw_step, names)))
+    steps = tuple(map(dealer.draw_step, names))
+    return Episode(seed, number, site, (*steps, dealer.draw_history_step()) if pace.tries_history else steps)
 
 
 def try_kinds(site: Site, names: list[str]) -> tuple[Step, ...]:
@@ -175,6 +186,16 @@ class _Dealer:
             patterns = [self._once, self._on_both, self._before_a_power_cut]
         step = self.dice.choice(patterns)(name)
         return replace(step, rest_s=self.dice.choice([0.0, 0.0, 3.0, self.dice.uniform(0, self._pace.longest_s)]))
+
+    def draw_history_step(self) -> Step:
+        """A maintenance ends while the other gateway is off. Then the first one has the same fault twice."""
+        maintenance = Fault("maintenance", self.dice.choice(ROLES), 0.0, 6.0)
+        cut = Fault("power_cut", "other", 3.0, self.dice.uniform(*REPEATED_S))
+        name = self.dice.choice(sorted(name for name, kind in self._kinds.items() if _can_repeat(kind)))
+        first = self._lasting(self._draw_fault(name, cut.end + BOOT_S, "other"), self.dice.uniform(*REPEATED_S))
+        pause_s = max(self._kinds[name].harm.recovery_s, self.dice.uniform(*REPEATED_S))
+        second = self._lasting(self._draw_fault(name, first.end + pause_s, "same"), self.dice.uniform(*REPEATED_S))
+        return Step((maintenance, cut, first, second), punctual=True)
 
     def _once(self, name: str) -> Step:
         return Step((self._draw_fault(name, 0.0),))
@@ -252,6 +273,11 @@ class _Dealer:
 def _can_follow(kind: Kind) -> bool:
     """Return whether a kind can strike either gateway at any moment."""
     return bool(kind.harm.stops) and kind.roles == ROLES and not (kind.whole or kind.alone)
+
+
+def _can_repeat(kind: Kind) -> bool:
+    """Return whether a kind needs its line in the history, whichever gateway it strikes."""
+    return kind.is_watched and kind.roles == ROLES and kind.longest_s >= REPEATED_S[1]
 
 
 def _list_ordinary_steps(*background: str) -> tuple[Step, ...]:

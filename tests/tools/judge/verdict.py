@@ -17,6 +17,7 @@ from .harms import (
     Trait,
 )
 from .history import judge_histories
+from .lines import judge_lines
 from .record import FOREVER, GATEWAYS, Blow, Finding, Move, Record, Span, merge
 from .waits import list_waits
 
@@ -59,6 +60,7 @@ def judge(record: Record) -> list[Finding]:
         *_judge_swings(record),
         *record.wrong_headlines,
         *judge_histories(record),
+        *judge_lines(record),
         *(Finding("false alarm", f"{key} at {at:.1f} s") for key, at in record.alarms.items()),
         *(Finding(name, text) for name, text in record.broken.items()),
     ]

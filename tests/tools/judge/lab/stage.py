@@ -10,6 +10,7 @@ import time
 from collections.abc import Collection, Iterator
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import psycopg
 
@@ -23,6 +24,7 @@ from tests.support.waiting import within
 
 from ..headlines import Sight
 from ..history import read_history
+from ..lines import read_lines
 from ..play import NotJudged, Repair
 from ..record import FOREVER, Quarantine, Record, Span, Write
 from ..schedule import Episode, Fault, Pace, Site
@@ -34,7 +36,7 @@ from .hotel import Hotel, open_hotel, portal_of
 from .layouts import LAYOUTS, SEASON_LAYOUT, TABLE_LAYOUT
 from .machine import Machine, Refused
 
-PACE = Pace(steps=3, repeats=3, longest_s=10.0, waits=0.25)
+PACE = Pace(steps=3, repeats=3, longest_s=10.0, waits=0.25, tries_history=True)
 _LAYOUTS = {**LAYOUTS, SEASON_LAYOUT.name: SEASON_LAYOUT, TABLE_LAYOUT.name: TABLE_LAYOUT}
 *SITES, SEASON_SITE, TABLE_SITE = [
     Site(name, {kind: each.kind_at(layout) for kind, each in FAULTS.items() if each.fits(layout)}, layout.own_s)
@@ -48,6 +50,11 @@ _LOOK_INTERVAL_S = 0.1
 _STATUS_TIMEOUT_S = 1.5
 _REJOIN_S = 20.0
 _HISTORY_S = 30.0
+#: A history gets this long to give each fault its length.
+_LENGTHS_S = 10.0
+#: The processors are overloaded in each second in which they are idle for less than this share.
+_IDLE_SHARE = 0.1
+_IDLE = 3  # its column in /proc/stat
 #: A look that finds no guest trying stands for this long a time.
 _UNTRIED_S = 1.0
 _LOG_CHARACTERS = 60_000
@@ -86,12 +93,15 @@ class LabPair:
         self._pages = iter(_PAGES)
         self._unrepaired = contextlib.ExitStack()
         self._closed = threading.Event()
-        self._watcher = threading.Thread(target=self._watch_holders, daemon=True)
+        self._watchers = [
+            threading.Thread(target=watch, daemon=True) for watch in (self._watch_holders, self._watch_processors)
+        ]
         record.logs.append(f"The episode's clock began at {time.strftime('%X')}.")
 
     def start(self) -> None:
         """Let the guests in, and wait until they are served. What they got before does not count."""
-        self._watcher.start()
+        for watcher in self._watchers:
+            watcher.start()
         lab = self._hotel.lab
         ledger.print_vouchers(lab.a)
         self._guests.start()
@@ -115,19 +125,23 @@ class LabPair:
             self._record.broken["gap in the invoices"] = f"{len(gaps)} numbers, such as {min(gaps)}"
 
     def read_histories(self) -> None:
-        """Note the outages that each gateway lists, unless the two have not met again."""
+        """Note what each gateway lists, unless the two have not met again."""
         if "not whole" in self._record.broken:
             return
+        within(_LENGTHS_S, lambda: all(map(_has_all_lengths, self._gateways.values())))
         for name, gateway in self._gateways.items():
             within(_HISTORY_S, partial(_has_whole_history, gateway))
-            history = gateway.call("history", limit=100)
-            self._record.histories[name] = list(read_history(history, time.time() - self.now()))
+            history = _fetch_history(gateway)
+            began_at = time.time() - self.now()
+            self._record.histories[name] = list(read_history(history, began_at))
+            self._record.lines[name] = read_lines(history, began_at)
             self._record.logs.append(f"===== {name}, history\n{json.dumps(history, indent=1)}")
 
     def close(self) -> None:
         self._closed.set()
         self._guests.close()
-        self._watcher.join()
+        for watcher in self._watchers:
+            watcher.join()
         self._unrepaired.close()
 
     @property
@@ -232,12 +246,38 @@ class LabPair:
             if not self.selling or self._guests.find_served() is None:
                 self._record.untried.append(Span(self.now() - _UNTRIED_S, self.now()))
 
+    def _watch_processors(self) -> None:
+        since, before = self.now(), _read_processor_ticks()
+        while not self._closed.wait(1.0):
+            now, ticks = self.now(), _read_processor_ticks()
+            if ticks[_IDLE] - before[_IDLE] < _IDLE_SHARE * (sum(ticks) - sum(before)):
+                self._record.overloads.append(Span(since, now))
+            since, before = now, ticks
+
+
+def _read_processor_ticks() -> list[int]:
+    return [int(ticks) for ticks in Path("/proc/stat").read_text().split()[1:9]]
+
+
+def _fetch_history(gateway: Gateway) -> dict[str, Any]:
+    """Return a gateway's history, with the incidents of all its pages."""
+    with contextlib.suppress(ClusterError):  # there may be no incident
+        gateway.call("incident")  # it fetches the other gateway's events
+    history = page = dict(gateway.call("history", limit=100))
+    while page["before"]:
+        page = gateway.call("history", limit=100, before=page["before"])
+        history["incidents"] += page["incidents"]
+    return history
+
+
+def _has_all_lengths(gateway: Gateway) -> bool:
+    incidents = _fetch_history(gateway)["incidents"]
+    return all(each["lasted_s"] for each in incidents if each["kind"].startswith("alarm_"))
+
 
 def _has_whole_history(gateway: Gateway) -> bool:
     """Return whether a gateway has the other one's record, and has seen the end of each outage."""
-    with contextlib.suppress(ClusterError):  # there may be no incident
-        gateway.call("incident")  # it fetches the other gateway's events
-    history = gateway.call("history", limit=100)
+    history = _fetch_history(gateway)
     return not history["problem"] and all(each.span.end < FOREVER for each in read_history(history, 0.0))
 
 
