@@ -22,11 +22,13 @@ MISFILED = "filed under no maintenance"
 #: These keys are about the other gateway, like those that begin with ``peer_``.
 _OF_PEER = ("peer", "peer_lost", "peer_stopped", "hold", "wait", "restart", "stall")
 #: What a slow web app or database causes, and what a standstill of the whole machine does.
-_SLOW = ("web_app", "degraded", "data_late")
+_SLOW = ("web_app", "degraded", "data_late", "data_problem")
 _STANDSTILL = ("stall", "late", "hold", "wait", "peer_lost", "services_late", "service_failed")
 #: What the end of a wait without the newest data leaves, and what writes that were set aside do.
 _OVERRULED = ("stale", "data_stale", "data_wait_ended")
-_SET_ASIDE = ("quarantine", "archived", "only_archived", "files_unfetched", "files_conflict")
+_SET_ASIDE = ("quarantine", "archived", "only_archived")
+#: What a failover can leave. The judge doesn't know of a file whose upload it broke off.
+_LEFT_BEHIND = ("files_unfetched", "files_conflict")
 #: The words of a failover's reason, and the key of the sign that they claim.
 _REASONS = {
     r"no cable or carrier on (\w+\d)": r"carrier_\1",
@@ -155,6 +157,8 @@ class _Reader:
         if line.key.startswith(_SET_ASIDE):
             return any(each.at > line.at for each in (*record.quarantines, *record.absences))
         earlier = [move for move in record.moves if move.at < line.at + ERROR_S]
+        if line.key.startswith(_LEFT_BEHIND):
+            return bool(earlier)
         return line.key == "takeover_failed" and len(earlier) > 1 and line.at < earlier[-1].at + CATCH_UP_S
 
     def _excuse(self, line: Line) -> str:
