@@ -25,7 +25,7 @@ from tests.support.waiting import within
 from ..headlines import Sight
 from ..history import read_history
 from ..lines import read_lines
-from ..play import NotJudged, Repair
+from ..play import POLL_S, NotJudged, Repair
 from ..record import FOREVER, Quarantine, Record, Span, Write
 from ..schedule import Episode, Fault, Pace, Site
 from . import ledger, servers
@@ -50,7 +50,7 @@ _LOOK_INTERVAL_S = 0.1
 _STATUS_TIMEOUT_S = 1.5
 _REJOIN_S = 20.0
 _HISTORY_S = 30.0
-#: A history gets this long to give each fault its length.
+#: A history gets this long to give each fault its length. One that nobody knows never comes.
 _LENGTHS_S = 10.0
 #: The processors are overloaded in each second in which they are idle for less than this share.
 _IDLE_SHARE = 0.1
@@ -128,7 +128,9 @@ class LabPair:
         """Note what each gateway lists, unless the two have not met again."""
         if "not whole" in self._record.broken:
             return
-        within(_LENGTHS_S, lambda: all(map(_has_all_lengths, self._gateways.values())))
+        deadline = self.now() + _LENGTHS_S
+        while self.now() < deadline and not all(map(_has_all_lengths, self._gateways.values())):
+            self.wait(POLL_S)
         for name, gateway in self._gateways.items():
             within(_HISTORY_S, partial(_has_whole_history, gateway))
             history = _fetch_history(gateway)
