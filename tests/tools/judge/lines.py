@@ -155,7 +155,8 @@ class _Reader:
         if line.key in _OVERRULED:
             return may_overrule(record, line.gateway, line.at)
         if line.key.startswith(_SET_ASIDE):
-            return any(each.at > line.at for each in (*record.quarantines, *record.absences))
+            audits = [each.at for each in record.quarantines] + [each.at for each in record.absences]
+            return any(at > line.at for at in audits)
         earlier = [move for move in record.moves if move.at < line.at + ERROR_S]
         if line.key.startswith(_LEFT_BEHIND):
             return bool(earlier)
