@@ -18,7 +18,7 @@ HIDDEN = "(another fault hides a fault)"
 
 
 def blow(name: str, gateway: str, start: float, end: float, **more: float) -> Blow:
-    kind = stage.SITES[0].kinds[name]
+    kind = stage.SITES[0].kinds.get(name) or stage.TABLE_SITE.kinds[name]
     return Blow(name, kind.harm, None if kind.whole else gateway, start, end, kind.traits, kind.signs, **more)
 
 
@@ -135,9 +135,9 @@ def test_only_what_a_dead_gateway_hides_is_excused() -> None:
 
 
 def test_two_faults_may_part_the_gateways() -> None:
-    blows = [blow("pull_links", "a", 10, 14), blow("pull_lan", "a", 11, 14)]
-    assert find(blows, [fault("peer", 12, 3)]) == []
-    assert find(blows[:1], [fault("peer", 12, 3)]) == [INVENTED]
+    links, unheard = blow("pull_links", "a", 10, 14), [fault("peer", 12, 3)]
+    assert find([links, blow("hung_switch", "a", 11, 14)], unheard) == []
+    assert find([links, blow("pull_lan", "a", 11, 14)], unheard) == [INVENTED]
 
 
 def test_unwatched_fault_may_lack_its_line_but_has_no_other() -> None:

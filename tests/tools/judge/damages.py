@@ -10,8 +10,6 @@ from .record import GATEWAYS, Blow, Record, Span, merge
 
 #: The gateways don't hear each other. Each says so of the other one.
 UNHEARD = Sign(("peer", "hold", "wait", "peer_lost"))
-#: They hear each other in the guests' network.
-GUEST_PATH = "path_service"
 
 
 @dataclass(eq=False)
@@ -70,10 +68,9 @@ def list_damages(record: Record) -> list[Damage]:
 def _list_partings(record: Record) -> Iterator[Blow]:
     """Yield the times in which two faults together took every link, as faults of their own."""
     for links in (blow for blow in record.blows if Trait.CUTS_LINKS in blow.traits):
-        for lan in record.blows:
-            cuts_lan = any(GUEST_PATH in sign.keys or "carrier_lan0" in sign.keys for sign in lan.signs)
+        for lan in (blow for blow in record.blows if Trait.CUTS_LAN in blow.traits):
             start, end = max(links.start, lan.start), min(links.end, lan.end)
-            if cuts_lan and start < end:
+            if start < end:
                 yield Blow(f"{links.kind} with {lan.kind}", links.harm, None, start, end, signs=(UNHEARD,))
 
 

@@ -5,7 +5,7 @@ What merely follows from a watched sign, such as ``degraded`` from a pulled cabl
 
 from collections.abc import Iterator
 
-from ..damages import GUEST_PATH, UNHEARD
+from ..damages import UNHEARD
 from ..harms import Sign
 from .layouts import Layout
 
@@ -16,7 +16,7 @@ _WEB_APP = Sign(("web_app",))
 _SYNC = Sign(("path_sync", "carrier_sync0", "loss_sync"), watched=True, shared=True, hidden_by=("peer",))
 _BACKUP = Sign(("path_backup", "carrier_backup0", "loss_backup"), watched=True, shared=True, hidden_by=("peer",))
 _GUEST_PATH = Sign(
-    (GUEST_PATH, "path_lan0*", "unseen_lan0", "silence_lan0"),
+    ("path_service", "path_lan0*", "unseen_lan0", "silence_lan0"),
     watched=True,
     shared=True,
     hidden_by=("peer", "carrier_lan0"),
@@ -74,7 +74,7 @@ def _list_rows(layout: Layout) -> Iterator[tuple[str, tuple[Sign, ...]]]:
     yield "pull_links cut_links", links
     # The cables go out one by one, so each may have its line before the gateway is unheard.
     yield "pull_all", (UNHEARD._replace(watched=True, shared=True), *_unwatched(*links, *ports))
-    yield "partition", (UNHEARD._replace(watched=True, shared=True), *_unwatched(*links, _GUEST_PATH))
+    yield "partition", (*links, _GUEST_PATH)  # the gateways still hear each other on the further guest ports
     yield "cut_lan cut_lan_out cut_lan_in wrong_vlan spanning_tree isolated", (_GUEST_PATH,)
     yield "hung_switch", (_GUEST_PATH, _NO_WAY)
     yield "modem_restart", (*_unwatched(_carrier("wan0")), _NO_WAY)
