@@ -161,6 +161,11 @@ def test_standstill_of_the_judge_excuses_a_stall() -> None:
     assert find([], [fault("stall", 31, None)], stalls=[Span(10, 11)]) == [INVENTED]
 
 
+def test_forming_the_pair_excuses_only_slowness() -> None:
+    assert find([], [fault("data_late", -20, None)]) == ["(the machine was slow while the pair was formed)"]
+    assert find([], [fault("joining", -20, 1)]) == [INVENTED]
+
+
 def test_line_about_a_quarantine_needs_one() -> None:
     line = fault("quarantine_a", 11, 20)
     assert find([], [line], quarantines=[Quarantine(30, 1, set(), {"sale/1"})]) == []

@@ -168,8 +168,8 @@ class _Reader:
         lately = Span(line.at - BOOT_S, line.at + ERROR_S)
         faults = (blow for blow in record.blows if blow.harm not in HEALTHY)
         follows = line.key == "degraded" and any(blow.span.overlaps(_around(line)) for blow in faults)
-        if line.at < 0:
-            return "a line is older than the episode"
+        if line.at < 0 and line.key in _SLOW + _STANDSTILL:
+            return "the machine was slow while the pair was formed"
         if line.key in _SLOW and not follows and any(map(lately.overlaps, record.overloads)):
             return "an overloaded web app or database was slow"
         if line.key in _STANDSTILL and any(map(_around(line).overlaps, record.stalls)):
