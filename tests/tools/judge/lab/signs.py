@@ -83,12 +83,13 @@ def _list_rows(layout: Layout) -> Iterator[tuple[str, tuple[Sign, ...]]]:
     yield "sync_mtu_lowered", (Sign(("mtu_sync", "degraded"), shared=True),)
     yield "hostile_guest", (Sign(("conflict*", "other_router_*", "request_refused", "pairing_attempt"), shared=True),)
     yield "ipv6_off", (Sign(("sysctl_lan0", "own_address_lan0", "refused")),)
-    yield "proxy_arp", (Sign(("proxy_arp",)),)
+    yield "proxy_arp", (Sign(("proxy_arp", "sysctl_*")),)
+    yield "arp_ignored", (_NO_WAY._replace(keys=("sysctl_*", *_NO_WAY.keys)),)
     yield "forwarding_off guest_port_forwarding_off wan_forwarding_off", (_NO_FORWARDING,)
     yield "shared_routes_flushed", (_NO_WAY._replace(keys=("routes", "mended", *_NO_WAY.keys)),)
     yield "ruleset_flushed", (_NO_WAY._replace(keys=("firewall_*", *_NO_WAY.keys)),)
     yield (
-        """cut_wan provider_down first_provider_down only_the_pool_forwarded arp_ignored rule_by_source rule_by_port
+        """cut_wan provider_down first_provider_down only_the_pool_forwarded rule_by_source rule_by_port
         rule_by_mark rule_prohibits vpn_takes_all_traffic default_route_deleted second_default_route wan_lease_expired
         container_network_overlaps router_pinned_to_old_mac shaper_drops_everything forward_policy_drop
         only_pings_forwarded answers_dropped snat_to_former_address guests_not_tracked""",

@@ -273,8 +273,9 @@ def _fetch_history(gateway: Gateway) -> dict[str, Any]:
 
 
 def _has_all_lengths(gateway: Gateway) -> bool:
-    incidents = _fetch_history(gateway)["incidents"]
-    return all(each["lasted_s"] for each in incidents if each["kind"].startswith("alarm_"))
+    """The alarm about files that a failover has left behind lasts until an operator removes them."""
+    alarms = (each for each in _fetch_history(gateway)["incidents"] if each["kind"].startswith("alarm_"))
+    return all(each["lasted_s"] or each["kind"].startswith("alarm_files_unfetched") for each in alarms)
 
 
 def _has_whole_history(gateway: Gateway) -> bool:
