@@ -118,6 +118,19 @@ def test_failover_has_its_line_and_gives_only_reasons_that_the_judge_made() -> N
     assert judge() == [MISSING]
 
 
+@pytest.mark.parametrize(("back_at", "names"), [(10.9, []), (11.5, [INVENTED, INVENTED])])
+def test_judge_may_miss_only_a_move_that_is_taken_back_at_once(back_at: float, names: list[str]) -> None:
+    lines = [Line(10.2, "failover", "", "b"), Line(back_at, "failover", "", "a")]
+    assert find([blow("pull_lan", "a", 10, 12)], lines) == names
+    assert find([], lines) == [INVENTED, INVENTED]
+
+
+def test_line_about_waiting_writes_needs_buyers_who_waited() -> None:
+    line = fault("stale_wait", 11, 2)
+    assert find([], [line], outages={"browse": [], "buy": [Span(11, 13)]}) == []
+    assert find([], [line]) == [INVENTED]
+
+
 @pytest.mark.parametrize(("gateway", "until", "names"), [("a", 40, []), ("a", 9, [MISFILED]), ("b", 40, [MISFILED])])
 def test_maintenance_explains_only_its_own_time_and_gateway(gateway: str, until: float, names: list[str]) -> None:
     blows = [blow("maintenance", gateway, 0, until), blow("power_cut", "a", 10, 20)]

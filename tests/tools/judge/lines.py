@@ -19,6 +19,8 @@ INVENTED = "history invents a cause"
 SCATTERED = "one fault has several lines"
 MISFILED = "filed under no maintenance"
 
+#: The judge may miss a move that is taken back within this time.
+_BLINK_S = 1.0
 #: These keys are about the other gateway, like those that begin with ``peer_``.
 _OF_PEER = ("peer", "peer_lost", "peer_stopped", "hold", "wait", "restart", "stall")
 #: What a slow web app or database causes, and what a standstill of the whole machine does.
@@ -141,17 +143,22 @@ class _Reader:
         if line.kind == "split-brain":
             return any(damage.is_named_by("hold") and damage.span.overlaps(lately) for damage in self._damages)
         moved = any(move.target == line.gateway and abs(move.at - line.at) <= ERROR_S for move in record.moves)
+        failovers = (each for each in self._lines if each.kind == "failover" and each.gateway != line.gateway)
+        is_reversed = any(abs(each.at - line.at) < _BLINK_S for each in failovers)
         # The role can't be seen to move while both gateways have the address, or when it returns to its last holder.
         unheard = any(damage.is_named_by("peer") and damage.span.overlaps(lately) for damage in self._damages)
         claims = (match.expand(key) for words, key in _REASONS.items() for match in re.finditer(words, line.text))
         made = [damage for damage in self._damages if damage.span.overlaps(lately)]
-        return (moved or unheard) and all(any(damage.is_named_by(key) for damage in made) for key in claims)
+        return (moved or unheard or (is_reversed and bool(made))) and all(
+            any(damage.is_named_by(key) for damage in made) for key in claims
+        )
 
     def _reports_harm(self, line: Line) -> bool:
         """Return whether a line names no cause, but a harm of which the judge knows too."""
         record = self._record
         if line.key == "stale_wait":
-            return any(span.overlaps(_around(line)) for _, span in list_waits(record))
+            waits = [span for _, span in list_waits(record)] + record.outages["buy"]
+            return any(map(_around(line).overlaps, waits))
         if line.key in _OVERRULED:
             return may_overrule(record, line.gateway, line.at)
         if line.key.startswith(_SET_ASIDE):
