@@ -53,11 +53,9 @@ def add_menu(_app: Sphinx, page: str, source: list[str]) -> None:
     """Make the site's menu from the table under *Manual* in the README."""
     if page != root_doc:
         return
-    menu: dict[str, list[str]] = {}
-    for group, cells in re.findall(r"^\| (\w*) ?\|(.*\(docs/.*)", source[0].partition("## Manual")[2], re.MULTILINE):
-        if group:
-            pages = menu[group] = []
-        pages += re.findall(r"\((docs/\S+)\.md\)", cells)
+    rows = re.findall(r"^\| (\w+) \|(.*\(docs/.*)", source[0].partition("## Manual")[2], re.MULTILINE)
+    menu = {group: re.findall(r"\((docs/\S+)\.md\)", cells) for group, cells in rows}
+    menu["Reference"].append("docs/reference/*")
     for group, pages in {**menu, "Develop": GUIDES}.items():
         source[0] += "\n".join(["", "```{toctree}", f":caption: {group}", ":hidden:", ":glob:", *pages, "```", ""])
 

@@ -54,9 +54,10 @@ class SendTestMessage(
 
 
 NOTIFICATIONS_TOPIC = Topic("notifications", Sentence("Check the notifications"), view="notifications")
-#: Notifications aren't delivered. Fix: Test the target and read the server's answer.
 declare_alarms(
-    NOTIFICATIONS_TOPIC.name, AlarmKind("notify_*", Sentence("notifications to %(name)s", name=""), risk=None)
+    NOTIFICATIONS_TOPIC.name,
+    #: Notifications aren't delivered. Fix: Test the target and read the server's answer.
+    AlarmKind("notify_*", Sentence("notifications to %(name)s", name=""), risk=None),
 )
 #: A failover has been impossible for a minute. Only notifications have this alarm. Fix: The status says why.
 declare_alarms("data", AlarmKind("not_ready", Sentence("a failover would not work"), risk=None, delay_s=60))

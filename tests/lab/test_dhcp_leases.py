@@ -19,7 +19,8 @@ from tests.bench.connections import wait_for_conntrack_sync
 from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
-MANUAL = (REPOSITORY / "docs/services.md").read_text().partition("### DHCP leases")[2].replace("eth0.5", "lan1")
+RECIPES = (REPOSITORY / "docs/reference/recipes.md").read_text()
+MANUAL = RECIPES.partition("## DHCP leases")[2].partition("\n## ")[0].replace("eth0.5", "lan1")
 #: With one address in the pool, a server that has lost the lease gives it away again.
 POOL = "10.5.1.1"
 GUEST = "02:00:00:00:77:01"

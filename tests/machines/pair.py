@@ -105,9 +105,12 @@ class Pair:
         system = bare_system(debian)
         self.gateways = {name: Gateway(site, name, system) for name in SYNC}
         self.page = Page(REPOSITORY / "docs/getting-started.md")
-        self.reference = Page(REPOSITORY / "docs/installation.md")
+        self.installation = Page(REPOSITORY / "docs/installation.md")
         self.upgrading = Page(REPOSITORY / "docs/upgrading.md")
         self.operating = Page(REPOSITORY / "docs/operating.md")
+        self.recovery = Page(REPOSITORY / "docs/recovery.md")
+        self.backup_rules = Page(REPOSITORY / "docs/reference/backup.md")
+        self.recipes = Page(REPOSITORY / "docs/reference/recipes.md")
         self.upgrade_cases = Page(REPOSITORY / "docs/reference/upgrade-cases.md")
         self.single_steps = Page(REPOSITORY / "docs/reference/upgrade-steps.md")
         self.steps: list[tuple[str, str, float]] = []  # title, gateway, seconds
@@ -213,7 +216,7 @@ class Pair:
 
     def in_turn(self, heading: str, **values: str) -> None:
         """Type a section of the manual on the passive gateway, then on the active gateway."""
-        first, *others = (self.reference if heading == "Uninstalling" else self.operating).blocks(heading)
+        first, *others = (self.installation if heading == "Uninstalling" else self.operating).blocks(heading)
         self.run_in_turn(with_values(first, values) + "".join(block.text for block in others))
 
     def follow(self, blocks: list[Block]) -> None:

@@ -12,7 +12,7 @@ SOLD = "INSERT INTO voucher (code, seller_id) SELECT 'of the backup', min(id) FR
 
 @pytest.mark.thorough
 def test_restored_database_backup_appears_on_both_gateways(pair: Pair) -> None:
-    backup, restore, _older = Page(REPOSITORY / "docs/operating.md").blocks("Backup and restore")
+    backup, restore = Page(REPOSITORY / "docs/recovery.md").blocks("Backup and restore")
     pair.wait_until_whole()
     active = pair.active
     passive = pair.passive

@@ -33,7 +33,7 @@ def upgrade_and_reboot(gateway: Gateway, script: str) -> None:
 @pytest.mark.thorough
 def test_no_sale_is_lost_while_both_gateways_go_to_debian_13(bookworm: Pair, report: Callable[[str], None]) -> None:
     pair = bookworm
-    upgrade, after_reboot, clean_up = pair.operating.blocks("Upgrading Debian 12 to 13")
+    upgrade, after_reboot, clean_up = pair.recipes.blocks("Upgrading Debian 12 to 13")
     with no_sale_lost(pair, "Debian 12 to 13", report):
         for gateway in (pair.passive, pair.active):
             began = time.monotonic()

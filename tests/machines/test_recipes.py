@@ -83,7 +83,7 @@ def hotel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
             sell(gateway, f"of-{name}")
         first, second = pair.gateways.values()
         first.run(SERVE_ALONE)
-        for block in pair.reference.blocks("A gateway that already serves"):
+        for block in pair.recipes.blocks("A gateway that already serves"):
             assert_guests_are_served(pair)
             first.paste(block.text, "y")
         assert_guests_are_served(pair)
@@ -105,7 +105,7 @@ def test_archived_rows_come_back_on_both_gateways(hotel: Pair) -> None:
     hotel.wait_until_whole()
     assert "of-b" not in hotel.active.sold()
     hotel.active.run("flask cluster failover")
-    [block] = Page(REPOSITORY / "docs/sharing.md").blocks("Archived data")
+    [block] = Page(REPOSITORY / "docs/recovery.md").blocks("Archived data")
     hotel.gateways["b"].run(block.text)
     assert not hotel.missing({"of-a", "of-b"})
 

@@ -44,7 +44,7 @@ def query(gateway: Gateway, statement: str) -> str:
 
 def run_loop(pair: Pair, wheel: str) -> str:
     """Run the manual's loop, with the machines' shells in place of ssh. Return what the commands have logged."""
-    values, loop = pair.upgrading.blocks("From a script")
+    values, loop = pair.upgrade_cases.blocks("From a script")
     shells = (
         f'*-{name}) {shlex.join(each.shell(*BARE_ROOT.split()))} sh -c "$*";;' for name, each in pair.gateways.items()
     )
@@ -57,7 +57,8 @@ def run_loop(pair: Pair, wheel: str) -> str:
 
 def restore_older_backup(pair: Pair, sold: set[str]) -> None:
     """Follow the manual's recipe for the backup that has these vouchers, and lacks the migration."""
-    _backup, restore, recipe = pair.operating.blocks("Backup and restore")
+    _backup, restore = pair.recovery.blocks("Backup and restore")
+    [recipe] = pair.backup_rules.blocks("An older backup")
     active = pair.active
     assert "For an older backup" in active.run(restore.text, check=False).stderr
     for caller in ("", "runuser -u firmware --"):
@@ -82,7 +83,7 @@ def test_one_command_installs_a_migration_and_then_a_release_that_shares_more(
     pair.wait_until_whole()
     query(pair.active, "INSERT INTO voucher (code, seller_id) SELECT 'before the release', min(id) FROM operator")
     backed_up = pair.active.sold()
-    pair.active.run(pair.operating.blocks("Backup and restore")[0].text)  # that gateway is active again in the end
+    pair.active.run(pair.recovery.blocks("Backup and restore")[0].text)  # that gateway is active again in the end
 
     with guided(pair, "firmware"):
         for gateway in pair.gateways.values():

@@ -212,7 +212,7 @@ def render_commands() -> str:
     return render_page(
         "# Commands",
         """Run `flask cluster COMMAND` on a gateway, as root or as a user who is in `HSMX_CLUSTER_ALLOWED_UIDS` and the
-        group `hsmx-cluster`. `--json` prints the fields and errors of the [API](../api.md). The exit code is 0 on
+        group `hsmx-cluster`. `--json` prints the fields and errors of the [API](api.md). The exit code is 0 on
         success, 1 for an error, and 2 for wrong arguments.""",
         render_table(["to", "commands"], overview),
         "## Without the app",
@@ -247,7 +247,7 @@ def render_alarms() -> str:
         "# Alarms",
         """An alarm is a lasting problem. The status shows its cause and its fix, and `--json` shows its key. `*` is the
         name of an interface, link, service or directory. With the prefix `peer_`, an alarm is about the other gateway.
-        [Troubleshooting](../troubleshooting.md) goes by symptom.""",
+        [Troubleshooting](../troubleshooting.md) says what to do about a message.""",
         """The last column says whether the alarm itself ends [*protected*](failover-rules.md#the-verdict). Where it
         doesn't, the fault may still do so: by cutting guests off, or by ending the
         [readiness](failover-rules.md#readiness).""",
@@ -272,7 +272,7 @@ def render_rest() -> str:
     ]
     return render_page(
         "# REST requests",
-        "[API](../api.md) says how to send them. `GET api/openapi.json` has the types of arguments and answers.",
+        "[API](api.md) says how to send them. `GET api/openapi.json` has the types of arguments and answers.",
         render_table(["request", "purpose", "arguments", "permission"], rows),
     )
 
@@ -281,7 +281,7 @@ def render_signals() -> str:
     rows = [[f"`{name}`", text] for name, text in read_assignments(PACKAGE / "signals.py") if name[0].islower()]
     return render_page(
         "# Signals",
-        """[API](../api.md#signals) says where they fire. From `event_recorded` on, they report the agent's events, with
+        """[API](api.md#signals) says where they fire. From `event_recorded` on, they report the agent's events, with
         the keywords `id`, `at`, `node`, `kind`, `severity`, `text` and `evidence`.""",
         render_table(["signal", "meaning"], [row for row in rows if row[1]]),
     )
@@ -300,7 +300,7 @@ def render_python() -> str:
         *(docstrings.render(each) for each in exported if each not in (HSMXCluster, *errors)),
         "## Exceptions",
         """Each is a `ClusterError`, with the attributes `message` and `remedy`. Its `code` also names it in the
-        [API's errors](../api.md#errors).""",
+        [API's errors](api.md#errors).""",
         *(
             f"### {error.__name__}\n\nCode `{error.code}`. {docstrings.describe(error)}"
             for error in sorted(errors, key=lambda error: error is not ClusterError)
@@ -330,7 +330,7 @@ def render_hsmx() -> str:
         any Flask firmware. The table follows that page, in this project's words. HSMX's *primary node* is the *active
         gateway* here. The tests are in `tests/lab/test_manual.py`.""",
         """That page can be read in two ways: either the WAN interfaces stay local, or all the others do. The first is
-        the default, and [a key](../sharing.md#default-rules) selects the second.""",
+        the default, and [a key](sharing.md#default-rules) selects the second.""",
         render_table(["requirement", "page", "command", "test"], list(read_requirements())),
     )
 

@@ -31,12 +31,14 @@ def test_every_link_in_the_manual_resolves(page: Path) -> None:
 
 def test_manual_link_check_detects_a_dead_link() -> None:
     page = DOCS / "alerts.md"
-    assert leads_somewhere(page, "api.md#errors")
-    assert not any(leads_somewhere(page, link) for link in ("none.md", "api.md#none", "#none"))
+    assert leads_somewhere(page, "reference/api.md#errors")
+    assert not any(leads_somewhere(page, link) for link in ("none.md", "reference/api.md#none", "#none"))
 
 
-def test_the_readme_lists_every_page_and_every_picture_is_shown() -> None:
-    assert {name(page) for page in DOCS.rglob("*.md")} <= set(links(REPOSITORY / "README.md"))
+def test_every_page_is_listed_and_every_picture_is_shown() -> None:
+    index = DOCS / "reference/README.md"
+    assert {name(page) for page in (*DOCS.glob("*.md"), index)} <= set(links(REPOSITORY / "README.md"))
+    assert {page.name for page in index.parent.glob("*.md") if page != index} <= set(links(index))
     linked = {(page.parent / link.partition("#")[0]).resolve() for page in PAGES for link in links(page)}
     for_site = {DOCS.resolve() / file for file in ("build", "conf.py", "site.css")}
     assert {path for path in DOCS.resolve().rglob("*") if path.is_file()} - for_site <= linked

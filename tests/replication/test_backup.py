@@ -450,7 +450,7 @@ def test_database_from_a_plain_dump_says_how_to_make_it_writable(gateways: TwoGa
             # Only a superuser can load the event triggers, which refuse a migration.
             [hint] = {read_hint(a, "copy", each) for each in (writes if loader == "postgres" else writes[:2])}
             statements = hint.partition("superuser: ")[2]
-            assert statements and statements in (Path(__file__).parents[2] / "docs/data.md").read_text()
+            assert statements and statements in (Path(__file__).parents[2] / "docs/reference/backup.md").read_text()
             run_program(a, "psql", "--username=postgres", "--dbname=copy", f"--command={statements}")
             run_program(a, "psql", "--dbname=copy", f"--command={'; '.join(writes)}")
         finally:

@@ -13,7 +13,7 @@ from flask_hsmx_cluster import HSMXCluster, RequestRefused
 from flask_hsmx_cluster.core.web import expiring
 from flask_hsmx_cluster.host import role_cache
 
-from ..manual.pages import blocks
+from ..manual.pages import blocks, run_recipe
 from .real_agent import RealAgent, borrow, form_pair
 
 
@@ -103,6 +103,8 @@ def test_example_job_from_the_manual_runs_only_on_a_gateway_that_serves_guests(
     exec(recipe.text, {"app": app, "cluster": cluster, "delete_expired_vouchers": job})
     assert app.test_cli_runner().invoke(args=["expire-vouchers"]).exit_code == 0
     assert job.called is runs
+    run_recipe("def is_serving", app=app, cluster=cluster)
+    assert app.test_cli_runner().invoke(args=["is-serving"]).exit_code == (0 if runs else 1)
 
     @cluster.on_active_gateway
     async def double(number: int) -> int:

@@ -19,9 +19,9 @@ HEAD = """\
 
 While one healthy gateway is left, guests reach the virtual IP again within these times. They are calculated for a hotel
 with a shared database and services, at the default settings, under the assumptions below. They don't limit how long
-[writes wait](../data.md#when-writes-wait), or how long a TCP stream needs to recover. They allow services and hooks all
-their time, so the [measured times](../measurements.md) are usually much shorter. In the last two columns, a dash means
-"the same". The page **Guarantees** (`flask cluster promise`) gives the times for your pair.
+[writes wait](../pitfalls.md#when-writes-wait), or how long a TCP stream needs to recover. They allow services and
+hooks all their time, so the [measured times](measurements.md) are usually much shorter. In the last two columns, a dash
+means "the same". The page **Guarantees** (`flask cluster promise`) gives the times for your pair.
 """
 
 NOTES = """\

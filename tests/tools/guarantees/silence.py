@@ -138,7 +138,7 @@ SILENCE = Table(
     (
         Column("another gateway in the cluster", YES_NO),
         Column("the virtual IP on the interfaces", dict(group_port_readings())),
-        Column("a [clone](../../../docs/security.md#pairing-and-keys) is heard", YES_NO),
+        Column("a [clone](../../../docs/reference/security.md#pairing-and-keys) is heard", YES_NO),
         Column(
             "maintenance here, or no reference address answers",
             {"yes": ((True, False), (False, True), (True, True)), "no": ((False, False),)},

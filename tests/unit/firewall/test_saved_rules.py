@@ -99,4 +99,4 @@ def test_check_follows_the_files_that_are_loaded(tmp_path: Path, line: str, foun
 
 
 def test_the_manual_leaves_out_every_table() -> None:
-    assert WITHOUT_OWN_TABLES in (Path(__file__).parents[3] / "docs" / "networks.md").read_text()
+    assert WITHOUT_OWN_TABLES in (Path(__file__).parents[3] / "docs/reference/networks.md").read_text()

@@ -685,6 +685,6 @@ def test_broken_files_are_blamed_only_on_an_installer_that_was_cut_off(first: Ga
 
 
 def test_the_manual_has_each_case_that_the_command_names() -> None:
-    page = (Path(__file__).parents[3] / "docs/upgrading.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/upgrade-cases.md").read_text()
     for case in (advice.NOT_COMMITTED, advice.STRANDED, advice.FIRST_DIED, advice.CUT_OFF, advice.AGENT_DOWN):
         assert f"\n| {case}. |" in page
