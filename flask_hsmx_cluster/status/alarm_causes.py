@@ -94,7 +94,8 @@ def _list_causes_among(keys: Mapping[str, AlarmStatus], key: str, status: AlarmC
     kind, _, of_peer = identify(key)
     if kind.name == "degraded" and status.get("is_for_events") and status["node"]["since_s"] < _REJOIN_S:
         return [other for other in keys if (read := identify(other)).kind.stops and read.of_peer != of_peer]
-    if kind.name in ("routing_*", "unreachable_*"):  # one switch turns forwarding off on all ports
+    # One switch turns forwarding off on all ports. Two unreachable ports may be two faults, so each gets its message.
+    if kind.name == "routing_*" or (kind.name == "unreachable_*" and status.get("is_for_events")):
         return sorted(other for other in keys if other < key and identify(other)[::2] == (kind, of_peer))
     return []
 

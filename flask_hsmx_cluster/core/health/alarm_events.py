@@ -129,6 +129,7 @@ class AlarmEvents:
         :param planned: the alarms that maintenance explains.
         :param wait: whether a start may wait for its cause.
         """
+        self._separate_long_times(now)
         for period in list(self._unfinished):
             key = period.alarm["key"]
             if causes.get(key) or key in planned or key not in causes:
@@ -152,6 +153,15 @@ class AlarmEvents:
                 self._store_start(period, 0.0 if period.ended_at == math.inf else now - period.ended_at)
             if now - period.ended_at >= (period.patience_s if wait else 0.0):
                 self._store_end(period, now)
+
+    def _separate_long_times(self, now: float) -> None:
+        """End the count before a time that has lasted long, so that this one has its own date."""
+        for period in list(self._unfinished):
+            since = period.seen_since
+            if period.times > 1 and period.ended_at == math.inf and since is not None and now - since >= CALM_S:
+                period.ended_at, period.times = since, period.times - 1
+                self._store_end(period, now)
+                self._add(_Period(period.alarm, since, since, since, period.number + 1))
 
     def _add(self, period: _Period) -> None:
         self._latest[period.alarm["key"]] = period

@@ -186,6 +186,16 @@ def test_an_alarm_that_flaps_for_days_stores_few_events_and_counts_every_time(pa
     assert journal.list_ends()[-1] == {"times": 1, "lasted_s": 10}, "after a calm hour, each time is listed again"
 
 
+def test_a_long_fault_is_not_counted_among_the_short_ones_before_it() -> None:
+    journal = Journal()
+    for _ in range(MAX_SINGLE_TIMES + 2):
+        journal.hold(10, DISK, step_s=10)
+        journal.hold(10, step_s=10)
+    journal.hold(6 * 3600, DISK, step_s=10)
+    journal.hold(round(CALM_S), step_s=10)
+    assert journal.list_ends()[-2:] == [{"times": 2, "lasted_s": 20}, {"times": 1, "lasted_s": 6 * 3600}]
+
+
 def test_a_lost_carrier_is_stored_at_once_because_the_power_may_follow() -> None:
     journal = Journal()
     journal.hold(1, Alarm("carrier_lan0", "critical", "No carrier."))
