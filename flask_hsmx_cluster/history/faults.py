@@ -72,7 +72,13 @@ def list_faults(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTimeli
     found = [(name, _build_fault(reports)) for name, same in groups.items() for reports in same]
     faults = []
     lines = defaultdict[_FaultId, list[tuple[float, float, Fault]]](list)
-    for name, fault in sorted(found, key=lambda pair: (bool(pair[1].lead.start.follows), pair[1].lead.start)):
+    followers = {name for name, fault in found if fault.lead.start.follows}
+
+    def rank(start: EventHeader) -> tuple[bool, bool, EventHeader]:
+        """Causes come first. One that follows from another may have waited for it, and so be stored later."""
+        return bool(start.follows), identify_fault(start.follows, start.node) in followers, start
+
+    for name, fault in sorted(found, key=lambda pair: rank(pair[1].lead.start)):
         start = fault.lead.start
         cause = identify_fault(start.follows, start.node)
         causes = lines[cause] if cause != name else []

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
+from ..core.health.alarm_events import CAUSE_DELAY_S
 from ..core.health.alarm_kinds import DATABASE_DOWN, LINK_KINDS, NO_CABLE, PEER_ABSENT, PEER_PREFIX, AlarmKind, identify
 from ..core.health.alarms import PLANNED
 from ..core.health.status import AlarmStatus, GuestPathStatus, PathStatus, PeerStatus, RoleStatus
@@ -96,6 +97,9 @@ def _list_causes_among(keys: Mapping[str, AlarmStatus], key: str, status: AlarmC
         return [other for other in keys if (read := identify(other)).kind.stops and read.of_peer != of_peer]
     if kind.name in ("routing_*", "unreachable_*"):  # one switch turns forwarding off on all ports
         return sorted(other for other in keys if other < key and identify(other)[::2] == (kind, of_peer))
+    if kind.name in ("uplink_*", "silence_*") and status.get("is_for_events"):  # all guests share the uplink
+        together = (other for other in keys if abs(keys[other]["since_s"] - keys[key]["since_s"]) <= CAUSE_DELAY_S)
+        return sorted(other for other in together if other < key and identify(other)[::2] == (kind, of_peer))
     return []
 
 

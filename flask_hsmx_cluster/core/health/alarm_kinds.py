@@ -243,7 +243,9 @@ declare_alarms(
     #: Another machine has this gateway's identity. Fix: Run ``flask cluster leave --force`` on the copy.
     AlarmKind("clone", Sentence("cloned gateway"), risk=None, is_threat=True),
     #: Less than 50 MB is free. Fix: Free some space.
-    AlarmKind("disk", Sentence("disk nearly full"), risk=None, caused_by=("database_disk",), is_threat=True),
+    AlarmKind(
+        "disk", Sentence("disk nearly full"), risk=None, caused_by=("database_disk", "state_disk"), is_threat=True
+    ),
     #: A test write to the state directory failed or hangs. The gateway still takes over. Fix: Read ``dmesg``. Repair,
     #: free or remount the disk.
     AlarmKind("state_disk", Sentence("disk not writable"), risk=None, is_threat=True),

@@ -63,6 +63,7 @@ def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0, is
         ("peer_apply_stopped", "peer_schema_column_missing", "degraded"),
         ("loss_service", "loss_lan0 (Ethernet)"),
         ("services", "service_DHCP"),
+        ("state_disk", "disk"),
         ("routing_lan0", "routing_lan1", "routing_wan0", "standby_uplink"),
         ("peer_missing_lan0", "peer_guests_dhcp", "peer_uplink_lan0"),
     ],
@@ -81,6 +82,13 @@ def test_a_short_pause_of_confirmed_writes_follows_from_what_has_moved_the_role_
     assert causes(fault, pause, since_s=6, is_for_events=True)[pause] == fault
     assert causes(fault, pause, since_s=6)[pause] is None, "no message waits"
     assert causes(fault, pause, since_s=600, is_for_events=True)[pause] is None
+
+
+@pytest.mark.parametrize("kind", ["uplink", "silence"])
+def test_guests_of_several_ports_who_lose_the_internet_together_have_one_fault_in_the_history(kind):
+    first, second = f"{kind}_lan0", f"{kind}_lan1"
+    assert causes(second, first, is_for_events=True) == {first: None, second: first}
+    assert causes(second, first) == {first: None, second: None}, "the status names each port"
 
 
 @pytest.mark.parametrize(
