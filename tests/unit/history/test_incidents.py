@@ -177,6 +177,15 @@ def test_a_cause_that_is_long_over_folds_nothing() -> None:
     assert [incident["kind"] for incident in summarize_incidents(*events)] == ["alarm_peer", "alarm_database"]
 
 
+def test_a_cause_that_is_stored_after_its_consequence_still_folds_it() -> None:
+    events = (
+        *make_alarm_events("A", "unreachable_lan1", 0, 1, follows="unreachable_lan0"),
+        *make_alarm_events("A", "unreachable_lan0", 0.1, 1, follows="routing_lan0"),
+        *make_alarm_events("A", "routing_lan0", 1, 35),
+    )
+    assert [incident["kind"] for incident in summarize_incidents(*events)] == ["alarm_routing_lan0"]
+
+
 def test_a_join_is_no_fault() -> None:
     setting_up = make_alarm_events("B", "not_following", 9, 15, follows="joining")
     assert summarize_incidents(*make_alarm_events("B", "joining", 0, 9), *setting_up) == []
