@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
+from ..core.health.alarm_events import CAUSE_DELAY_S
 from ..core.health.alarm_kinds import DATABASE_DOWN, LINK_KINDS, NO_CABLE, PEER_ABSENT, PEER_PREFIX, AlarmKind, identify
 from ..core.health.alarms import PLANNED
 from ..core.health.status import AlarmStatus, GuestPathStatus, PathStatus, PeerStatus, RoleStatus
@@ -97,6 +98,9 @@ def _list_causes_among(keys: Mapping[str, AlarmStatus], key: str, status: AlarmC
     # One switch turns forwarding off on all ports. Two unreachable ports may be two faults, so each gets its message.
     if kind.name == "routing_*" or (kind.name == "unreachable_*" and status.get("is_for_events")):
         return sorted(other for other in keys if other < key and identify(other)[::2] == (kind, of_peer))
+    if kind.name in ("uplink_*", "silence_*") and status.get("is_for_events"):  # all guests share the uplink
+        together = (other for other in keys if abs(keys[other]["since_s"] - keys[key]["since_s"]) <= CAUSE_DELAY_S)
+        return sorted(other for other in together if other < key and identify(other)[::2] == (kind, of_peer))
     return []
 
 
