@@ -1,17 +1,29 @@
 """The facts of an event. Earlier versions stored some only as sentences, which this module alone converts."""
 
 import re
+from datetime import datetime
+from typing import TYPE_CHECKING
 
 from ..core.decision import reasons
-from ..core.health.events import EventFacts, EventJson
+from ..core.health.events import MAX_TIME, EventFacts, EventJson
 from ..core.health.verdict import HEADLINES
-from .archive import ArchivedEvent, parse_time
+
+if TYPE_CHECKING:  # the web app uses this module, and must not load the node store
+    from .archive import ArchivedEvent
 
 #: The reasons on which the history depends.
 _FORMER_REASONS = {
     "an operator requested a failover": reasons.REQUESTED.code,
     "its agent was restarted while its lease was still valid": reasons.RESUMED.code,
 }
+
+
+def parse_time(at: str) -> float:
+    """Return an event's time in seconds since the epoch; 0 if it cannot be read."""
+    try:
+        return min(max(datetime.fromisoformat(at).timestamp(), 0.0), MAX_TIME)
+    except ValueError, OverflowError:
+        return 0.0
 
 
 def get_facts(event: ArchivedEvent | EventJson) -> EventFacts:

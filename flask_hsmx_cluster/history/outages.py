@@ -28,8 +28,7 @@ from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
 from ..core.store.store import NodeStore
 from ..errors import ClusterError
-from .archive import parse_time
-from .facts import get_facts
+from .facts import get_facts, parse_time
 from .pair_outages import KINDS, MAX_NOTICE_S
 
 JOB = "outages"

@@ -8,8 +8,8 @@ from itertools import pairwise
 from operator import attrgetter
 
 from .api import OutageJson
-from .archive import ArchivedEvent, EventHeader, parse_time
-from .facts import get_facts
+from .archive import ArchivedEvent, EventHeader
+from .facts import get_facts, parse_time
 from .gaps import GatewayTimeline
 from .timeline import MAX_LOSS_DELAY_S
 

@@ -13,7 +13,8 @@ from ..core.linux.clock import boot_time_s
 from ..core.node.part import AgentCore, AgentPart
 from ..core.rpc.dispatch import handles
 from ..errors import ClusterError
-from .archive import MAX_ROWS, Archive, RecordedCluster, Sample, parse_time
+from .archive import MAX_ROWS, Archive, RecordedCluster, Sample
+from .facts import parse_time
 from .peer_api import MAX_PAGE_SAMPLES, GetHistoryPage, HistoryPage
 
 SAMPLE_INTERVAL_S = 60.0

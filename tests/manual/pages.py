@@ -8,6 +8,8 @@ from pathlib import Path
 from textwrap import dedent
 from typing import Any
 
+from babel.messages.pofile import read_po
+
 from tests.machines.page import FENCE
 
 REPOSITORY = Path(__file__).parents[2]
@@ -63,3 +65,9 @@ def prose(page: Path) -> str:
 def spans(text: str) -> list[str]:
     """Return the inline code of a text."""
     return [" ".join(span.split()) for span in re.findall(r"`([^`]+)`", text)]
+
+
+def list_texts() -> set[str]:
+    """Return each text that a page can show, with an ellipsis for each value."""
+    with (PACKAGE / "core/i18n/translations/de.po").open("rb") as file:
+        return {re.sub(r"%\(\w+\)s", "…", str(message.id)) for message in read_po(file)}

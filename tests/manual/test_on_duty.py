@@ -2,21 +2,13 @@
 
 import re
 
-from babel.messages.pofile import read_po
-
 from flask_hsmx_cluster.core.health.verdict import HEADLINES
 
-from .pages import DOCS, PACKAGE
+from .pages import DOCS, list_texts
 
 #: The cells of the rows that begin with a headline.
 ROWS = [line.strip("| ").split(" | ") for line in (DOCS / "on-duty.md").read_text().splitlines() if line[:4] == "| **"]
 QUOTED = {words for row in ROWS for words in re.findall(r"\*\*(.*?)\*\*", row[0])}
-
-
-def list_texts() -> set[str]:
-    """Return each text that a page can show, with an ellipsis for each value."""
-    with (PACKAGE / "core/i18n/translations/de.po").open("rb") as file:
-        return {re.sub(r"%\(\w+\)s", "…", str(message.id)) for message in read_po(file)}
 
 
 def test_each_verdict_has_a_row() -> None:

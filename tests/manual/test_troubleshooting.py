@@ -2,8 +2,7 @@
 
 import re
 
-from .pages import DOCS
-from .test_on_duty import list_texts
+from .pages import DOCS, list_texts
 
 
 def test_each_quoted_message_is_one_that_the_product_has() -> None:

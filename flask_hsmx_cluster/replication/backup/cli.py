@@ -25,7 +25,6 @@ from ..scope.coverage import apply_running_scope
 from ..scope.host_app import host_database
 from ..scope.scope import Scope
 from ..storage.migration_config import RENEW_INTERVAL_S
-from .typed_database import require_apps_database
 
 if TYPE_CHECKING:
     from .login import Login
@@ -150,6 +149,7 @@ def _log_in(failure: str) -> Iterator[Login]:
     import psycopg
 
     from .login import Login
+    from .typed_database import require_apps_database
 
     context, url = click.get_current_context(), host_database().url()
     if url and WEB_APP in context.meta and (footprint := context.meta[WEB_APP]().footprint):

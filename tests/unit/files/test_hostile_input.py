@@ -184,7 +184,7 @@ def test_directories_do_not_count_towards_the_deletion_limit(pair: Pair) -> None
     pair.active_root.mkdir()
     (pair.passive_root / "own").mkdir()
     result = pair.pull()
-    assert (result.asks, result.of) == (9, 9)
+    assert (result.asks, result.gone, result.of) == (9, 10, 10)  # the first file went within the same minute
     assert (pair.passive_root / "file9").exists()
 
 
