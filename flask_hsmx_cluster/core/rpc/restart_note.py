@@ -3,14 +3,14 @@
 from contextlib import suppress
 from pathlib import Path
 
+from ..linux import file_io
 from ..linux.clock import boot_time_s, machine_boot_id
 
 
 def leave(socket: Path, within_s: float) -> None:
-    """Say that a new agent will listen within this time. No restart waits for the disk, or fails for it."""
+    """Say that a new agent will listen within this time. No restart fails for the disk."""
     with suppress(OSError):
-        _locate(socket).write_text(f"{machine_boot_id()} {boot_time_s() + within_s}")
-        _locate(socket).chmod(0o644)
+        file_io.write(_locate(socket), f"{machine_boot_id()} {boot_time_s() + within_s}", mode=0o644)
 
 
 def remove(socket: Path) -> None:
