@@ -21,6 +21,7 @@ _SAMPLES: dict[str, Any] = {
     "limit": 10,
     "before": 5,
     "peers": ["10.9.0.2"],
+    "tables": [["public", "voucher"]],
     "base_revision": 2,
     "address": "10.9.0.2",
     "ends": ENDS_OF_B,
