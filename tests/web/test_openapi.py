@@ -131,16 +131,18 @@ def test_rest_replies_throughout_a_cluster_lifecycle_match_the_openapi_document(
     with_database.keep(PEER_ID, make_change(2))
     DictatedRenewal(with_database)
     settings = {**with_database.settings, "advanced": {"announce_refresh_s": 50}}
+    readable = [path for path, method in api.OPERATIONS if method == "GET" and "{" not in path]
     requests: list[tuple[str, Json | None]] = [
         ("take-over", {"by": "night manager"}),
         ("agent/restart", {"within_s": 20}),
-        *((path, None) for path, method in api.OPERATIONS if method == "GET" and "{" not in path),
+        *((path, None) for path in readable if path != "history/incident"),
         ("data/quarantine/1", None),
         ("preflight", {"settings": settings}),
         ("settings", {"settings": settings, "base_revision": with_database.revision}),
         ("aliases", {"lines": "10.0.0.7-9", "port": "lan0"}),
         ("failover", {}),
         ("failover", {}),
+        ("history/incident", None),  # a new pair has none
         ("maintenance", {"on": True}),
         ("maintenance", {"on": False}),
         ("renewal/begin", {"kind": "certificate"}),
