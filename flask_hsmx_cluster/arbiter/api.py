@@ -2,10 +2,7 @@
 
 from typing import TypedDict
 
-from ..core.health.alarm_kinds import (
-    AlarmKind,
-    declare_alarms,
-)
+from ..core.health.alarm_kinds import DEAD_PORT, AlarmKind, declare_alarms
 from ..core.health.status import Section
 from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import WorkerRequest
@@ -16,6 +13,7 @@ class ArbiterStatus(TypedDict):
     answers: bool
     since_s: float  #: the time since the arbiter became reachable or unreachable
     text: str  #: why the arbiter does not answer
+    port: str  #: the interface through which it last answered; empty if its members are behind different ones
     #: The arbiter's last answer on whether this gateway may become active; None if there is no answer.
     word: str | None
 
@@ -32,4 +30,6 @@ class Configure(WorkerRequest[None], name="configure", timeout_s=5.0):
 
 # An etcd member restarts in less time than the delay.
 #: The arbiter hasn't answered for 15 s. Fix: Check etcd, the route to it, and the certificates.
-declare_alarms("links", AlarmKind("arbiter", Sentence("arbiter unreachable"), risk=None, delay_s=15))
+declare_alarms(
+    "links", AlarmKind("arbiter", Sentence("arbiter unreachable"), risk=None, delay_s=15, caused_by=DEAD_PORT[:3])
+)

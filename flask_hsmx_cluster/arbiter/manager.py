@@ -1,7 +1,10 @@
 """The arbiter in the agent: runs its worker and reports whether it answers."""
 
 import logging
-from collections.abc import Callable, Iterator
+import socket
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
+from ipaddress import ip_address
 
 from ..core.health.alarms import Alarm
 from ..core.health.snapshot import Snapshot
@@ -9,11 +12,14 @@ from ..core.health.status import provides
 from ..core.heartbeat.worker_clients import ArbiterClient
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
+from ..core.linux.netlink import RequestSocket
+from ..core.linux.routes import look_up_route
+from ..core.linux.virtual_mac import device_name
 from ..core.node.manager import START_TIMEOUT_S, WorkerManager
 from ..core.node.scheduler import Periodic
 from ..errors import Finding
 from . import api
-from .config import ArbiterConfig
+from .config import ArbiterConfig, parse_endpoint
 from .process import ArbiterProcess
 
 SET_UP_INTERVAL_S = 2.0
@@ -41,6 +47,7 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
         self._client = client
         self._is_member = is_member
         self._is_configured = False
+        self._port = ""
 
     def periodic_jobs(self) -> Periodic:
         return {"arbiter": (SET_UP_INTERVAL_S, self.set_up)}
@@ -56,6 +63,8 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
             if not self._is_configured:
                 self._worker.send(api.Configure(stated=self._config.to_json()), within_s)
                 self._is_configured = True
+        if self._client.answers or not self._port:  # the fault that silences it may take its route away
+            self._port = _find_port(self._config.endpoints)
         return "answers" if self._client.answers else "does not answer"
 
     @provides(api.STATUS)
@@ -65,6 +74,7 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
             "answers": self._client.answers is True,
             "since_s": round(boot_time_s() - self._client.since, 1),
             "text": self._describe_failure(),
+            "port": self._port,
             "word": snapshot["arbiter"],
         }
 
@@ -104,3 +114,13 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
 
     def _choose_remedy(self) -> str:
         return (self._problem.remedy if self._problem else "") or REMEDY
+
+
+def _find_port(endpoints: Iterable[str]) -> str:
+    """Return the port through which the kernel routes to all of them; "" if there is no such port."""
+    addresses = (ip_address(parse_endpoint(endpoint)[0]).packed for endpoint in endpoints)
+    with closing(RequestSocket()) as requests:
+        devices = {look_up_route(requests, address).device for address in addresses}
+    names = dict(socket.if_nameindex())
+    device = names.get(devices.pop(), "") if len(devices) == 1 else ""
+    return next((port for port in names.values() if device_name(port) == device), device)

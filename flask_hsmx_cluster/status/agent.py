@@ -1,5 +1,6 @@
 """Adds each alarm's root cause, the verdict and the advised next step, to the status."""
 
+from ..arbiter import api as arbiter_api
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import AlarmStatus, Status
 from ..core.health.verdict import judge
@@ -28,9 +29,9 @@ class StatusDiagnosisManager(Manager):
             "node": {"name": self._node_name, **snapshot["node"]},
             "peer": snapshot["peer"],
             "paths": snapshot["paths"],
-            "is_for_events": snapshot.get("is_for_events", False),
             "guest_path": snapshot["guest_path"],
             "services": self._reporter.get_section(services_api.STATUS, snapshot),
+            "arbiter": self._reporter.get_section(arbiter_api.STATUS, snapshot),
             "pppoe": self._reporter.get_section(pppoe_api.STATUS, snapshot),
         }
         return assign_root_causes(alarms, context)

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
+from ..arbiter.api import ArbiterStatus
 from ..core.health.alarm_events import CAUSE_DELAY_S
 from ..core.health.alarm_kinds import DATABASE_DOWN, LINK_KINDS, NO_CABLE, PEER_ABSENT, PEER_PREFIX, AlarmKind, identify
 from ..core.health.alarms import PLANNED
@@ -23,6 +24,8 @@ _GUEST_CHECK_CAUSES = {
     "dns": ("uplink_*",),
     "uplink": ("routing_*", "unreachable_*", "uplink_*"),
 }
+#: One switch or one uplink gives these alarms to several ports at once.
+_FAULTS_OF_ALL_PORTS = ("routing_*", "unreachable_*", "uplink_*", "silence_*")
 #: After a failover for a fault, the former active gateway may need this many seconds until it confirms writes.
 _REJOIN_S = 20.0
 #: Replication and copies may need this many seconds to move between the sync link and the backup link.
@@ -42,15 +45,14 @@ class AlarmContext(TypedDict):
     services: NotRequired[ServicesStatus | None]
     pppoe: NotRequired[list[ConnectionStatus]]
     guest_path: NotRequired[GuestPathStatus | None]
-    #: Only events fold the short pauses after a failover or a change of cable, so that no message waits for them.
-    is_for_events: NotRequired[bool]
+    arbiter: NotRequired[ArbiterStatus | None]
 
 
 def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> list[AlarmStatus]:
     """Return the alarms, each with ``cause`` set to the key of its root-cause alarm, or to None.
 
-    A less severe alarm is never the cause, except for planned work, and in events for the sync link while its traffic
-    moves to the backup link. An entry for maintenance is added while maintenance causes an alarm.
+    A less severe alarm is never the cause, except for planned work, and for the sync link while its traffic moves to
+    the backup link. An entry for maintenance is added while maintenance causes an alarm.
     """
     alarms = _downgrade_restored_database_alarm(alarms, status)
     by_key = {alarm["key"]: alarm for alarm in alarms}
@@ -87,18 +89,15 @@ def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], st
             return candidate
     is_moving = NO_CABLE in identify(alarm["key"]).kind.caused_by and alarm["since_s"] < _CHANGE_OF_CABLE_S
     is_new = NO_CABLE in by_key and by_key[NO_CABLE]["since_s"] < _REJOIN_S
-    return NO_CABLE if is_moving and is_new and status.get("is_for_events") else None
+    return NO_CABLE if is_moving and is_new else None
 
 
 def _list_causes_among(keys: Mapping[str, AlarmStatus], key: str, status: AlarmContext) -> list[str]:
     """Return the possible causes of an alarm that may be about any port."""
     kind, _, of_peer = identify(key)
-    if kind.name == "degraded" and status.get("is_for_events") and status["node"]["since_s"] < _REJOIN_S:
+    if kind.name == "degraded" and status["node"]["since_s"] < _REJOIN_S:
         return [other for other in keys if (read := identify(other)).kind.stops and read.of_peer != of_peer]
-    # One switch turns forwarding off on all ports. Two unreachable ports may be two faults, so each gets its message.
-    if kind.name == "routing_*" or (kind.name == "unreachable_*" and status.get("is_for_events")):
-        return sorted(other for other in keys if other < key and identify(other)[::2] == (kind, of_peer))
-    if kind.name in ("uplink_*", "silence_*") and status.get("is_for_events"):  # all guests share the uplink
+    if kind.name in _FAULTS_OF_ALL_PORTS:
         together = (other for other in keys if abs(keys[other]["since_s"] - keys[key]["since_s"]) <= CAUSE_DELAY_S)
         return sorted(other for other in together if other < key and identify(other)[::2] == (kind, of_peer))
     return []
@@ -135,6 +134,8 @@ def _list_causes(kind: AlarmKind, subject: str, status: AlarmContext) -> list[st
         causes += [kind.name.replace("*", other) for other in earlier]
     elif kind.name == "uplink_*" and (guest_path := status.get("guest_path")):
         causes += [f"carrier_{uplink}" for uplink in guest_path["uplinks"]]
+    elif kind.name == "arbiter" and (arbiter := status.get("arbiter")):
+        port = arbiter["port"]
     elif kind.name == "pppoe_*":
         port = _find_port_by_name(subject, status.get("pppoe", ()))
     elif kind.name in ("guests_*", "standby_*") and (services := status.get("services")):

@@ -55,7 +55,6 @@ class Snapshot(TypedDict):
     unanswered_by_peer: list[str]
     unreached_by_peer: list[str]  #: the ports on which the peer has lost the virtual IP
     alarms: list[AlarmStatus]
-    is_for_events: NotRequired[bool]  #: the causes of the alarms are wanted for their events
     passed_checks: list[str]
     pair_proofs: list[Proof]
     spare_accepts_role: NotRequired[bool]

@@ -533,6 +533,7 @@ def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) 
         "required": True,
         "answers": True,
         "text": "",
+        "port": "lo",
         "word": None,
     }
     assert list(manager.preflight()) == list(manager.alarms()) == []

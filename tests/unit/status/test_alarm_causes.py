@@ -23,7 +23,7 @@ def alarm(key, **fields):
     return {"key": key, "severity": severity, "text": "", "remedy": "", "since_s": 1.0, **fields}
 
 
-def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0, is_for_events=False):
+def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0):
     """Return each alarm's cause. ``maintenance`` is ``own`` or ``peer``."""
     status = {
         "node": {
@@ -43,7 +43,7 @@ def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0, is
             ]
         },
         "guest_path": {"ports": ["lan0"], "uplinks": ["wan0"], "served_s": {}},
-        "is_for_events": is_for_events,
+        "arbiter": {"port": "lan0"},
         "pppoe": [{"name": "fibre", "port": "wan0"}],
     }
     return {
@@ -64,6 +64,10 @@ def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0, is
         ("loss_service", "loss_lan0 (Ethernet)"),
         ("services", "service_DHCP"),
         ("state_disk", "disk"),
+        ("carrier_lan0", "arbiter"),
+        ("peer_carrier_lan0", "peer_arbiter"),
+        ("uplink_lan0", "uplink_lan1"),
+        ("silence_lan0", "silence_lan1"),
         ("routing_lan0", "routing_lan1", "routing_wan0", "standby_uplink"),
         ("peer_missing_lan0", "peer_guests_dhcp", "peer_uplink_lan0"),
     ],
@@ -79,16 +83,15 @@ def test_dependent_alarms_are_grouped_under_their_root_cause_in_any_order(keys):
     [("peer_carrier_lan0", "degraded"), ("carrier_lan0", "peer_degraded"), ("path_sync", "degraded")],
 )
 def test_a_short_pause_of_confirmed_writes_follows_from_what_has_moved_the_role_or_the_replication(fault, pause):
-    assert causes(fault, pause, since_s=6, is_for_events=True)[pause] == fault
-    assert causes(fault, pause, since_s=6)[pause] is None, "no message waits"
-    assert causes(fault, pause, since_s=600, is_for_events=True)[pause] is None
+    assert causes(fault, pause, since_s=6)[pause] == fault
+    assert causes(fault, pause, since_s=600)[pause] is None
 
 
-@pytest.mark.parametrize("kind", ["uplink", "silence"])
-def test_guests_of_several_ports_who_lose_the_internet_together_have_one_fault_in_the_history(kind):
-    first, second = f"{kind}_lan0", f"{kind}_lan1"
-    assert causes(second, first, is_for_events=True) == {first: None, second: first}
-    assert causes(second, first) == {first: None, second: None}, "the status names each port"
+@pytest.mark.parametrize("kind", ["uplink", "silence", "routing", "unreachable"])
+def test_two_ports_that_fail_one_after_the_other_have_two_faults(kind):
+    alarms = [alarm(f"{kind}_lan0", since_s=60.0), alarm(f"{kind}_lan1", since_s=5.0)]
+    status = {"node": {"role": "active"}, "peer": None, "paths": []}
+    assert [each["cause"] for each in assign_root_causes(alarms, status)] == [None, None]
 
 
 @pytest.mark.parametrize(
@@ -97,7 +100,7 @@ def test_guests_of_several_ports_who_lose_the_internet_together_have_one_fault_i
         ("carrier_lan1", "path_service", "path_sync"),
         ("peer", "stale", "quarantine_b", "wal_kept"),
         ("database", "guests_dhcp"),
-        ("carrier_lan0", "arbiter"),
+        ("carrier_lan1", "arbiter"),
         ("path_sync", "files_failed_portal"),
         ("routing_lan0", "uplink_lan0"),  # a warning would hide a critical alarm
         ("of_a_later_version", "peer_of_a_later_version"),
