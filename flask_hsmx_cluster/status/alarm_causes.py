@@ -61,7 +61,7 @@ def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> l
     if planned:
         direct |= {alarm["key"]: "maintenance" for alarm in planned}
         alarms = [_build_maintenance_alarm(status, max(alarm["since_s"] for alarm in planned)), *alarms]
-    return [{**alarm, "cause": _find_root_cause(alarm["key"], direct)} for alarm in alarms]
+    return [{**alarm, "cause": _find_root_cause(alarm["key"], direct, by_key)} for alarm in alarms]
 
 
 def _downgrade_restored_database_alarm(alarms: Sequence[AlarmStatus], status: AlarmContext) -> Sequence[AlarmStatus]:
@@ -72,14 +72,13 @@ def _downgrade_restored_database_alarm(alarms: Sequence[AlarmStatus], status: Al
     return [{**alarm, "severity": "warning"} if alarm["key"] == key else alarm for alarm in alarms]
 
 
-def _find_root_cause(key: str, direct: Mapping[str, str | None]) -> str | None:
-    """Follow the chain of causes to the root cause. Alarms whose causes form a cycle get none."""
+def _find_root_cause(key: str, direct: Mapping[str, str | None], by_key: Mapping[str, AlarmStatus]) -> str | None:
+    """Follow the chain of causes to the root cause. Of alarms that could cause each other, that is the oldest."""
     chain = [key]
-    while (cause := direct.get(chain[-1])) is not None:
-        if cause in chain:
-            return None
+    while (cause := direct.get(chain[-1])) is not None and cause not in chain:
         chain.append(cause)
-    return chain[-1] if len(chain) > 1 else None
+    root = max(sorted(chain[chain.index(cause) :]), key=lambda each: by_key[each]["since_s"]) if cause else chain[-1]
+    return None if root == key else root
 
 
 def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], status: AlarmContext) -> str | None:
@@ -132,6 +131,8 @@ def _list_causes(kind: AlarmKind, subject: str, status: AlarmContext) -> list[st
         earlier = names[: names.index(subject)] if subject in names else []
         causes += [f"path_{other}" for other in (earlier if kind.name == "path_*" else names)]
         causes += [kind.name.replace("*", other) for other in earlier]
+    elif kind.name == "silence_*":
+        causes += [f"path_{path['name']}" for path in paths if path["port"] == port]
     elif kind.name == "uplink_*" and (guest_path := status.get("guest_path")):
         causes += [f"carrier_{uplink}" for uplink in guest_path["uplinks"]]
     elif kind.name == "arbiter" and (arbiter := status.get("arbiter")):

@@ -63,7 +63,7 @@ def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0):
         ("peer_apply_stopped", "peer_schema_column_missing", "degraded"),
         ("loss_service", "loss_lan0 (Ethernet)"),
         ("services", "service_DHCP"),
-        ("state_disk", "disk"),
+        ("state_disk", "disk", "conntrack"),
         ("carrier_lan0", "arbiter"),
         ("peer_carrier_lan0", "peer_arbiter"),
         ("uplink_lan0", "uplink_lan1"),
@@ -109,6 +109,23 @@ def test_two_ports_that_fail_one_after_the_other_have_two_faults(kind):
 )
 def test_independent_alarms_are_not_grouped(keys):
     assert causes(*keys) == dict.fromkeys(keys)
+
+
+@pytest.mark.parametrize("silence", ["silence_lan0", "peer_silence_lan0"])
+@pytest.mark.parametrize(
+    ("severity", "since_s", "link_leads"), [("warning", 4, True), ("warning", 9, False), ("critical", 4, False)]
+)
+def test_of_a_lost_link_and_silent_guests_the_older_leads_unless_the_other_is_critical(
+    silence, severity, since_s, link_leads
+):
+    alarms = [alarm("path_service", since_s=8), alarm(silence, severity=severity, since_s=since_s)]
+    status = {
+        "node": {"role": "active"},
+        "peer": None,
+        "paths": [{"name": "service", "kind": "service", "port": "lan0"}],
+    }
+    expected = [None, "path_service"] if link_leads else [silence, None]
+    assert [each["cause"] for each in assign_root_causes(alarms, status)] == expected
 
 
 def test_every_grouped_alarm_leads_to_a_visible_root_cause():
