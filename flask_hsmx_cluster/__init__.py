@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from .extension import HSMXCluster
     from .hooks import RoleChange
     from .replication.may_write import may_write
-    from .replication.rules import Local, Shared
+    from .replication.scope.rules import Local, Shared
     from .signals import failover_requested, joined, left, settings_saved
 
 __all__ = [
@@ -56,7 +56,7 @@ __all__ = [
 _HOME = (
     {"HSMXCluster": ".extension", "RoleChange": ".hooks", "may_write": ".replication.may_write"}
     | dict.fromkeys(("failover_requested", "joined", "left", "settings_saved"), ".signals")
-    | dict.fromkeys(("Local", "Shared"), ".replication.rules")
+    | dict.fromkeys(("Local", "Shared"), ".replication.scope.rules")
 )
 
 

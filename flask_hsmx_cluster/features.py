@@ -20,7 +20,7 @@ from typing import Literal
 FEATURES = (
     "settings",
     "replication",
-    "replication.backup",
+    "backup",
     "replication.definitions",
     "replication.migration",
     "replication.quarantine",

@@ -49,9 +49,9 @@ from ..core.store.sqlite import StoreDamaged, StoreError
 from ..errors import ClusterError
 from ..files.process import FilesProcess
 from ..replication.config import database_is_prepared
-from ..replication.local_tables import LocalTables
-from ..replication.manager import ReplicationManager
-from ..replication.process import ReplicatorProcess
+from ..replication.in_agent.local_tables import LocalTables
+from ..replication.in_agent.manager import ReplicationManager
+from ..replication.in_agent.process import ReplicatorProcess
 from ..services.process import ServicesProcess
 from ..startup.config import LAST_GOOD, AppConfig
 from ..startup.join_check import JoinCheck

@@ -72,7 +72,7 @@ _OTHERS = {
     "database": {
         **dict.fromkeys(("prepare", "unprepare"), "replication.cli_prepare"),
         **dict.fromkeys(("quarantine", "reapply", "discard", "restore", "delete"), "replication.quarantine.cli"),
-        "backup": "replication.backup.cli",
+        "backup": "backup.cli",
         "aside": "archives.cli",
     },
     "files": {"open": "cli.files_open"},

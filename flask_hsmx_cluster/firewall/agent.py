@@ -1,7 +1,7 @@
 """Registers the firewall in the agent."""
 
 from ..core.node.agent import Agent
-from ..replication.manager import ReplicationManager
+from ..replication.in_agent.manager import ReplicationManager
 from .manager import FirewallManager
 
 

@@ -5,7 +5,7 @@ from ..core.node.agent import Agent
 from ..firewall.manager import FirewallManager
 from ..network.manager import NetworksManager
 from ..replication.definitions.manager import DefinitionsManager
-from ..replication.manager import ReplicationManager
+from ..replication.in_agent.manager import ReplicationManager
 from .create import CreateHandler
 from .invitation import InvitationManager
 from .join import JoinManager

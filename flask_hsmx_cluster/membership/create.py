@@ -11,7 +11,7 @@ from ..core.settings import revisions
 from ..core.settings.model import from_dict
 from ..core.settings.revisions import RevisionState
 from ..errors import ChecksFailed, Finding
-from ..replication.manager import ReplicationManager
+from ..replication.in_agent.manager import ReplicationManager
 from ..settings.sections.notify import check_signing_keys
 from ..settings.sync import fill_in_ids_and_passwords
 from . import api

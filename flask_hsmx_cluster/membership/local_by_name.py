@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from ..core.i18n.sentence import Sentence
 from ..errors import ConfigError
 from ..files.config import Files
-from ..replication.rules import format_declaration, is_rule_why
+from ..replication.scope.rules import format_declaration, is_rule_why
 from ..replication.scope.scope import Scope, TableScope
 
 MAX_FILES_SHOWN = 5

@@ -12,7 +12,7 @@ from ..firewall.manager import FirewallManager
 from ..interfaces.checks import check_other_network_managers
 from ..interfaces.other_managers.detection import find_managers_for_settings
 from ..network.manager import NetworksManager
-from ..replication.manager import ReplicationManager
+from ..replication.in_agent.manager import ReplicationManager
 from ..settings import address_conflicts, checks, rules
 from ..settings.api import PreflightReport, ReportPorts, RunPreflight
 from ..settings.ports import PortsByNode

@@ -2,11 +2,11 @@
 
 from ..core.node.agent import Agent
 from ..settings.sync import SettingsSync
-from .local_tables import LocalTables
-from .manager import FOLLOW_JOB, NoReplication, ReplicationManager
-from .process import ReplicatorProcess
-from .row_comparison import RowComparison
-from .unshared import UnsharedDataMonitor
+from .in_agent.local_tables import LocalTables
+from .in_agent.manager import FOLLOW_JOB, NoReplication, ReplicationManager
+from .in_agent.process import ReplicatorProcess
+from .in_agent.row_comparison import RowComparison
+from .in_agent.unshared import UnsharedDataMonitor
 
 
 def register(agent: Agent) -> None:

@@ -8,8 +8,8 @@ from ..core.cli.base import (
     print_finding,
 )
 from . import api, text
-from .rules import format_declaration, is_rule_why
 from .scope.host_app import host_database
+from .scope.rules import format_declaration, is_rule_why
 
 
 @needs_app("to read its models and declarations")

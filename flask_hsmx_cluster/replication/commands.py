@@ -11,13 +11,13 @@ from psycopg.conninfo import make_conninfo
 from ..core.database_address import SOCKET_DIRECTORY, parse_database_url
 from ..errors import ConfigError, Finding, RequestRefused
 from .config import Credentials
+from .in_replicator.replicator import Replicator
 from .postgres.connections import Connection, connect
 from .prepare import requirements
 from .prepare.access import parse_addresses
 from .prepare.prepare import PreparationResult, UnprepareResult
 from .prepare.prepare import prepare as prepare_server
 from .prepare.prepare import unprepare as unprepare_server
-from .replicator import Replicator
 from .scope.scope import Scope
 from .storage import schema
 from .worker_api import LeaveCluster

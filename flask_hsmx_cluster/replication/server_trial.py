@@ -19,10 +19,10 @@ from .postgres.connections import Connection, fetch_first_value
 from .postgres.failures import DatabaseFailure, translate_errors
 from .postgres.names import PUBLICATIONS
 from .scope.scope import Scope, TableScope
+from .sequences.sequences import SharedSequences
 from .storage import schema
 from .storage.quarantine_store import build_slot_peek_query
 from .streams import publications, subscriptions
-from .streams.sequences import SharedSequences
 
 _NODE_ID: Final = "0" * 32
 _SCOPE: Final = Scope((TableScope("hsmx_trial", "sale", "shared"),))

@@ -1,4 +1,4 @@
-"""The agent's requests to the replicator, its child process for PostgreSQL. Most are handled in ``handlers/``.
+"""The agent's requests to the replicator, its child process for PostgreSQL. Most are handled in ``in_replicator/``.
 
 The time-critical requests of a failover are in :mod:`..core.rpc.worker_api`. The names on the wire are those of
 released versions, so some differ from the class names.

@@ -2,8 +2,8 @@
 
 from ..core.node.agent import Agent
 from ..files.manager import FilesManager
-from ..replication.manager import ReplicationManager
-from ..replication.process import ReplicatorProcess
+from ..replication.in_agent.manager import ReplicationManager
+from ..replication.in_agent.process import ReplicatorProcess
 from .ledger import Ledger
 from .manager import SharingManager
 from .measuring import Measurer

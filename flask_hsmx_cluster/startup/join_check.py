@@ -7,7 +7,7 @@ from ..core.linux.clock import boot_time_s
 from ..core.node.manager import Manager
 from ..core.node.part import AgentCore, AgentPart
 from ..core.node.scheduler import Periodic
-from ..replication.manager import ReplicationManager
+from ..replication.in_agent.manager import ReplicationManager
 from .loader import AWAITS_COPY, JOIN_JOB, LOADING, Failure, Launch, Loader
 from .manager import DONE_INTERVAL_S, MAX_RETRY_INTERVAL_S, POLL_INTERVAL_S, StartupManager, build_not_loaded_alarm
 

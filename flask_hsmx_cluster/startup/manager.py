@@ -11,7 +11,7 @@ from ..core.linux.clock import boot_time_s
 from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
 from ..errors import ClusterError, PeerUnavailable, cause_of
-from ..replication.local_tables import LocalTables
+from ..replication.in_agent.local_tables import LocalTables
 from .config import NEXT, AppConfig
 from .loader import JOB, LOADING, REFUSED_WRITE_REMEDY, RESTARTING, Failure, Launch, Loader, Report
 

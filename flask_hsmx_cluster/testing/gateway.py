@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from ..core.values import Json
 from ..errors import RequestRefused
 from ..host.role_cache import Role, fetch_role
-from ..replication.process import ReplicatorProcess
+from ..replication.in_agent.process import ReplicatorProcess
 from ..services.process import ServicesProcess
 from .database import replicator
 from .database.server import Server

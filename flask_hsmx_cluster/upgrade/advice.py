@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from ..core.cli.waiting import Lasting
-from ..replication.rules import format_declaration
+from ..replication.scope.rules import format_declaration
 from ..sharing.api import ANSWER_COMMAND, Difference, Questions, describe, name_data, shorten_name
 from .api import LAST_TURN_FILE
 from .options import Options

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flask_hsmx_cluster.replication.server_proofs import assess_server_readiness, assess_synchronous_commits
+from flask_hsmx_cluster.replication.in_agent.server_proofs import assess_server_readiness, assess_synchronous_commits
 from sample_app.lab import Gateway, Lab, wait_for_roles
 from tests.support.waiting import wait_until
 

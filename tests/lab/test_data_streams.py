@@ -10,7 +10,7 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.replication.api import OutgoingStreamsStatus
-from flask_hsmx_cluster.replication.checks.stream_health import keeps_up
+from flask_hsmx_cluster.replication.in_agent.stream_health import keeps_up
 from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
 from tests.support.marks import first_and_thorough

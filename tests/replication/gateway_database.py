@@ -10,9 +10,9 @@ from flask_hsmx_cluster.replication.postgres.connections import Connection, conn
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.scope.scope import Scope, build_mirror_trigger_sql
+from flask_hsmx_cluster.replication.sequences.sequences import SharedSequences
 from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.streams import publications, subscriptions
-from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from flask_hsmx_cluster.replication.streams.slots import advance_slots, create_slots
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until

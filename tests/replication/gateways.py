@@ -16,12 +16,12 @@ from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.resync.rejoin import rejoin
 from flask_hsmx_cluster.replication.resync.verify import VerifyResult, verify
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope, build_mirror_trigger_sql
+from flask_hsmx_cluster.replication.sequences.sequences import SharedSequences
 from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
 from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow, stream_rows
 from flask_hsmx_cluster.replication.streams import slots, subscriptions, synced_tables
 from flask_hsmx_cluster.replication.streams.publications import publish
-from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until
 

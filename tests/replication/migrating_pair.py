@@ -18,17 +18,17 @@ from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import PeerRequest, WorkerRequest
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
+from flask_hsmx_cluster.replication.in_replicator.worker import ReplicatorDispatcher
 from flask_hsmx_cluster.replication.migration import migrator
 from flask_hsmx_cluster.replication.migration.api import RunMigrationStep, Step, StepResult
 from flask_hsmx_cluster.replication.migration.manager import MigrationManager
 from flask_hsmx_cluster.replication.peer_api import GetPeerForkPoint
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope
 from flask_hsmx_cluster.replication.storage import migration_triggers
 from flask_hsmx_cluster.replication.storage.migration_config import RENEW_TIMEOUT_S, TICKET_SETTING
 from flask_hsmx_cluster.replication.streams import slots, subscriptions
-from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until
 

@@ -1,7 +1,7 @@
 """A replicator on a real server."""
 
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .gateway_database import GatewayDatabase

@@ -12,7 +12,7 @@ from flask_hsmx_cluster.core.rpc.request import PeerRequest
 from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.config import CREDENTIALS, Credentials
-from flask_hsmx_cluster.replication.pair_scope import PairScope
+from flask_hsmx_cluster.replication.scope.pair_scope import PairScope
 from flask_hsmx_cluster.replication.scope.scope import Scope
 from flask_hsmx_cluster.sharing import api
 from flask_hsmx_cluster.sharing.ledger import Ledger

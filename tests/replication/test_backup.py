@@ -25,12 +25,12 @@ from click.testing import Result
 from flask import Flask
 
 from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster.backup import archive, cli, rows
+from flask_hsmx_cluster.backup import restore as restoring
+from flask_hsmx_cluster.backup.archive import write_backup
+from flask_hsmx_cluster.backup.login import Login
+from flask_hsmx_cluster.backup.report import Report
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.backup import archive, cli, rows
-from flask_hsmx_cluster.replication.backup import restore as restoring
-from flask_hsmx_cluster.replication.backup.archive import write_backup
-from flask_hsmx_cluster.replication.backup.login import Login
-from flask_hsmx_cluster.replication.backup.report import Report
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import connect

@@ -14,6 +14,7 @@ from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.replication.checks import checks, retained_wal, schema_comparison, table_watch
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import write_fence
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch, read_published_tables
 from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
@@ -21,7 +22,6 @@ from flask_hsmx_cluster.replication.prepare import table_checks
 from flask_hsmx_cluster.replication.prepare.preflight import DatabasePreflightReport
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.prepare.requirements import survey_database
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema

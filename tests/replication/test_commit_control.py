@@ -13,9 +13,9 @@ import pytest
 
 from flask_hsmx_cluster.replication.failover import commit_control, commit_mode, follower_monitor
 from flask_hsmx_cluster.replication.failover.commit_control import CommitControl
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from tests.support.waiting import wait_until
 

@@ -10,9 +10,9 @@ from psycopg import errors
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import promotion, write_fence
 from flask_hsmx_cluster.replication.failover.apply_flush import ApplyFlushController
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from tests.bench.writers import Writers
 from tests.support.waiting import wait_until

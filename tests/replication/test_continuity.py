@@ -16,11 +16,11 @@ from flask_hsmx_cluster.core.rpc.worker_api import RenewWriteLease
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import continuity
 from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, DatabaseCondition
-from flask_hsmx_cluster.replication.handlers.installer import Installer
+from flask_hsmx_cluster.replication.in_replicator.installer import Installer
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.streams import slots, subscriptions
 from flask_hsmx_cluster.replication.worker_api import GetServerInfo

@@ -29,9 +29,9 @@ from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.table_schema import Layout
+from flask_hsmx_cluster.replication.sequences.sequences import SharedSequences
 from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.streams import publications, subscriptions
-from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from tests.support.waiting import wait_until
 
 from .conftest import Pair

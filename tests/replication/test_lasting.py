@@ -8,13 +8,14 @@ from dataclasses import dataclass
 
 import pytest
 
-from flask_hsmx_cluster.replication.checks import stream_health, stream_monitor
+from flask_hsmx_cluster.replication.checks import stream_monitor
 from flask_hsmx_cluster.replication.checks.stream_stalls import ApplyStallDetector
 from flask_hsmx_cluster.replication.failover import commit_control, slot_guard, write_fence
 from flask_hsmx_cluster.replication.failover.slot_guard import SlotGuard
+from flask_hsmx_cluster.replication.in_agent import stream_health
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.postgres.connections import fetch_first_value
 from flask_hsmx_cluster.replication.prepare.requirements import WORKER_RETRY, classify_setting, read_settings
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.support.waiting import wait_until
 

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.replication.postgres.connections import Connection, conn
 from flask_hsmx_cluster.replication.prepare import requirements, table_checks
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.scope import MAX_TABLES, Scope, TableScope
-from flask_hsmx_cluster.replication.streams.sequence_numbering import SAFETY_MARGIN
+from flask_hsmx_cluster.replication.sequences.sequence_numbering import SAFETY_MARGIN
 from sample_app.lab.postgres import PostgresServer
 
 from .conftest import DATABASE, OWNER

@@ -21,10 +21,10 @@ from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.resync.rejoin import rejoin
 from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, verify
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.sequences.sequences import SharedSequences
 from flask_hsmx_cluster.replication.storage import publication_checks, schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
 from flask_hsmx_cluster.replication.streams import publications
-from flask_hsmx_cluster.replication.streams.sequences import SharedSequences
 from sample_app.lab.postgres import PostgresServer
 
 from .conftest import OWNER, Pair

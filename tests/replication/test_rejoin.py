@@ -11,10 +11,10 @@ import pytest
 
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover.timelines import detect_reverted_publisher
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.postgres.connections import fetch_first_value
 from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync import rejoin as rejoin_module
 from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
 from flask_hsmx_cluster.replication.resync.stream_resync import StreamResync

@@ -9,11 +9,11 @@ import pytest
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import AGENT_ROLE
 from flask_hsmx_cluster.replication.prepare.prepare import prepare
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope
 from sample_app.lab.postgres import as_postgres
 from tests.support.waiting import wait_until

@@ -1,10 +1,10 @@
 """Where PostgreSQL listens, against where the other gateway expects it."""
 
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.prepare.requirements import check_server_listens_on_links
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope
 
 from .conftest import Pair

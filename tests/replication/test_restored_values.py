@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.replication.backup import rows
-from flask_hsmx_cluster.replication.backup.archive import write_backup
-from flask_hsmx_cluster.replication.backup.login import Login
-from flask_hsmx_cluster.replication.backup.owners import Owners
-from flask_hsmx_cluster.replication.backup.restore import restore_backup
+from flask_hsmx_cluster.backup import rows
+from flask_hsmx_cluster.backup.archive import write_backup
+from flask_hsmx_cluster.backup.login import Login
+from flask_hsmx_cluster.backup.owners import Owners
+from flask_hsmx_cluster.backup.restore import restore_backup
 from flask_hsmx_cluster.replication.postgres.catalog import describe_tables
 from flask_hsmx_cluster.replication.postgres.connections import Connection
 from flask_hsmx_cluster.replication.prepare.table_checks import build_table_specs

@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from flask_hsmx_cluster.replication import reversal
 from flask_hsmx_cluster.replication.failover import promotion, write_fence
+from flask_hsmx_cluster.replication.in_replicator import reversal
 from flask_hsmx_cluster.replication.postgres.names import FOLLOWS, REVERSAL
 from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until

@@ -11,12 +11,12 @@ from unittest.mock import Mock
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import inventory
-from flask_hsmx_cluster.replication.control.surveyor import DatabaseSurveyor
+from flask_hsmx_cluster.replication.in_agent.surveyor import DatabaseSurveyor
+from flask_hsmx_cluster.replication.in_replicator import inventory
 from flask_hsmx_cluster.replication.inventory_api import LARGE_OBJECTS, Amount
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.prepare.preflight import DatabasePreflightReport
-from flask_hsmx_cluster.replication.rules import IN_KEY, rule_why
+from flask_hsmx_cluster.replication.scope.rules import IN_KEY, rule_why
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.site_tables import add_site_tables
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE

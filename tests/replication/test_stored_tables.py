@@ -13,9 +13,9 @@ from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.prepare import requirements, stored_columns, table_checks
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
-from flask_hsmx_cluster.replication.rules import UNPUBLISHABLE, VIEW
 from flask_hsmx_cluster.replication.scope.coverage import build_coverage
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
+from flask_hsmx_cluster.replication.scope.rules import UNPUBLISHABLE, VIEW
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE, list_archives
 from flask_hsmx_cluster.replication.worker_api import ExpandScope, ReadColumns

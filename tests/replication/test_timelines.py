@@ -11,11 +11,11 @@ from flask_hsmx_cluster.replication.failover import timelines
 from flask_hsmx_cluster.replication.failover.apply_flush import ApplyFlushController
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.failover.timelines import detect_reverted_publisher
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import access
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
 from flask_hsmx_cluster.replication.streams import subscriptions
 from tests.support.waiting import wait_until

@@ -9,9 +9,9 @@ import pytest
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication import commands
 from flask_hsmx_cluster.replication.config import Credentials, ReplicatorConfig
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.prepare import prepare, server_certificate
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab.postgres import PostgresServer, free_port
 

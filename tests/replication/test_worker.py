@@ -9,15 +9,15 @@ from flask_hsmx_cluster.core.rpc.worker_api import Promote, RenewWriteLease, Set
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import commit_mode
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
+from flask_hsmx_cluster.replication.in_replicator.worker import ReplicatorDispatcher
 from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.postgres.pgoutput import lsn_to_int
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, ReplicationSource
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
 from flask_hsmx_cluster.replication.streams import publications, subscriptions
 from flask_hsmx_cluster.replication.streams.slots import create_slots, drop_all_slots
-from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from flask_hsmx_cluster.replication.worker_api import GetForkPoint, LeaveCluster, StandBy
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until

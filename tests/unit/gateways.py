@@ -26,7 +26,7 @@ from flask_hsmx_cluster.core.rpc.request import get_arguments
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.replication.process import ReplicatorProcess
+from flask_hsmx_cluster.replication.in_agent.process import ReplicatorProcess
 from flask_hsmx_cluster.settings import checks
 
 LAN_ADDRESS = "10.0.0.100"

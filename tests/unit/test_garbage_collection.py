@@ -30,7 +30,7 @@ def run(code):
 
 
 @pytest.mark.parametrize(
-    "entry", ["agent.main", "arbiter.worker", "files.worker", "replication.worker", "services.worker"]
+    "entry", ["agent.main", "arbiter.worker", "files.worker", "replication.in_replicator.worker", "services.worker"]
 )
 def test_agent_and_workers_collect_garbage_as_usual_once_they_run(entry):
     assert run(PROGRAM.format(entry=entry)) == ["True", "True"]

@@ -15,7 +15,7 @@ from flask_hsmx_cluster import ConfigError, HSMXCluster, Local, Shared
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.extension import agent_config
-from flask_hsmx_cluster.replication.rules import INHERITED
+from flask_hsmx_cluster.replication.scope.rules import INHERITED
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import PREFIX

@@ -6,8 +6,8 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from flask_hsmx_cluster.replication.backup import cli, restore, staging
-from flask_hsmx_cluster.replication.backup.login import Member
+from flask_hsmx_cluster.backup import cli, restore, staging
+from flask_hsmx_cluster.backup.login import Member
 from flask_hsmx_cluster.replication.postgres.catalog import SharedTable
 from flask_hsmx_cluster.replication.prepare import table_checks
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope

@@ -1,7 +1,7 @@
 """Checks that PostgreSQL is still set up as the cluster needs. It repairs what it can, and reports the rest.
 
 This thread of the replicator process looks at settings, roles, ``pg_hba.conf``, certificates and logins. Its findings
-become alarms, and one of the passive gateway's readiness checks (:mod:`..server_proofs`).
+become alarms, and one of the passive gateway's readiness checks (:mod:`..in_agent.server_proofs`).
 """
 
 import logging

@@ -1,4 +1,4 @@
-"""Measures the lag of each stream (a subscription with its slot) in seconds, for :mod:`.stream_health`.
+"""Measures the lag of each stream (a subscription with its slot) in seconds, for :mod:`..in_agent.stream_health`.
 
 The active gateway's replicator samples its WAL position at each poll. A stream counts as delivered up to the time of
 the newest sample that the peer's apply worker has confirmed. The worker reports every second, also on an idle pair, but

@@ -1,6 +1,6 @@
 """Detects subscriptions that are stuck on the passive gateway, and makes their retries back off.
 
-:mod:`..handlers.follower` polls this, and starts a resync when one is due.
+:mod:`..in_replicator.follower` polls this, and starts a resync when one is due.
 """
 
 from collections.abc import Iterable

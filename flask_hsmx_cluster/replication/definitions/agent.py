@@ -1,8 +1,8 @@
 """Adds the comparison of definitions to the agent."""
 
 from ...core.node.agent import Agent
-from ..manager import ReplicationManager
-from ..process import ReplicatorProcess
+from ..in_agent.manager import ReplicationManager
+from ..in_agent.process import ReplicatorProcess
 from .manager import DefinitionsManager
 
 

@@ -21,8 +21,8 @@ from ...core.rpc.dispatch import handles
 from ...errors import ClusterError, RequestRefused, cause_of
 from ...version import __version__
 from ..config import NOT_PREPARED
-from ..manager import ReplicationManager
-from ..process import ReplicatorProcess
+from ..in_agent.manager import ReplicationManager
+from ..in_agent.process import ReplicatorProcess
 from . import api, peer_api, worker_api
 from .comparison import Comparison, Lister, Mismatch, compare
 from .dependencies import cut_sql

@@ -31,9 +31,9 @@ from ..postgres import identity, owner_rights
 from ..postgres.connections import Connection, connect, fetch_first_value, nonblocking_transaction
 from ..postgres.failures import DatabaseFailure
 from ..prepare import row_counts, table_checks
+from ..sequences.sequences import SharedSequences
 from ..storage import schema
 from ..streams import slots, subscriptions
-from ..streams.sequences import SharedSequences
 from . import commit_mode, timelines, write_fence
 from .condition import CENSUS_FILE, RESTORED, UNPROVEN, DatabaseCondition
 

@@ -1,4 +1,4 @@
-"""The SQL that promotes and demotes this gateway's database, for :mod:`..handlers.role`.
+"""The SQL that promotes and demotes this gateway's database, for :mod:`..in_replicator.role`.
 
 With logical replication both servers are primaries, so there is no ``pg_promote()``. A promotion disables the
 subscriptions, records the fork point for the peer's rejoin, and grants the write lease (:mod:`.write_fence`). A
@@ -19,9 +19,9 @@ from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.failures import DatabaseFailure, translate_errors
 from ..postgres.names import FOLLOWING, NOBODY, REVERSAL, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..scope.scope import Scope
+from ..sequences.sequences import SharedSequences
 from ..storage.schema import PROMOTION_LOCK, is_writable
 from ..streams import slots, subscriptions, synced_tables
-from ..streams.sequences import SharedSequences
 from . import commit_mode, write_fence
 from .commit_probe import COMMIT_PROBE
 from .condition import FINDINGS, UNPROVEN

@@ -2,8 +2,8 @@
 
 from ...core.node.agent import Agent
 from ...core.node.readiness import ReadinessManager
-from ..manager import ReplicationManager
-from ..process import ReplicatorProcess
+from ..in_agent.manager import ReplicationManager
+from ..in_agent.process import ReplicatorProcess
 from .manager import MigrationManager
 from .preflight import MigrationPreflight
 from .readiness import TableReadiness

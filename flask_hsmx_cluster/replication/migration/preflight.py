@@ -6,7 +6,7 @@ from ...core.node.part import AgentCore, AgentPart
 from ...core.node.readiness import ReadinessManager
 from ...core.rpc.dispatch import handles
 from ...errors import ClusterError, RequestRefused
-from ..process import ReplicatorProcess
+from ..in_agent.process import ReplicatorProcess
 from ..worker_api import GetReport
 from .api import FindMigrationObstacle, Obstacle
 from .worker_api import PreviewMigration

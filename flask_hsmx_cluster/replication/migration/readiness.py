@@ -16,8 +16,8 @@ from ...core.node.part import AgentCore, AgentPart
 from ...core.node.scheduler import Periodic
 from ...core.rpc.dispatch import handles
 from ...errors import ClusterError
-from ..manager import ReplicationManager
-from ..process import ReplicatorProcess
+from ..in_agent.manager import ReplicationManager
+from ..in_agent.process import ReplicatorProcess
 from . import worker_api
 from .api import DeclareModels, Model
 from .manager import MigrationManager

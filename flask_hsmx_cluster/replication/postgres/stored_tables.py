@@ -8,8 +8,8 @@ from typing import Final
 
 from ...core.i18n.sentence import Sentence
 from ...errors import Finding
-from ..rules import STILL_LOCAL, UNPUBLISHABLE, VIEW
 from ..scope import patterns
+from ..scope.rules import STILL_LOCAL, UNPUBLISHABLE, VIEW
 from ..scope.scope import Scope, TableScope
 from . import search_path
 from .catalog import Name

@@ -17,8 +17,8 @@ from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables, re
 from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.failures import translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
-from ..rules import UNPUBLISHABLE, Local, format_declaration, rule_for
 from ..scope.patterns import is_local
+from ..scope.rules import UNPUBLISHABLE, Local, format_declaration, rule_for
 from ..scope.scope import Scope, TableScope
 from ..scope.table_schema import ColumnLayout, Layout, shorten_to_single_line
 from ..storage.migration_state import list_undeclared_tables

@@ -2,8 +2,8 @@
 
 from ...core.node.agent import Agent
 from ..checks.differences import DifferenceMonitor
-from ..manager import ReplicationManager
-from ..process import ReplicatorProcess
+from ..in_agent.manager import ReplicationManager
+from ..in_agent.process import ReplicatorProcess
 from .comparison import ComparisonManager
 from .manager import QuarantineManager
 from .reapply_requests import ReapplyHandlers

@@ -19,7 +19,7 @@ from ..postgres import owner_rights
 from ..postgres.catalog import Name, TableSpec, describe_tables
 from ..postgres.failures import translate_errors
 from ..scope.scope import Scope
-from ..streams.sequences import SharedSequences
+from ..sequences.sequences import SharedSequences
 from .conflicts import Conflict, OverwriteConsent, is_transient
 from .plan import ReapplyPlan, get_target_table, make_conflict
 from .receipts import AppliedChangeReceipts

@@ -4,7 +4,7 @@ It does for rows what ``pg_rewind`` does for pages, but keeps the diverged write
 decide on. In order:
 
 - The agents make sure that this gateway's data is not the newer (``core/node/newest_data.py``).
-- This agent asks the peer for the fork point, and sends ``Follow`` to its replicator (:mod:`..control.follower`).
+- This agent asks the peer for the fork point, and sends ``Follow`` to its replicator (:mod:`..in_agent.follower`).
 - The replicator checks the schemas, and chooses a rejoin or an initial copy (:mod:`.follow`).
 - :meth:`_Rejoin.run` takes its seven steps. The one that replaces rows is the resync (:mod:`.stream_resync`).
 - Once this gateway has caught up, the peer's commits wait for it again (``core/decision/commit_mode.py``).

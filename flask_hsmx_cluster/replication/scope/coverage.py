@@ -15,9 +15,9 @@ from sqlalchemy import Column, MetaData
 from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError
 from ..api import Coverage, FieldCoverage, StoredColumn, TableCoverage
-from ..rules import ANSWERED, INHERITED, NO_MODEL, NOT_DECLARED, STILL_LOCAL
 from .declare import DeclaredScope, column_uses_sequence, format_column_type, get_name
 from .patterns import expand
+from .rules import ANSWERED, INHERITED, NO_MODEL, NOT_DECLARED, STILL_LOCAL
 from .scope import Scope, TableScope
 
 

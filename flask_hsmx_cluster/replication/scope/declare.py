@@ -16,7 +16,8 @@ from sqlalchemy.exc import CompileError, NoReferenceError
 
 from ...core.i18n.sentence import Sentence
 from ...errors import ConfigError, Finding
-from ..rules import (
+from .patterns import find_longest_matching_pattern, is_local, is_pattern
+from .rules import (
     IN_KEY,
     INHERITED,
     NOT_DECLARED,
@@ -30,7 +31,6 @@ from ..rules import (
     rule_for,
     rule_why,
 )
-from .patterns import find_longest_matching_pattern, is_local, is_pattern
 from .scope import MAX_TABLES, Scope, TableScope, parse_condition_columns
 from .secret_columns import is_secret
 from .site_tables import add_site_tables, name_table

@@ -9,10 +9,10 @@ from sqlalchemy import MetaData, make_url
 
 from ...core.web.state import state
 from ..api import Coverage
-from ..rules import Declaration, rules_where
 from .coverage import build_coverage
 from .declare import DeclaredScope, read_sharing_declarations
 from .host_database import HostModels, find_models, get_database_url
+from .rules import Declaration, rules_where
 
 
 @dataclass(frozen=True)

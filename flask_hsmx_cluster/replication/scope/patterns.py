@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from fnmatch import fnmatchcase
 
-from ..rules import Local, rules_where
+from .rules import Local, rules_where
 from .scope import Scope, TableScope
 
 _WILDCARDS = "*?["

@@ -11,8 +11,8 @@ from dataclasses import replace
 from typing import Literal
 
 from ...core.i18n.sentence import Sentence
-from ..rules import is_rule_why
 from .patterns import find_longest_matching_pattern
+from .rules import is_rule_why
 from .scope import Scope, TableScope
 
 

@@ -1,6 +1,6 @@
 """Works around a stuck logical replication launcher, the PostgreSQL process that starts the apply workers.
 
-:mod:`..handlers.follower` polls this on the passive gateway.
+:mod:`..in_replicator.follower` polls this on the passive gateway.
 """
 
 import logging

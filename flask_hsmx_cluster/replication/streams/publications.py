@@ -18,10 +18,10 @@ from ..postgres.names import PUBLICATION, PUBLICATION_BULK, PUBLICATION_ROWS, PU
 from ..postgres.row_sql import join_identifiers
 from ..prepare import table_checks
 from ..scope.scope import Scope, TableScope
+from ..sequences import sequence_trigger
 from ..storage import event_triggers, local_data, long_values, partition_register, publication_checks
 from ..storage.schema import grant_read_to_owners
 from ..storage.schema import read_peer_id as recorded_peer_id
-from . import sequence_trigger
 from .slots import drop_slot
 from .subscriptions import PUBLICATIONS_OF, get_slot_name
 from .synced_tables import record_change_of_scope

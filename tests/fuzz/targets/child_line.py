@@ -4,7 +4,7 @@ from flask_hsmx_cluster.arbiter.process import ArbiterProcess
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient, DatabaseClient, ServicesClient
 from flask_hsmx_cluster.core.rpc.worker import LONGEST_LINE
 from flask_hsmx_cluster.core.rpc.worker_process import WorkerProcess
-from flask_hsmx_cluster.replication.process import ReplicatorProcess
+from flask_hsmx_cluster.replication.in_agent.process import ReplicatorProcess
 from flask_hsmx_cluster.services.process import ServicesProcess
 
 from ..target import InvariantViolated, Target, line

@@ -19,12 +19,12 @@ from flask import Flask
 from flask.cli import FlaskGroup
 
 from flask_hsmx_cluster import HSMXCluster, cli
+from flask_hsmx_cluster.backup import archive, login
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.installation import environment_file, host_app, machine, ownership, setup, unit, web_app
 from flask_hsmx_cluster.installation.processes import Process
 from flask_hsmx_cluster.installation.web_app import WebApp
-from flask_hsmx_cluster.replication.backup import archive, login
 from flask_hsmx_cluster.startup import app_service
 
 NOBODY = 65534

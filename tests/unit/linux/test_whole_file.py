@@ -60,5 +60,5 @@ def test_no_module_writes_a_file_in_another_way() -> None:
         "core.cli.stdout",  # the standard output
         "core.linux.ports",  # sysctls
         "files.disk.modes",  # it flushes and renames by descriptors, because the web app may replace each directory
-        "replication.backup.cli",  # a named pipe, which cannot be replaced
+        "backup.cli",  # a named pipe, which cannot be replaced
     }

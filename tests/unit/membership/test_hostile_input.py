@@ -21,7 +21,7 @@ from flask_hsmx_cluster.files.transport import dry_run
 from flask_hsmx_cluster.membership import pairing
 from flask_hsmx_cluster.membership.introduction import describe_this_gateway
 from flask_hsmx_cluster.membership.join import JoinManager, _PairingClient
-from flask_hsmx_cluster.replication.process import ReplicatorProcess
+from flask_hsmx_cluster.replication.in_agent.process import ReplicatorProcess
 from flask_hsmx_cluster.services.process import ServicesProcess
 from tests.unit.gateways import (
     ENDS_OF_B,

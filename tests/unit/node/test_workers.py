@@ -12,7 +12,7 @@ from flask_hsmx_cluster.core.rpc import worker as worker_module
 from flask_hsmx_cluster.core.rpc import worker_process
 from flask_hsmx_cluster.core.rpc.worker import AgentSocket
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
-from flask_hsmx_cluster.replication.process import ReplicatorDown, ReplicatorProcess
+from flask_hsmx_cluster.replication.in_agent.process import ReplicatorDown, ReplicatorProcess
 
 
 class FakeWorker:

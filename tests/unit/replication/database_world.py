@@ -8,7 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import ClusterError, Finding
 from flask_hsmx_cluster.replication.config import CREDENTIALS
-from flask_hsmx_cluster.replication.control.follower import FollowerControl
+from flask_hsmx_cluster.replication.in_agent.follower import FollowerControl
 from flask_hsmx_cluster.replication.prepare import preflight
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.table_schema import ColumnLayout, Layout

@@ -7,7 +7,7 @@ from typing import Any
 
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.replication.config import CREDENTIALS
-from flask_hsmx_cluster.replication.manager import ReplicationManager
+from flask_hsmx_cluster.replication.in_agent.manager import ReplicationManager
 
 from .fakes import FakeWorker
 

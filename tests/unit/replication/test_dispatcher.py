@@ -6,8 +6,8 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
-from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.worker import MAX_REQUEST_AGE_S, ReplicatorDispatcher
+from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
+from flask_hsmx_cluster.replication.in_replicator.worker import MAX_REQUEST_AGE_S, ReplicatorDispatcher
 
 
 @pytest.fixture

@@ -3,8 +3,8 @@
 from unittest.mock import Mock
 
 from flask_hsmx_cluster.errors import PeerUnavailable
-from flask_hsmx_cluster.replication.local_tables import LocalTables
-from flask_hsmx_cluster.replication.pair_scope import PairScope
+from flask_hsmx_cluster.replication.in_agent.local_tables import LocalTables
+from flask_hsmx_cluster.replication.scope.pair_scope import PairScope
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 VOUCHER = TableScope("public", "voucher", "shared")

@@ -10,11 +10,10 @@ import pytest
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
-from flask_hsmx_cluster.replication import manager
 from flask_hsmx_cluster.replication.config import CREDENTIALS
-from flask_hsmx_cluster.replication.control import follower, handover, peer_database
-from flask_hsmx_cluster.replication.control.handover import WARM_UP_TIMEOUT_S
-from flask_hsmx_cluster.replication.manager import ReplicationManager
+from flask_hsmx_cluster.replication.in_agent import follower, handover, manager, peer_database
+from flask_hsmx_cluster.replication.in_agent.handover import WARM_UP_TIMEOUT_S
+from flask_hsmx_cluster.replication.in_agent.manager import ReplicationManager
 from tests.unit.gateways import FakeHeartbeat, World, make_memory_directory, port, stub_link_checks
 
 from .managers import REPORT, Clock, FakeReplicator, build_manager

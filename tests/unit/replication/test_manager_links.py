@@ -1,6 +1,10 @@
 """The data leaves a link that carries no heartbeats, and comes back when it is sound."""
 
-from flask_hsmx_cluster.replication.links import FORMER_ADDRESS_MAX_AGE_S, LINK_RECOVERY_DELAY_S, DataLinkSelector
+from flask_hsmx_cluster.replication.in_agent.links import (
+    FORMER_ADDRESS_MAX_AGE_S,
+    LINK_RECOVERY_DELAY_S,
+    DataLinkSelector,
+)
 
 SYNC = "10.99.0.2"
 BACKUP = "10.98.0.2"

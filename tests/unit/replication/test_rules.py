@@ -8,10 +8,10 @@ from sqlalchemy import Column, ForeignKey, Integer, MetaData, String, Table
 
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError
-from flask_hsmx_cluster.replication.pair_scope import PairScope
-from flask_hsmx_cluster.replication.rules import Shared
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
+from flask_hsmx_cluster.replication.scope.pair_scope import PairScope
 from flask_hsmx_cluster.replication.scope.patterns import expand
+from flask_hsmx_cluster.replication.scope.rules import Shared
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.site_tables import advise_sharing
 

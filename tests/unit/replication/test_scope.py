@@ -31,10 +31,9 @@ from sqlalchemy import (
 from sqlalchemy.schema import CreateView
 
 from flask_hsmx_cluster.errors import ConfigError
-from flask_hsmx_cluster.replication import rules
-from flask_hsmx_cluster.replication.rules import Local, Shared
-from flask_hsmx_cluster.replication.scope import scope
+from flask_hsmx_cluster.replication.scope import rules, scope
 from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
+from flask_hsmx_cluster.replication.scope.rules import Local, Shared
 from flask_hsmx_cluster.replication.scope.scope import (
     Scope,
     TableScope,

@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.replication.streams.sequence_numbering import SAFETY_MARGIN, SequenceNumbering
+from flask_hsmx_cluster.replication.sequences.sequence_numbering import SAFETY_MARGIN, SequenceNumbering
 
 
 @settings(derandomize=True, deadline=None)

@@ -1,6 +1,6 @@
 """The proofs about the server hold only for what was observed, and carry the time of that."""
 
-from flask_hsmx_cluster.replication.server_proofs import assess_server_readiness, assess_synchronous_commits
+from flask_hsmx_cluster.replication.in_agent.server_proofs import assess_server_readiness, assess_synchronous_commits
 
 WAITED = {"synchronous": True, "waited": True, "observed_at": 7.0}
 RELEASED = {"synchronous": False, "waited": False, "observed_at": 7.0}

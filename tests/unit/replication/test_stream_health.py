@@ -6,7 +6,7 @@ import pytest
 
 from flask_hsmx_cluster.core.health.alarms import AlarmRegistry
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication.checks.stream_health import MAX_LAG_S, StreamHealth
+from flask_hsmx_cluster.replication.in_agent.stream_health import MAX_LAG_S, StreamHealth
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 
 

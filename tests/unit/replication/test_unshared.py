@@ -9,7 +9,7 @@ from flask_sqlalchemy import SQLAlchemy
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.extension import agent_config
 from flask_hsmx_cluster.installation import checks
-from flask_hsmx_cluster.replication.unshared import UnsharedDataMonitor
+from flask_hsmx_cluster.replication.in_agent.unshared import UnsharedDataMonitor
 
 POSTGRESQL = "postgresql+psycopg:///hotel"
 

@@ -1,0 +1,1 @@
+"""Sequences, which logical replication omits. No number may be used twice. Start at :mod:`.sequences`."""
