@@ -1,7 +1,7 @@
 """Registers rehearsals in the agent."""
 
 from ..core.node.agent import Agent
-from ..replication.quarantine.comparison import ComparisonManager
+from ..replication.verify.manager import ComparisonManager
 from .local_gateway import LocalGateway
 from .manager import RehearsalManager
 

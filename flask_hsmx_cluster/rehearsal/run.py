@@ -11,7 +11,7 @@ from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.node.peer import PeerRPC
 from ..errors import ClusterError, RequestRefused, cause_of
-from ..replication.quarantine.comparison import ComparisonManager
+from ..replication.verify.manager import ComparisonManager
 from .local_gateway import LocalGateway
 from .outage import ClockOffsetBounds, ProbeRecord, compute_outage
 from .peer_api import GatewayState, GetGatewayState, GetProbeReport, HandOver, StartOrStopProbing

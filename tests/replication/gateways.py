@@ -14,7 +14,6 @@ from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, table_checks
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.resync.rejoin import rejoin
-from flask_hsmx_cluster.replication.resync.verify import VerifyResult, verify
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope, build_mirror_trigger_sql
 from flask_hsmx_cluster.replication.sequences.sequences import SharedSequences
 from flask_hsmx_cluster.replication.storage import schema
@@ -22,6 +21,7 @@ from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
 from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow, stream_rows
 from flask_hsmx_cluster.replication.streams import slots, subscriptions, synced_tables
 from flask_hsmx_cluster.replication.streams.publications import publish
+from flask_hsmx_cluster.replication.verify.comparison import VerifyResult, verify
 from sample_app.lab.postgres import PostgresServer
 from tests.support.waiting import wait_until
 

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 from psycopg import errors, sql
 
-from flask_hsmx_cluster.replication.checks import repair
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres import copy_in, owner_rights
@@ -19,12 +18,13 @@ from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.prepare.table_checks import check_tables
 from flask_hsmx_cluster.replication.resync import new_tables
 from flask_hsmx_cluster.replication.resync.rejoin import rejoin
-from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, verify
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.sequences.sequences import SharedSequences
 from flask_hsmx_cluster.replication.storage import publication_checks, schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
 from flask_hsmx_cluster.replication.streams import publications
+from flask_hsmx_cluster.replication.verify import repair
+from flask_hsmx_cluster.replication.verify.comparison import ComparedDatabases, verify
 from sample_app.lab.postgres import PostgresServer
 
 from .conftest import OWNER, Pair

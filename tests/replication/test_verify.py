@@ -9,16 +9,16 @@ import pytest
 
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.replication.api import ComparisonProgress
-from flask_hsmx_cluster.replication.checks import repair
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.resync import keeping
-from flask_hsmx_cluster.replication.resync import verify as verify_module
-from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, TableResult
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archive_notices import take_notices
+from flask_hsmx_cluster.replication.verify import comparison as verify_module
+from flask_hsmx_cluster.replication.verify import repair
+from flask_hsmx_cluster.replication.verify.comparison import ComparedDatabases, TableResult
 from tests.support.marks import first_and_thorough
 
 from .conftest import DATABASE, Pair

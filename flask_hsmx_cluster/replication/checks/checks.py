@@ -1,7 +1,7 @@
 """Periodic checks of the shared tables, for example after a migration.
 
 Findings become alarms: a blocking one is critical. If the schemas fit, the passive gateway then fetches the rows of
-new and changed tables (:mod:`..resync.new_tables`, :mod:`.repair`).
+new and changed tables (:mod:`..resync.new_tables`, :mod:`..verify.repair`).
 """
 
 import logging
@@ -24,13 +24,13 @@ from ..postgres.connections import Connection, connect, fetch_first_value, nonbl
 from ..postgres.failures import translate_errors
 from ..prepare.table_checks import check_tables
 from ..resync.new_tables import resync_recreated_tables, subscribe_new_tables
-from ..resync.verify import ComparedDatabases
 from ..scope.scope import Scope
 from ..storage import migration_state
 from ..streams import subscriptions
 from ..streams.synced_tables import forget_unpublished_tables
 from ..task import BackgroundTask
-from .repair import repair_redefined_tables
+from ..verify.comparison import ComparedDatabases
+from ..verify.repair import repair_redefined_tables
 from .retained_wal import check_retained_wal
 from .schema_comparison import compare_schemas
 

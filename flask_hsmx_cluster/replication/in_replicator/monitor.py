@@ -12,7 +12,6 @@ from ..api import Comparison, DatabaseReport
 from ..checks.audit import ServerAudit
 from ..checks.checks import CheckTask
 from ..checks.stream_monitor import StreamMonitor
-from ..checks.verify_task import ComparisonTask
 from ..databases import Databases
 from ..failover.condition import FINDINGS
 from ..migration.migrator import Migrator
@@ -21,6 +20,7 @@ from ..postgres.failures import translate_errors
 from ..prepare.requirements import check_server_listens_on_links
 from ..storage import quarantine_store
 from ..streams import subscriptions
+from ..verify.verify_task import ComparisonTask
 from .follower import Follower
 from .installer import Installer
 from .role import DatabaseRole

@@ -1,10 +1,10 @@
 """Adds to the agent the managers for quarantined writes, for archived tables, and for comparing both databases."""
 
 from ...core.node.agent import Agent
-from ..checks.differences import DifferenceMonitor
 from ..in_agent.manager import ReplicationManager
 from ..in_agent.process import ReplicatorProcess
-from .comparison import ComparisonManager
+from ..verify.differences import DifferenceMonitor
+from ..verify.manager import ComparisonManager
 from .manager import QuarantineManager
 from .reapply_requests import ReapplyHandlers
 from .router import GatewayRouter, NoDatabaseRequestHandler

@@ -34,11 +34,11 @@ from ..postgres.row_sql import Key, SharedRowsSql
 from ..storage import archive_notices, archived_copies, local_data, quarantine_store
 from ..storage.archive_info import ArchiveReason
 from ..storage.quarantine_store import Slot, Source
+from ..verify.comparison import ComparedDatabases, TableComparison
 from .local_values import has_own_values, has_own_values_in_parts, read_digests_of_parts
 from .peer_changes import PeerChanges
 from .rejoin_plan import StreamPlan
 from .row_resync import RowReplacement
-from .verify import ComparedDatabases, TableComparison
 
 #: A repair archives a table with more differences. In quarantine, they take many times their size.
 MAX_QUARANTINED_ROWS: Final = 100_000

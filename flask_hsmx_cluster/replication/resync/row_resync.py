@@ -33,7 +33,14 @@ from ..postgres.row_sql import (
 )
 from ..storage.quarantine_filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, Values
 from ..storage.quarantine_store import Source
-from .verify import CHUNK_ROWS, KeyRange, find_differing_keys, read_next_chunk, read_range_digest, read_row_digests
+from ..verify.comparison import (
+    CHUNK_ROWS,
+    KeyRange,
+    find_differing_keys,
+    read_next_chunk,
+    read_range_digest,
+    read_row_digests,
+)
 
 #: Keys that are held in memory before they are written to a temporary table.
 MAX_BUFFERED_KEYS: Final = 50_000

@@ -8,16 +8,16 @@ from types import SimpleNamespace
 import pytest
 
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
-from flask_hsmx_cluster.replication.checks import differences
-from flask_hsmx_cluster.replication.checks.differences import (
+from flask_hsmx_cluster.replication.verify import differences
+from flask_hsmx_cluster.replication.verify.comparison import TableResult, VerifyResult
+from flask_hsmx_cluster.replication.verify.differences import (
     COMPARE_INTERVAL_S,
     RECHECK_DELAY_S,
     RETRY_INTERVAL_S,
     START_DELAY_S,
     DifferenceMonitor,
 )
-from flask_hsmx_cluster.replication.checks.verify_task import serialize_result
-from flask_hsmx_cluster.replication.resync.verify import TableResult, VerifyResult
+from flask_hsmx_cluster.replication.verify.verify_task import serialize_result
 
 EQUAL = TableResult("voucher", key_columns=("id",))
 DIFFERENT = TableResult("voucher", key_columns=("id",), differing=(("9",),))

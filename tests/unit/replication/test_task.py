@@ -5,10 +5,10 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from flask_hsmx_cluster.replication.checks import verify_task
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch
 from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
-from flask_hsmx_cluster.replication.resync import follow, verify
+from flask_hsmx_cluster.replication.resync import follow
+from flask_hsmx_cluster.replication.verify import comparison, verify_task
 from tests.support.waiting import within
 
 
@@ -23,7 +23,9 @@ def outcome(task, *arguments):
 
 
 def test_a_comparison_reports_its_error_or_its_result(monkeypatch):
-    monkeypatch.setattr(verify_task, "verify", MagicMock(side_effect=[KeyError("gone"), verify.VerifyResult((), 1.0)]))
+    monkeypatch.setattr(
+        verify_task, "verify", MagicMock(side_effect=[KeyError("gone"), comparison.VerifyResult((), 1.0)])
+    )
     task = verify_task.ComparisonTask()
     failed, done = (outcome(task, connect, connect, None, "") for _ in range(2))
     assert failed["error"] == "The database task failed: an internal error occurred (KeyError)."
@@ -55,7 +57,7 @@ def test_operator_request_restarts_a_running_scheduled_comparison_at_full_speed(
     def compare(*_, progress, all_keys):
         runs.append(task.state()["mode"])
         progress(step)
-        return verify.VerifyResult((), float(len(runs)))
+        return comparison.VerifyResult((), float(len(runs)))
 
     monkeypatch.setattr(verify_task, "verify", compare)
     monkeypatch.setattr(verify_task, "REST_FACTOR", 1e9)

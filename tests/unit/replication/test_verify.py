@@ -3,9 +3,9 @@
 import json
 
 from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
-from flask_hsmx_cluster.replication.checks.verify_task import serialize_result
 from flask_hsmx_cluster.replication.events import derive_events
-from flask_hsmx_cluster.replication.resync.verify import TableResult, VerifyResult
+from flask_hsmx_cluster.replication.verify.comparison import TableResult, VerifyResult
+from flask_hsmx_cluster.replication.verify.verify_task import serialize_result
 
 
 def test_result_with_many_differing_tables_fits_into_a_message() -> None:

@@ -1,6 +1,6 @@
 """The agent's part of comparing both gateways' data. The passive gateway compares, on request and once a day.
 
-The replicator process does the work (:mod:`..checks.verify_task`). The job that watches for its result also records
+The replicator process does the work (:mod:`.verify_task`). The job that watches for its result also records
 replication's other events, such as the end of a copy.
 """
 
@@ -19,12 +19,12 @@ from ...core.rpc import user
 from ...core.rpc.dispatch import handles
 from .. import worker_api
 from ..api import Comparison, ComparisonMode, DatabaseReport
-from ..checks.differences import DifferenceMonitor
 from ..events import derive_events
 from ..in_agent.manager import ReplicationManager
 from ..in_agent.process import ReplicatorProcess
-from . import api, peer_api
-from .router import GatewayRouter
+from ..quarantine import api, peer_api
+from ..quarantine.router import GatewayRouter
+from .differences import DifferenceMonitor
 
 EVENTS_INTERVAL_S: Final = 1.0
 

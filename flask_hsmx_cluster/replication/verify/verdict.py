@@ -1,4 +1,4 @@
-"""Sums up a comparison of both databases' rows (:mod:`..resync.verify`) as equal, different or unknown.
+"""Sums up a comparison of both databases' rows (:mod:`.comparison`) as equal, different or unknown.
 
 Any process may import this.
 """

@@ -25,9 +25,9 @@ from ..postgres.failures import DatabaseFailure, translate_errors
 from ..postgres.names import PUBLICATIONS, REJOIN_LOCK
 from ..postgres.row_sql import Key
 from ..resync import keeping
-from ..resync.verify import ComparedDatabases, TableComparison, TableResult, VerifyResult, plan_table_comparisons
 from ..storage import migration_state
 from ..streams import subscriptions
+from .comparison import ComparedDatabases, TableComparison, TableResult, VerifyResult, plan_table_comparisons
 
 #: A table with more differing rows is replaced as a whole, unless the comparison's result has all their keys.
 MAX_DIRTY_KEYS: Final = 10_000

@@ -1,6 +1,6 @@
 """Runs a comparison of both databases' rows on a thread of the passive gateway's replicator, and reports on it.
 
-:mod:`..resync.verify` compares. A repair compares, replaces the differing rows (:mod:`.repair`), and compares again.
+:mod:`.comparison` compares. A repair compares, replaces the differing rows (:mod:`.repair`), and compares again.
 """
 
 import json
@@ -17,11 +17,11 @@ from ..postgres.connections import Connection
 from ..postgres.failures import DatabaseFailure, translate_errors
 from ..postgres.names import FOLLOWING
 from ..resync.keeping import MAX_QUARANTINED_ROWS
-from ..resync.verify import ComparedDatabases, VerifyResult, verify
 from ..scope.scope import Scope
 from ..storage import local_data
 from ..task import BackgroundTask, Fields
 from . import repair
+from .comparison import ComparedDatabases, VerifyResult, verify
 from .verdict import get_overall_verdict, get_table_verdict
 
 #: The comparison modes, from lowest to highest priority.

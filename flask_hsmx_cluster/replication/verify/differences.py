@@ -1,6 +1,6 @@
 """Schedules the daily comparison of both databases' rows, and turns its result into alarms and a readiness check.
 
-This runs in the agent. The passive gateway compares (:mod:`..resync.verify`). Both gateways keep the findings in a
+This runs in the agent. The passive gateway compares (:mod:`.comparison`). Both gateways keep the findings in a
 file, so that these outlast a restart and a failover. Each reads the other's copy, and the higher revision wins.
 """
 
