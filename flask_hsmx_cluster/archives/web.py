@@ -11,11 +11,10 @@ from ..core.web import forms
 from ..core.web.access import requires_permission
 from ..core.web.form_fields import make_required_validator
 from ..core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry
-from ..core.web.page import PageResponse, page, require_valid_form, send, show_message
+from ..core.web.page import PageResponse, page, require_valid_form, send, show_message, try_send
 from ..errors import RequestRefused
 from ..files.web import has_files
 from ..replication.quarantine.api import GatewayArchives, ListArchives
-from ..replication.quarantine.web import try_send
 from ..replication.web import has_database
 from . import lookup, text
 from .api import ListFileArchives

@@ -48,7 +48,7 @@ SECTIONS = {
         Entry("coverage", "replication.cli_coverage", "Show which tables and columns are shared."),
         Entry("definitions", "replication.definitions.cli", "Compare the definitions of both databases."),
         Entry("share", "sharing.cli", "Answer a question about what is shared."),
-        Entry("verify", "replication.quarantine.cli", "Compare the data of both gateways."),
+        Entry("verify", "replication.verify.cli", "Compare the data of both gateways."),
         Entry("migrate", "replication.migration.cli", "Apply a firmware's migrations to the pair."),
     ),
     "Form the cluster": (

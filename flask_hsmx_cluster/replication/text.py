@@ -312,3 +312,15 @@ def describe_table_counts(counts: Mapping[str, int]) -> str:
     if counts["not_declared"]:
         return _("%(shared)s shared, %(bulk)s bulk, %(local)s local; %(not_declared)s of them not declared", **counts)
     return _("%(shared)s shared, %(bulk)s bulk, %(local)s local", **counts)
+
+
+@dataclass(frozen=True)
+class Progress:
+    """The progress of a comparison or bulk job.
+
+    :param done: how many of the ``total`` rows have been processed.
+    """
+
+    text: str
+    done: int
+    total: int

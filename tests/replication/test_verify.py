@@ -10,6 +10,7 @@ import pytest
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.replication.api import ComparisonProgress
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
+from flask_hsmx_cluster.replication.postgres import row_digests
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access
@@ -231,7 +232,7 @@ def test_duplicate_row_on_the_active_gateway_is_a_difference(gateways: TwoGatewa
 
 def test_many_differences_are_each_found_once(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     """Scattered and adjacent ones, and more surplus rows in one chunk than a page has."""
-    monkeypatch.setattr(verify_module, "PAGE_ROWS", 200)
+    monkeypatch.setattr(row_digests, "PAGE_ROWS", 200)
     gateways = one_table(pair, "CREATE TABLE note (id int, kind text, body json, PRIMARY KEY (id, kind))")
     gateways.a.execute(r"""
         INSERT INTO note SELECT n, E'"ä\\\n' || mod(n, 2), CASE mod(n, 3) WHEN 0 THEN json '[]' END

@@ -13,6 +13,7 @@ TESTS = Path(__file__).parents[1]
 FEATURE_TESTS = {
     "settings": "lab/test_forming.py::test_settings_saved_on_either_gateway",
     "replication": "lab/test_data.py::test_rows_written_on_the_active_gateway",
+    "replication.verify": "replication/test_verify.py",
     "backup": "replication/test_backup.py::test_restore_brings_shared_rows_back",
     "replication.definitions": "replication/test_definitions.py",
     "replication.migration": "lab/test_migrations.py::test_migrate_command",

@@ -7,7 +7,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import PeerUnavailable
 from flask_hsmx_cluster.membership.text import describe_replacement_effects
-from flask_hsmx_cluster.replication.quarantine.text import describe_comparison_progress
+from flask_hsmx_cluster.replication.verify.text import describe_comparison_progress
 
 from .conftest import PREFIX
 from .real_agent import RealAgent

@@ -2,6 +2,7 @@
 
 from ...core.i18n.sentence import Sentence
 from ...core.rpc.worker_process import WorkerDown, WorkerProcess
+from ...errors import RequestRefused
 
 
 class ReplicatorDown(WorkerDown):
@@ -23,3 +24,13 @@ class ReplicatorProcess(WorkerProcess):
     def __init__(self, log_level: str = "INFO", shared: bool = True) -> None:
         super().__init__(log_level)
         self.shared = shared
+
+    def require_shared(self) -> None:
+        if not self.shared:
+            raise build_not_shared_error()
+
+
+def build_not_shared_error() -> RequestRefused:
+    return RequestRefused(
+        Sentence("This gateway's database is not shared."), Sentence("Run `flask cluster database prepare` as root.")
+    )

@@ -11,8 +11,6 @@ from ..failover.follower_monitor import FollowerMonitor
 from ..migration.migrator import Migrator
 from ..postgres.connections import FAST_KEEPALIVES
 from ..postgres.names import FOLLOWING, REVERSAL
-from ..quarantine.reapply_runner import ReapplyRunner
-from ..quarantine.view import QuarantineView
 from .follower import Follower
 from .handover import Handover
 from .installer import Installer
@@ -72,10 +70,6 @@ class Replicator:
             migrator,
             TableInventory(databases),
             DefinitionReader(databases),
-            QuarantineView(databases.connection, lambda: databases.setup),
-            ReapplyRunner(
-                databases.open, lambda: databases.setup, lambda: databases.open_peer("hsmx_cluster quarantine")
-            ),
         )
 
     def close(self) -> None:

@@ -8,6 +8,7 @@ import logging
 import os
 import threading
 import time
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from ...core.i18n.sentence import Sentence
@@ -16,6 +17,7 @@ from ...core.rpc.request import Request
 from ...core.rpc.worker import AgentSocket, Answer, WorkerDispatcher, open_agent_sockets
 from ...core.rpc.worker_api import CommitEvent, Demote, Promote, RenewWriteLease, StopWrites
 from ...errors import ClusterError, RequestRefused
+from ..databases import Databases
 from ..failover.follower_monitor import NO_FOLLOWER
 from ..postgres.failures import DatabaseFailure, translate_errors
 from ..prepare.inspection import DatabaseInspector
@@ -28,6 +30,8 @@ FOLLOWER_REPORT_INTERVAL_S = 0.2
 #: Default maximum age of a request, in seconds. An older request is refused, because the agent has stopped waiting.
 MAX_REQUEST_AGE_S = 2.0
 _NEVER_EXPIRING = frozenset(request.wire_name for request in (Demote, LeaveCluster, SetConfig))
+#: Returns the parts that handle the requests of another feature.
+CreateHandlers = Callable[[Databases], Iterable[object]]
 
 
 class ReplyWithElectionTerm(Answer):
@@ -42,8 +46,8 @@ class ReplicatorDispatcher(WorkerDispatcher):
     :ivar active: set while the agent's requests have made this gateway the active one.
     """
 
-    def __init__(self, replicator: Replicator) -> None:
-        super().__init__(*replicator.handlers, DatabaseInspector())
+    def __init__(self, replicator: Replicator, *further_handlers: object) -> None:
+        super().__init__(*replicator.handlers, *further_handlers, DatabaseInspector())
         self.active = threading.Event()
 
     def answer(self, message: dict[str, Any]) -> ReplyWithElectionTerm:
@@ -75,9 +79,10 @@ class ReplicationWorker:
     The fast socket carries the requests of a failover, in order, and the reports. The slow one carries all others.
     """
 
-    def __init__(self, fast: AgentSocket, slow: AgentSocket) -> None:
+    def __init__(self, fast: AgentSocket, slow: AgentSocket, features: Iterable[CreateHandlers]) -> None:
         self._replicator = Replicator()
-        self._dispatcher = ReplicatorDispatcher(self._replicator)
+        handlers = (handler for create in features for handler in create(self._replicator.databases))
+        self._dispatcher = ReplicatorDispatcher(self._replicator, *handlers)
         self._fast = fast
         self._slow = slow
 
@@ -123,8 +128,8 @@ class ReplicationWorker:
                 self._fast.write({"event": "follower", **follower, "is_down": is_down})
 
 
-def main() -> None:
+def main(features: Iterable[CreateHandlers]) -> None:
     # The host may have set variables such as PGHOSTADDR or PGSERVICE, which must not affect the cluster's sessions.
     for name in [name for name in os.environ if name.startswith("PG")]:
         del os.environ[name]
-    ReplicationWorker(*open_agent_sockets()).run()
+    ReplicationWorker(*open_agent_sockets(), features).run()

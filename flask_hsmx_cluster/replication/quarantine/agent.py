@@ -1,9 +1,8 @@
-"""Adds to the agent the managers for quarantined writes, for archived tables, and for comparing both databases."""
+"""Adds to the agent the managers for quarantined writes and archived tables."""
 
 from ...core.node.agent import Agent
 from ..in_agent.manager import ReplicationManager
 from ..in_agent.process import ReplicatorProcess
-from ..verify.differences import DifferenceMonitor
 from ..verify.manager import ComparisonManager
 from .manager import QuarantineManager
 from .reapply_requests import ReapplyHandlers
@@ -17,7 +16,5 @@ def register(agent: Agent) -> None:
         return
     worker = agent.get(ReplicatorProcess)
     router = agent.add(GatewayRouter(agent, worker))
-    differences = DifferenceMonitor(agent.cluster, agent.config.state_dir)
-    agent.add(ComparisonManager(agent, replication, router, worker, differences))
-    agent.add(QuarantineManager(agent, replication, router, worker, differences))
+    agent.add(QuarantineManager(agent, replication, router, worker, agent.get(ComparisonManager).differences))
     agent.add(ReapplyHandlers(agent.cluster, worker))

@@ -18,7 +18,7 @@ An event says where the rows went. :mod:`..events` derives the quarantine's, and
 the archive's.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final
@@ -34,7 +34,6 @@ from ..postgres.row_sql import Key, SharedRowsSql
 from ..storage import archive_notices, archived_copies, local_data, quarantine_store
 from ..storage.archive_info import ArchiveReason
 from ..storage.quarantine_store import Slot, Source
-from ..verify.comparison import ComparedDatabases, TableComparison
 from .local_values import has_own_values, has_own_values_in_parts, read_digests_of_parts
 from .peer_changes import PeerChanges
 from .rejoin_plan import StreamPlan
@@ -204,22 +203,33 @@ def _quarantine_deletions(batch: UUID, source: Source, replacement: RowReplaceme
     return 0  # otherwise each new row of a log table would count as deleted here
 
 
+@dataclass(frozen=True)
+class DifferingRows:
+    """What a comparison has found in one table.
+
+    :param count_rows: returns the number of its shared rows on this gateway, and on the peer.
+    """
+
+    table: SharedTable
+    keys: Iterable[Key]
+    count_rows: Callable[[], tuple[int, int]]
+
+
 def keep_before_repair(
-    replicas: ComparedDatabases, differing: Mapping[TableComparison, Iterable[Key]], max_keys: int
-) -> tuple[int, dict[TableComparison, set[Key] | None]]:
+    own: Connection, peer: Connection, node_id: str, differing: Sequence[DifferingRows], max_keys: int
+) -> tuple[int, dict[Name, set[Key]]]:
     """Quarantine the passive gateway's version of each differing row, or archive a table that has too many.
 
-    :return: the number of quarantined rows, and each table's differing keys. None stands for more than ``max_keys``.
+    :return: the number of quarantined rows, and the differing keys of each table that has at most ``max_keys``.
     """
-    own = replicas.passive
-    found: dict[TableComparison, set[Key] | None] = dict.fromkeys(differing)
+    found: dict[Name, set[Key]] = {}
     with owner_rights.transaction(own) as owners:
-        replacement = RowReplacement(owners, replicas.active, [comparison.table for comparison in differing])
-        for comparison, differences in differing.items():
-            table = comparison.table
-            keys = list(islice(differences, MAX_QUARANTINED_ROWS + 1))
+        replacement = RowReplacement(owners, peer, [rows.table for rows in differing])
+        for rows in differing:
+            table = rows.table
+            keys = list(islice(rows.keys, MAX_QUARANTINED_ROWS + 1))
             if not table.key or len(keys) > MAX_QUARANTINED_ROWS:
-                here, there = comparison.count_rows()
+                here, there = rows.count_rows()
                 # Without a key, each of the "keys" stands for many rows.
                 if table.key or abs(here - there) > MAX_QUARANTINED_ROWS:
                     _archive(own, [(table.schema, table.name)], "too_many", peer_rows=there)
@@ -227,10 +237,10 @@ def keep_before_repair(
             for key in keys:
                 replacement.add((table.schema, table.name), key, ours=True)
             if table.key and len(keys) <= max_keys:
-                found[comparison] = set(keys)
+                found[table.schema, table.name] = set(keys)
         replacement.fetch()
         term = fetch_first_value(own, "SELECT term FROM hsmx_cluster.node")
-        return replacement.quarantine_differences(uuid4(), Source(replicas.passive_id, term)), found
+        return replacement.quarantine_differences(uuid4(), Source(node_id, term)), found
 
 
 def keep_quarantine(own: Connection) -> None:

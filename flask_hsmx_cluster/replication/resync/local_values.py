@@ -8,9 +8,9 @@ from psycopg import errors, sql
 
 from ..postgres.catalog import SharedTable, describe_local_copies_of_peer_tables
 from ..postgres.connections import Connection
+from ..postgres.row_digests import CHUNK_ROWS, Digest, KeyRange, read_key_digests, read_paged_digests, read_range_digest
 from ..postgres.row_sql import SharedRowsSql, join_identifiers
 from ..storage.local_data import LocalPart
-from ..verify.comparison import CHUNK_ROWS, Digest, KeyRange, read_key_digests, read_paged_digests, read_range_digest
 
 
 def has_own_values(

@@ -22,6 +22,14 @@ from ..postgres import copy_in, old_rows
 from ..postgres.catalog import Name, SharedTable, describe_local_copies_of_peer_tables
 from ..postgres.connections import Connection
 from ..postgres.owner_rights import TableOwnerSession, TableOwnerTransaction
+from ..postgres.row_digests import (
+    CHUNK_ROWS,
+    KeyRange,
+    find_differing_keys,
+    read_next_chunk,
+    read_range_digest,
+    read_row_digests,
+)
 from ..postgres.row_sql import (
     Key,
     SharedRowsSql,
@@ -33,14 +41,6 @@ from ..postgres.row_sql import (
 )
 from ..storage.quarantine_filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, Values
 from ..storage.quarantine_store import Source
-from ..verify.comparison import (
-    CHUNK_ROWS,
-    KeyRange,
-    find_differing_keys,
-    read_next_chunk,
-    read_range_digest,
-    read_row_digests,
-)
 
 #: Keys that are held in memory before they are written to a temporary table.
 MAX_BUFFERED_KEYS: Final = 50_000

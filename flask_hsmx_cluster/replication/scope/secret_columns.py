@@ -3,6 +3,8 @@
 import re
 from functools import lru_cache
 
+#: Stands for a value that a user may not see.
+MASK = "•••"
 _SECRET = re.compile(
     r"passw|passphrase|passcode|secret|token|credential|(api|private|preshared)key|[a-z0-9]_key(?![a-z])"
     r"|(?<![a-z])(pass|pwd?|pin|pincode|psk|hash|hashed|digest|salt|t?otp|nonce|cookie|cvv|cvc)(?![a-z])"

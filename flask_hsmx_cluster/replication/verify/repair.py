@@ -67,21 +67,27 @@ def quarantine_differences(replicas: ComparedDatabases, result: VerifyResult) ->
             for comparison in plan_table_comparisons(replicas).values()
             if (found := differing.get(str(comparison.table)))
         }
-        keys = {
-            comparison: comparison.differences() if _lacks_needed_keys(found) else found.differing
+        rows = [
+            keeping.DifferingRows(
+                comparison.table,
+                comparison.differences() if _lacks_needed_keys(found) else found.differing,
+                comparison.count_rows,
+            )
             for comparison, found in known.items()
-        }
+        ]
         with own.transaction():
-            quarantined, dirty = keeping.keep_before_repair(replicas, keys, MAX_DIRTY_KEYS)
+            quarantined, dirty = keeping.keep_before_repair(
+                own, replicas.active, replicas.passive_id, rows, MAX_DIRTY_KEYS
+            )
             # Either this gateway has become active, or a running resync would discard the newly marked keys.
             if not _is_replicating_from_peer(own):
                 raise RequestRefused(
                     Sentence("The data cannot be repaired while the passive gateway does not replicate."),
                     Sentence("Try again later."),
                 )
-            for comparison, dirty_keys in dirty.items():
-                marked = _get_every_key(known[comparison]) if dirty_keys is None else dirty_keys
-                _mark_rows_for_resync(own, comparison.table, marked)
+            for comparison, found in known.items():
+                table = comparison.table
+                _mark_rows_for_resync(own, table, dirty.get((table.schema, table.name), _get_every_key(found)))
     return RepairSummary(tables=list(differing), quarantined=quarantined)
 
 
