@@ -25,7 +25,7 @@ FEATURES = (
     "replication.migration",
     "replication.verify",
     "backup",
-    "replication.quarantine",
+    "quarantine",
     "services",
     "files",
     "archives",

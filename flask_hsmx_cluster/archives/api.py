@@ -1,10 +1,10 @@
-"""The requests about archived files. Those about archived tables are in :mod:`..replication.quarantine.api`."""
+"""The requests about archived files. Those about archived tables are in :mod:`..quarantine.api`."""
 
 from typing import Annotated, NotRequired, TypedDict
 
 from ..core.rpc.request import ControlRequest
 from ..core.values import keeps_unknown_keys, max_length
-from ..replication.quarantine.api import TargetGatewayArguments
+from ..quarantine.api import TargetGatewayArguments
 
 ArchiveName = Annotated[str, max_length(100)]
 

@@ -5,7 +5,7 @@ from typing import cast
 
 from ..core.i18n.formats import format_size
 from ..core.i18n.translate import ngettext
-from ..replication.quarantine import text as tables
+from ..quarantine import text as tables
 from ..replication.storage.archive_info import Archive
 from .api import FileArchive
 

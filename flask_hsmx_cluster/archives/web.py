@@ -14,7 +14,7 @@ from ..core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, page, require_valid_form, send, show_message, try_send
 from ..errors import RequestRefused
 from ..files.web import has_files
-from ..replication.quarantine.api import GatewayArchives, ListArchives
+from ..quarantine.api import GatewayArchives, ListArchives
 from ..replication.web import has_database
 from . import lookup, text
 from .api import ListFileArchives

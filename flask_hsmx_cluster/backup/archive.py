@@ -22,7 +22,7 @@ from ..errors import RequestRefused
 from ..replication.postgres.connections import Connection, fetch_first_value
 from ..replication.scope.scope import Scope
 from .contents import choose_contents
-from .giving_way import GaveWay, give_way_to_replication
+from .lock_conflicts import GaveWay, give_way_to_replication
 from .login import Login, Member
 from .script import format_shared_tables
 

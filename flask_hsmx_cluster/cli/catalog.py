@@ -71,7 +71,7 @@ _OTHERS = {
     "agent": {"install": "cli.install", "uninstall": "cli.install"},
     "database": {
         **dict.fromkeys(("prepare", "unprepare"), "replication.cli_prepare"),
-        **dict.fromkeys(("quarantine", "reapply", "discard", "restore", "delete"), "replication.quarantine.cli"),
+        **dict.fromkeys(("quarantine", "reapply", "discard", "restore", "delete"), "quarantine.cli"),
         "backup": "backup.cli",
         "aside": "archives.cli",
     },

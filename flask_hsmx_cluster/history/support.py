@@ -17,7 +17,7 @@ from ..core.settings.model import to_dict
 from ..core.settings.revisions import Revision
 from ..core.values import write
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
-from ..replication.quarantine.masking import mask_event
+from ..quarantine.masking import mask_event
 from ..replication.verify.masking import mask_status
 from ..settings.api import CurrentSettings
 from ..settings.credentials import mask_webhook_tokens

@@ -14,7 +14,7 @@ from ..core.web.masks import register_secret_mask
 from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..core.web.page import PageResponse, page, send
 from ..errors import ClusterError
-from ..replication.quarantine.masking import mask_event
+from ..quarantine.masking import mask_event
 from . import drawing, support_file, text
 from .api import GetGraphs, GetHistory, GetIncident, History, IncidentDetails
 from .config import INCIDENT_ID, SPANS

@@ -2,10 +2,10 @@
 
 from ..core.node.agent import Agent
 from ..settings.sync import SettingsSync
+from .in_agent.divergence import RowComparison
 from .in_agent.local_tables import LocalTables
 from .in_agent.manager import FOLLOW_JOB, NoReplication, ReplicationManager
 from .in_agent.process import ReplicatorProcess
-from .in_agent.row_comparison import RowComparison
 from .in_agent.unshared import UnsharedDataMonitor
 
 

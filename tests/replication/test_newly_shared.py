@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from flask_hsmx_cluster.notify.manager import collect_events
-from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
+from flask_hsmx_cluster.quarantine.manager import QuarantineManager
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import ASIDE
 

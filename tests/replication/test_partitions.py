@@ -21,7 +21,7 @@ from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, PUBLICATIONS, SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, first_copy
-from flask_hsmx_cluster.replication.resync.keeping import keep_partition
+from flask_hsmx_cluster.replication.resync.preservation import keep_partition
 from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archived_copies import list_archives

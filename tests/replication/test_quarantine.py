@@ -13,6 +13,11 @@ import pytest
 
 from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused, Values
+from flask_hsmx_cluster.quarantine import export, label
+from flask_hsmx_cluster.quarantine import view as quarantine_view
+from flask_hsmx_cluster.quarantine.api import EXPORT_ROWS, Change, ListChanges
+from flask_hsmx_cluster.quarantine.view import QuarantineView
+from flask_hsmx_cluster.quarantine.worker_api import WorkerGetChange, WorkerGetColumnValueChunk
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
 from flask_hsmx_cluster.replication.postgres import catalog
 from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
@@ -20,11 +25,6 @@ from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.postgres.pgoutput import MalformedMessage
 from flask_hsmx_cluster.replication.prepare import access
-from flask_hsmx_cluster.replication.quarantine import export, label
-from flask_hsmx_cluster.replication.quarantine import view as quarantine_view
-from flask_hsmx_cluster.replication.quarantine.api import EXPORT_ROWS, Change, ListChanges
-from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
-from flask_hsmx_cluster.replication.quarantine.worker_api import WorkerGetChange, WorkerGetColumnValueChunk
 from flask_hsmx_cluster.replication.scope.scope import Scope
 from flask_hsmx_cluster.replication.storage import quarantine_store
 from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter

@@ -6,13 +6,9 @@ from dataclasses import replace
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.quarantine import bulk
+from flask_hsmx_cluster.quarantine.worker_api import SetTransactionStates, StateChangeReply, WorkerDeleteArchive
 from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
-from flask_hsmx_cluster.replication.quarantine import bulk
-from flask_hsmx_cluster.replication.quarantine.worker_api import (
-    SetTransactionStates,
-    StateChangeReply,
-    WorkerDeleteArchive,
-)
 from flask_hsmx_cluster.replication.storage import archived_copies
 
 from .conftest import Pair

@@ -6,8 +6,8 @@ from contextlib import ExitStack, closing
 import psycopg
 import pytest
 
+from flask_hsmx_cluster.quarantine.receipts import AppliedChangeReceipts
 from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
-from flask_hsmx_cluster.replication.quarantine.receipts import AppliedChangeReceipts
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import OWNER, Pair

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from flask_hsmx_cluster.errors import DataConflict
-from flask_hsmx_cluster.replication.quarantine import worker_api
+from flask_hsmx_cluster.quarantine import worker_api
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from ..support.waiting import wait_until

@@ -6,9 +6,9 @@ from contextlib import ExitStack, closing
 import pytest
 
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused
+from flask_hsmx_cluster.quarantine import bulk, source, worker_api
 from flask_hsmx_cluster.replication.failover import commit_mode
 from flask_hsmx_cluster.replication.postgres.failures import DatabaseFailure
-from flask_hsmx_cluster.replication.quarantine import bulk, source, worker_api
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import RETENTION_DAYS

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.in_agent.surveyor import DatabaseSurveyor
+from flask_hsmx_cluster.replication.in_agent.inspection import DatabaseSurveyor
 from flask_hsmx_cluster.replication.in_replicator import inventory
 from flask_hsmx_cluster.replication.inventory_api import LARGE_OBJECTS, Amount
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector

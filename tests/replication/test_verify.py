@@ -14,7 +14,7 @@ from flask_hsmx_cluster.replication.postgres import row_digests
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access
-from flask_hsmx_cluster.replication.resync import keeping
+from flask_hsmx_cluster.replication.resync import preservation
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.archive_notices import take_notices
 from flask_hsmx_cluster.replication.verify import comparison as verify_module
@@ -355,7 +355,7 @@ def test_repair_archives_a_table_with_too_many_differences_and_quarantines_the_o
     gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch, all_keys: int
 ) -> None:
     monkeypatch.setattr(verify_module, "MAX_KEYS", 2)
-    monkeypatch.setattr(keeping, "MAX_QUARANTINED_ROWS", 3)
+    monkeypatch.setattr(preservation, "MAX_QUARANTINED_ROWS", 3)
     gateways.b.execute(
         f"UPDATE voucher SET code = 'own' || id WHERE id <= 9; UPDATE guest SET name = 'Wrong' WHERE id = '{G1}'"
     )

@@ -87,7 +87,7 @@ class Database:
 
 
 def _forget_bulk_action(agent: Any) -> None:
-    job = agent.get(load("replication.quarantine.manager").QuarantineManager)._bulk
+    job = agent.get(load("quarantine.manager").QuarantineManager)._bulk
     job._state = job._idle
 
 

@@ -10,7 +10,7 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable
-from flask_hsmx_cluster.replication.quarantine import text
+from flask_hsmx_cluster.quarantine import text
 
 from .conftest import PREFIX
 from .real_agent import OWN_ID, PEER_ID, Json, RealAgent

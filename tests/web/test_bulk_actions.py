@@ -287,7 +287,7 @@ def test_bulk_action_runs_from_the_command_line(run: Any, with_quarantine: RealA
 def test_bulk_command_waits_and_prints_the_progress(
     run: Any, with_quarantine: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr("flask_hsmx_cluster.quarantine.cli.POLL_INTERVAL_S", 0.0)
     running = NOT_SWEPT | {"action": "discard", "under_way": True, "total": 120000, "done": 30000}
     after = iter([{}, {"under_way": False, "done": 120000}])
     with_quarantine.dictate(sweep=running, swept=lambda node: running | next(after))

@@ -410,7 +410,7 @@ def test_quarantine_export_retries_a_batch_of_rows_that_the_agent_refused(
     client: Any, with_database: RealAgent, monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
     """A rate limit or a short outage of the peer must not truncate the exported file."""
-    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.export.RETRY_INTERVAL_S", 0.0)
+    monkeypatch.setattr("flask_hsmx_cluster.quarantine.export.RETRY_INTERVAL_S", 0.0)
     with_database.keep(OWN_ID, *(make_change(number) for number in range(1, 3100)))
     refused = []
 

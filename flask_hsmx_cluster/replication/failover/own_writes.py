@@ -1,4 +1,4 @@
-"""Finds out whether this database has writes that the other gateway's lacks, for :mod:`..in_agent.row_comparison`.
+"""Finds out whether this database has writes that the other gateway's lacks, for :mod:`..in_agent.divergence`.
 
 It decodes a temporary copy of the peer's slot from the last LSN that the peer has received, and looks for a change
 without a replication origin. The WAL is durable, so such writes are found even after a power cut.

@@ -30,13 +30,13 @@ from ..scope.scope import Scope
 from .alarms import ReplicationAlarms
 from .follower import FOLLOW_INTERVAL_S, FollowerControl
 from .handover import HandoverPreparation
+from .inspection import DatabaseSurveyor
 from .monitor import DatabaseMonitor
 from .peer_database import PeerDatabaseLocator
 from .peer_exchange import PeerExchange
 from .process import ReplicatorProcess
 from .server_proofs import assess_server
 from .supervisor import ReplicatorSupervisor
-from .surveyor import DatabaseSurveyor
 
 SET_UP_INTERVAL_S = 2.0
 #: Interval of the check whether the database has been prepared, in seconds.

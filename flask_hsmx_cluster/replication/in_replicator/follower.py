@@ -26,7 +26,7 @@ from ..postgres.connections import FAST_KEEPALIVES, Connection, connect, fetch_f
 from ..postgres.failures import translate_errors
 from ..postgres.names import FOLLOWING
 from ..resync.follow import CopyOrRejoinTask, ReplicationSource
-from ..resync.keeping import keep_partition
+from ..resync.preservation import keep_partition
 from ..streams import slots, subscriptions
 from ..streams.launcher import ReplicationLauncherWatchdog
 from .reversal import Reversal

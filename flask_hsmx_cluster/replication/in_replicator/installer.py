@@ -21,7 +21,7 @@ from ..postgres.connections import Connection, connect
 from ..postgres.failures import DatabaseFailure, translate_errors
 from ..prepare import access, table_checks
 from ..prepare.prepare import move_certificate, upgrade_server_settings
-from ..resync import keeping
+from ..resync import preservation
 from ..scope.scope import Scope, build_mirror_trigger_sql
 from ..storage import schema
 from ..streams import publications, slots, subscriptions
@@ -148,7 +148,7 @@ class Installer:
             commit_mode.set_standby_name(connection, "")  # nothing cancels waiting commits from now on
         write_fence.disarm(connection)
         with connection.transaction():
-            keeping.keep_quarantine(connection)
+            preservation.keep_quarantine(connection)
             publications.unpublish(connection)
             schema.remove(connection)
         self._role.close_promotion_connection()

@@ -25,7 +25,7 @@ from ..postgres.connections import Connection, connect, fetch_first_value, nonbl
 from ..postgres.failures import translate_errors
 from ..postgres.names import PUBLICATIONS
 from ..prepare import table_checks
-from ..resync import keeping
+from ..resync import preservation
 from ..scope.scope import Scope, TableScope
 from ..storage import schema
 from ..task import BackgroundTask, Fields
@@ -138,7 +138,7 @@ class TableInventory(BackgroundTask[_Measurement]):
 
     @handles(api.KeepBeforeSharing)
     def keep_before_sharing(self, request: api.KeepBeforeSharing) -> None:
-        keeping.keep_before_sharing(self._databases.connection(), request.tables)
+        preservation.keep_before_sharing(self._databases.connection(), request.tables)
 
 
 def list_tables(connection: Connection, declared: Scope) -> Iterator[HostTable]:

@@ -1,6 +1,6 @@
 """Says what each database has of the other's writes. From that, the agents decide whose data is newest.
 
-This runs in the replicator process, for :mod:`..in_agent.row_comparison`. It also gives a rejoining peer the *fork
+This runs in the replicator process, for :mod:`..in_agent.divergence`. It also gives a rejoining peer the *fork
 point*: the LSNs of both databases at this one's promotion.
 """
 

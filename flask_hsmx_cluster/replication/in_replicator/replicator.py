@@ -13,13 +13,13 @@ from ..postgres.connections import FAST_KEEPALIVES
 from ..postgres.names import FOLLOWING, REVERSAL
 from .follower import Follower
 from .handover import Handover
+from .housekeeping import Upkeep
 from .installer import Installer
 from .inventory import TableInventory
 from .monitor import Monitor
 from .positions import Positions
 from .reversal import Reversal
 from .role import DatabaseRole
-from .upkeep import Upkeep
 
 
 class Replicator:

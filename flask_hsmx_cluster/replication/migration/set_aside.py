@@ -19,7 +19,7 @@ from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.row_sql import SharedRowsSql, join_identifiers, join_with_commas
 from ..postgres.server_shell import has_less_free_space
 from ..prepare import table_checks
-from ..resync import keeping
+from ..resync import preservation
 from ..scope.scope import Scope
 from ..storage.archived_copies import ASIDE, make_timestamp
 
@@ -60,7 +60,7 @@ def empty_shared_tables(own: Connection, scope: Scope) -> None:
         if own.execute("UPDATE hsmx_cluster.node SET copying = true WHERE NOT copying").rowcount:
             own.execute(f"INSERT INTO hsmx_cluster.set_aside VALUES (%s, ({_NAMES}))", (make_timestamp(own), oids))
             for table in tables:
-                keeping.keep_and_clear_table(own, table)
+                preservation.keep_and_clear_table(own, table)
 
 
 def end_migration(own: Connection, scope: Scope, changed: bool) -> None:

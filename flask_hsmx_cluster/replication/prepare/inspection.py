@@ -1,6 +1,6 @@
 """The replicator's handlers for requests that also come before a cluster exists, and so need no configuration.
 
-The replicator is the agent's child process for PostgreSQL. Most of these come from :mod:`..in_agent.surveyor`.
+The replicator is the agent's child process for PostgreSQL. Most of these come from :mod:`..in_agent.inspection`.
 """
 
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Finds out whether a table has values that the peer lacks, so that :mod:`.keeping` archives nothing needlessly."""
+"""Finds out whether a table has values that the peer lacks. :mod:`.preservation` archives it only then."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

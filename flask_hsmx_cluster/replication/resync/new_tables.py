@@ -13,7 +13,7 @@ from ..postgres.names import PUBLICATIONS, SCHEMA
 from ..prepare import access
 from ..scope.scope import Scope
 from ..streams import subscriptions, synced_tables
-from . import keeping
+from . import preservation
 
 
 def resync_recreated_tables(connection: Connection, peer: Connection) -> list[str]:
@@ -46,7 +46,7 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
         sent = read_shared_tables(peer, subscriptions.PUBLICATIONS_OF[stream.name], scope)
         if stream.enabled:  # otherwise the rejoin does it
             with translate_errors(Sentence("Replication of newly shared tables cannot be started")):
-                keeping.keep_local_data(connection, peer, [sent[name] for name in sent if subscribed.get(name)])
+                preservation.keep_local_data(connection, peer, [sent[name] for name in sent if subscribed.get(name)])
         new = [table for name, table in sent.items() if name not in subscribed]
         if not stream.enabled or not new or not all(_is_table_shared(scope, table) for table in new):
             continue
@@ -55,7 +55,7 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
         ):
             continue  # this gateway is leaving: every table looks new to a subscription that was dropped
         with translate_errors(Sentence("Replication of newly shared tables cannot be started")):
-            keeping.keep_and_clear_new_tables(connection, peer, new)
+            preservation.keep_and_clear_new_tables(connection, peer, new)
             synced_tables.take_unreplicated_tables(connection, new)
             access.grant_apply_privileges(connection)
             connection.execute(

@@ -43,7 +43,7 @@ from ..storage.quarantine_store import Slot, Source
 from ..storage.resync_report import report_resync
 from ..storage.schema import is_writable
 from ..streams import slots, subscriptions, synced_tables
-from . import keeping
+from . import preservation
 from .rejoin_facts import read_facts, read_streams
 from .rejoin_plan import EVERYTHING, DivergedStream, StreamPlan, list_reasons, plan_stream
 from .stream_resync import StreamResync
@@ -143,7 +143,7 @@ class _Rejoin:
         self._subscribe()
 
         # 5. Add the peer's new partitions, replace the rows that differ, and start each stream.
-        catching_up.follow_before_streams(self._own, self._peer, keeping.keep_partition)
+        catching_up.follow_before_streams(self._own, self._peer, preservation.keep_partition)
         for plan in plans:
             self._resync_stream(plan, was_passive, facts.only_migrated, facts.unfilled_on_peer)
 
@@ -188,7 +188,7 @@ class _Rejoin:
     def _quarantine_own_writes(self, streams: Sequence[DivergedStream]) -> None:
         self._progress(Sentence("Looking for changes that never reached the other gateway"))
         own_slots = [Slot(stream.own_slot, stream.publications, stream.fork_lsn, self._own_lsn) for stream in streams]
-        self._summary["kept"] += keeping.keep_unsent_writes(self._own, self._source, own_slots)
+        self._summary["kept"] += preservation.keep_unsent_writes(self._own, self._source, own_slots)
 
     def _recreate_peer_slots(self, streams: Sequence[DivergedStream]) -> None:
         self._mark_for_comparison([stream.subscription for stream in streams])
@@ -252,7 +252,7 @@ class _Rejoin:
         whole = replaced if only_migrated else () if was_active else dirty & set(replaced)
         with self._own.transaction():
             unreplicated = synced_tables.take_unreplicated_tables(self._own, (tables[name] for name in whole))
-            keeping.keep_local_data(self._own, self._peer, replaced.values(), unreplicated)
+            preservation.keep_local_data(self._own, self._peer, replaced.values(), unreplicated)
 
     def _list_never_synced_tables(self, tables: Iterable[SharedTable]) -> frozenset[Name]:
         """Return the tables that were too new to be replicated when the gateways' data diverged.

@@ -4,8 +4,8 @@ Only keys that either gateway changed since the fork are replaced. The new rows 
 known WAL position, where replication then continues. The commit that replaces the rows also stores that position in the
 subscription's origin, so rows and position still match after a crash.
 
-:mod:`.stream_resync` uses :class:`RowReplacement` in this order: mark keys, fetch the peer's rows, let :mod:`.keeping`
-quarantine the local rows that would be lost, apply.
+:mod:`.stream_resync` uses :class:`RowReplacement` in this order: mark keys, fetch the peer's rows, let
+:mod:`.preservation` quarantine the local rows that would be lost, apply.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence

@@ -6,7 +6,7 @@ A stream is one subscription with its slot on the peer. There are three strategi
 * **replace**: there are some (now quarantined), the backlog is large, or a change can't be applied. The affected rows
   are replaced from a snapshot (:mod:`.row_resync`), and replication continues from there.
 * **compare**: a slot is lost, or a gateway went back in time. All rows are compared by digest, and those that differ
-  are replaced. :mod:`.keeping` decides which of them are quarantined first.
+  are replaced. :mod:`.preservation` decides which of them are quarantined first.
 
 A peer whose disk is full can neither create nor read a slot. If it is read-only, its rows cannot change, so they are
 compared without one.
@@ -34,7 +34,7 @@ from ..scope.scope import Scope
 from ..storage.quarantine_store import Source
 from ..storage.schema import is_writable
 from ..streams import origins, subscriptions, synced_tables
-from . import keeping
+from . import preservation
 from .peer_changes import PeerChanges
 from .rejoin_plan import StreamPlan
 from .row_resync import RowReplacement
@@ -195,7 +195,7 @@ class StreamResync:
         self._progress(Sentence("Replacing changed rows"))
         changes = PeerChanges(self._peer, self._stream, position, tables)
         stalled_at = lsn_to_int(self._find_start_position()) if self._is_stalled and not compare else None
-        resync = keeping.Resync(self._plan, changes, self._knows_peer_changes, self._never_synced, stalled_at)
+        resync = preservation.Resync(self._plan, changes, self._knows_peer_changes, self._never_synced, stalled_at)
         with (
             origins.write_under_origin(self._own, self._stream.subscription),
             owner_rights.transaction(self._own) as owners,
@@ -204,7 +204,7 @@ class StreamResync:
             self._own.execute("SET LOCAL work_mem = '64MB'")
             has_own_rows = bool(self._never_synced) or not self._plan.knows_own_writes
             catching_up.follow_in_resync(
-                self._gateways, keeping.keep_partition, self._stream.publications, has_own_rows
+                self._gateways, preservation.keep_partition, self._stream.publications, has_own_rows
             )
             synced_tables.grant_select_to_apply_role(
                 self._own, (table.oid for table in describe_local_copies_of_peer_tables(self._own, tables).values())
@@ -220,7 +220,7 @@ class StreamResync:
             replacement.fetch()
             if not compare:  # a comparison cannot tell which rows the active gateway has changed too
                 replacement.store_base_rows()
-            kept = keeping.keep_before_resync(self._own, self._source, replacement, resync)
+            kept = preservation.keep_before_resync(self._own, self._source, replacement, resync)
             replacement.apply()
             wait_for_peer_wal_flush(self._peer, position)
             # Only a transaction with an id records the position.

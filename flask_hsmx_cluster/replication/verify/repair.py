@@ -2,7 +2,7 @@
 
 One transaction quarantines the rows that differ and lists them in ``dirty_key``. The agent then starts a rejoin
 (:mod:`..resync.rejoin`), which replaces the listed rows without a race against the change stream, and also after a
-crash. :mod:`..resync.keeping` archives a table instead if it has too many differences.
+crash. :mod:`..resync.preservation` archives a table instead if it has too many differences.
 
 A migration by hand can leave different rows too, as a default of ``now()`` does. So each table whose definition has
 changed is compared, and repaired in the same way. Nobody wrote its differences, so they don't go to quarantine.
@@ -24,7 +24,7 @@ from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.failures import DatabaseFailure, translate_errors
 from ..postgres.names import PUBLICATIONS, REJOIN_LOCK
 from ..postgres.row_sql import Key
-from ..resync import keeping
+from ..resync import preservation
 from ..storage import migration_state
 from ..streams import subscriptions
 from .comparison import ComparedDatabases, TableComparison, TableResult, VerifyResult, plan_table_comparisons
@@ -68,7 +68,7 @@ def quarantine_differences(replicas: ComparedDatabases, result: VerifyResult) ->
             if (found := differing.get(str(comparison.table)))
         }
         rows = [
-            keeping.DifferingRows(
+            preservation.DifferingRows(
                 comparison.table,
                 comparison.differences() if _lacks_needed_keys(found) else found.differing,
                 comparison.count_rows,
@@ -76,7 +76,7 @@ def quarantine_differences(replicas: ComparedDatabases, result: VerifyResult) ->
             for comparison, found in known.items()
         ]
         with own.transaction():
-            quarantined, dirty = keeping.keep_before_repair(
+            quarantined, dirty = preservation.keep_before_repair(
                 own, replicas.active, replicas.passive_id, rows, MAX_DIRTY_KEYS
             )
             # Either this gateway has become active, or a running resync would discard the newly marked keys.
@@ -92,7 +92,7 @@ def quarantine_differences(replicas: ComparedDatabases, result: VerifyResult) ->
 
 
 def _lacks_needed_keys(result: TableResult) -> bool:
-    return result.incomplete and len(result.differing) <= keeping.MAX_QUARANTINED_ROWS
+    return result.incomplete and len(result.differing) <= preservation.MAX_QUARANTINED_ROWS
 
 
 def _get_every_key(result: TableResult) -> Collection[Key] | None:

@@ -16,7 +16,7 @@ from ..api import Comparison, ComparisonMode, ComparisonProgress, ComparisonResu
 from ..postgres.connections import Connection
 from ..postgres.failures import DatabaseFailure, translate_errors
 from ..postgres.names import FOLLOWING
-from ..resync.keeping import MAX_QUARANTINED_ROWS
+from ..resync.preservation import MAX_QUARANTINED_ROWS
 from ..scope.scope import Scope
 from ..storage import local_data
 from ..task import BackgroundTask, Fields

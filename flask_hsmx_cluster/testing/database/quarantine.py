@@ -8,8 +8,8 @@ from datetime import datetime
 from ...core.i18n.sentence import Sentence
 from ...core.rpc.dispatch import handles
 from ...errors import RequestRefused
-from ...replication.quarantine import label, worker_api
-from ...replication.quarantine.api import ArchiveList, Change, ChangeCounts, ChangeList, ColumnValueChunk
+from ...quarantine import label, worker_api
+from ...quarantine.api import ArchiveList, Change, ChangeCounts, ChangeList, ColumnValueChunk
 from ...replication.storage.archive_info import Archive
 from ...replication.storage.quarantine_filter import Filter, Operation, Values
 from .tables import Row, RowChange

@@ -10,6 +10,7 @@ from ...core.rpc.request import cast_reply
 from ...core.rpc.worker import WorkerDispatcher
 from ...core.values import write
 from ...errors import RequestRefused
+from ...quarantine.worker_api import WorkerEndReapply
 from ...replication import api, inventory_api, worker_api
 from ...replication.definitions import worker_api as definitions_api
 from ...replication.definitions.listing import Definitions
@@ -17,7 +18,6 @@ from ...replication.failover.condition import DatabaseCondition
 from ...replication.peer_api import ServerInfo
 from ...replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 from ...replication.prepare.preflight import DatabasePreflightReport
-from ...replication.quarantine.worker_api import WorkerEndReapply
 from ...replication.scope.scope import digest
 from ...replication.storage.quarantine_filter import Filter
 from ..machine.process import get_process

@@ -8,7 +8,7 @@ from sqlalchemy.exc import IntegrityError
 from ...core.i18n.sentence import Sentence
 from ...core.rpc.dispatch import handles
 from ...errors import DataConflict, RequestRefused
-from ...replication.quarantine import worker_api
+from ...quarantine import worker_api
 from ...replication.scope.scope import digest
 from ...replication.storage.quarantine_filter import CHANGED_ON_BOTH, Filter
 from .quarantine import Entry, format_row

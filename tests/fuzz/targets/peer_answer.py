@@ -10,8 +10,8 @@ from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.files.manager import FilesManager
 from flask_hsmx_cluster.firewall.manager import FirewallManager
 from flask_hsmx_cluster.notify.manager import NotifyManager
+from flask_hsmx_cluster.quarantine.manager import QuarantineManager
 from flask_hsmx_cluster.replication.in_agent.manager import ReplicationManager
-from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
 from flask_hsmx_cluster.settings.sync import SettingsSync
 
 from ..pair import EVENTS, FuzzPair, record_conversation

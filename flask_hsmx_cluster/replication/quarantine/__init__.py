@@ -1,5 +1,0 @@
-"""Quarantine: rows that one gateway wrote and the other never received.
-
-A rejoin saves them before it overwrites them (:mod:`..storage.quarantine_store`). This package lets an operator view
-them, and then discard them or *reapply* them on the active gateway.
-"""
