@@ -22,7 +22,7 @@ from ..errors import RequestRefused
 from ..replication.postgres.connections import Connection, fetch_first_value
 from ..replication.scope.scope import Scope
 from .contents import choose_contents
-from .lock_conflicts import GaveWay, give_way_to_replication
+from .lock_conflicts import LockConflict, cancel_on_lock_conflict
 from .login import Login, Member
 from .script import format_shared_tables
 
@@ -84,7 +84,7 @@ def send_backup(login: Login, pipe: IO[bytes], declared: Scope, force: bool = Fa
 
 def _write_undisturbed(login: Login, file: IO[bytes], declared: Scope, force: bool) -> list[str]:
     for _ in range(ATTEMPTS):
-        with suppress(GaveWay):
+        with suppress(LockConflict):
             return _write_archive(login, file, declared, force)
         file.seek(0)
         file.truncate()
@@ -106,7 +106,7 @@ def _write_archive(login: Login, file: IO[bytes], declared: Scope, force: bool) 
     contents = choose_contents(login.connection, Scope(()) if member.peer_id else declared)
     note = b"; sha256 %s; gateway %s; peer %s;" % (_NO_CHECKSUM, member.node_id.encode(), member.peer_id.encode())
     note += format_shared_tables(contents.shared)
-    with give_way_to_replication(login), login.dump(*_OPTIONS, *contents.options) as dump:
+    with cancel_on_lock_conflict(login), login.dump(*_OPTIONS, *contents.options) as dump:
         before, _, after = _Rewriter(dump).rewrite_head(note).partition(_NO_CHECKSUM)
         file.write(before + _NO_CHECKSUM + after)
         checksum = hashlib.sha256(after)

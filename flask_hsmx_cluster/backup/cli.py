@@ -28,7 +28,7 @@ from ..replication.storage.migration_config import RENEW_INTERVAL_S
 
 if TYPE_CHECKING:
     from .login import Login
-    from .report import Report
+    from .report import RestoreReport
 
 
 @needs_app("to log in to the database as the app does")
@@ -137,7 +137,7 @@ def report_restore_to_agent() -> Iterator[None]:
         thread.join()
 
 
-def _print_report(database_name: str, report: Report) -> None:
+def _print_report(database_name: str, report: RestoreReport) -> None:
     echo(f"In the database {database_name}:")
     for line in report.describe():
         echo(line)

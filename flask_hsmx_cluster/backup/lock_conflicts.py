@@ -16,7 +16,7 @@ from .login import Login
 
 _POLL_INTERVAL_S: Final = 0.05
 #: Ends the dump's session if replication waits for it, even behind a third session.
-_GIVE_WAY: Final = f"""
+_CANCEL_DUMP: Final = f"""
 WITH RECURSIVE awaited (pid) AS (
     SELECT pid FROM pg_stat_subscription WHERE subname ^@ 'hsmx_cluster'
     UNION SELECT pid FROM pg_stat_activity WHERE application_name = '{FOLLOWING}'
@@ -30,12 +30,12 @@ WHERE coalesce(pg_partition_root(oid), oid) IN (SELECT srrelid FROM pg_subscript
 """
 
 
-class GaveWay(Exception):
+class LockConflict(Exception):
     """Replication has disturbed the dump, so it must be taken again."""
 
 
 @contextmanager
-def give_way_to_replication(login: Login) -> Iterator[None]:
+def cancel_on_lock_conflict(login: Login) -> Iterator[None]:
     """Watch the dump that the block takes.
 
     :raises GaveWay: the dump is useless.
@@ -45,7 +45,7 @@ def give_way_to_replication(login: Login) -> Iterator[None]:
 
     def watch() -> bool:
         while not ended.wait(_POLL_INTERVAL_S):
-            if fetch_first_value(connection, _GIVE_WAY, login.dump_session):
+            if fetch_first_value(connection, _CANCEL_DUMP, login.dump_session):
                 return True
         return False
 
@@ -53,12 +53,12 @@ def give_way_to_replication(login: Login) -> Iterator[None]:
     try:
         with ThreadPoolExecutor(1) as pool:
             try:
-                gave_way = pool.submit(watch)
+                canceled = pool.submit(watch)
                 yield
             finally:
                 ended.set()
     except RequestRefused:
-        if not gave_way.result():
+        if not canceled.result():
             raise
-    if gave_way.result() or any(files.get(oid, file) != file for oid, file in connection.execute(_FILES)):
-        raise GaveWay
+    if canceled.result() or any(files.get(oid, file) != file for oid, file in connection.execute(_FILES)):
+        raise LockConflict

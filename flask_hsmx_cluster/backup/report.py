@@ -20,7 +20,7 @@ class DanglingRows:
 
 
 @dataclass(frozen=True)
-class Report:
+class RestoreReport:
     """The result of a restore.
 
     :param written: the number of inserted, updated or deleted rows, for each table that differed.

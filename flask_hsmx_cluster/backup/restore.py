@@ -28,8 +28,8 @@ from .foreign_keys import read_foreign_keys, skip_orphaned_bulk_rows
 from .formats import open_script
 from .login import Login, Member
 from .owners import Owners, act_as_owners
-from .report import DanglingRows, Report
-from .rows import Difference
+from .report import DanglingRows, RestoreReport
+from .rows import BackupDifference
 from .staging import Staging, get_staging_table
 
 #: How long each attempt waits for a lock. Short attempts end before the app can become the victim of a deadlock.
@@ -77,7 +77,7 @@ def restore_backup(
     *,
     skip_missing: bool = False,
     has_model: Callable[[str], bool] = lambda _table: True,
-) -> Report:
+) -> RestoreReport:
     """Replace the shared rows by those of a backup.
 
     :param path: the backup, or None for the standard input.
@@ -115,12 +115,12 @@ def restore_backup(
         _advance_sequences(owners, restored, staging.script.last_numbers)
         dangling = _write(owners, differences)
     written = {str(difference.table): difference.size for difference in differences}
-    return Report(written, skipped, dangling, staging.notes + notes)
+    return RestoreReport(written, skipped, dangling, staging.notes + notes)
 
 
 def _match(
     owners: Owners, tables: Sequence[SharedTable], origin: Member | None, member: Member, local: bool
-) -> tuple[list[Difference], list[str]]:
+) -> tuple[list[BackupDifference], list[str]]:
     """Return each table's difference from the backup, and sentences about the mirrored columns that stay."""
     swapped = origin is not None and origin.is_opposite(member)
     is_side_known = swapped or local or (origin is not None and origin.is_same_side(member))
@@ -133,7 +133,7 @@ def _match(
                 "either gateway. Check them in rows that came back. With this gateway's own dump, --local "
                 "restores them and the local data."
             )
-        differences.append(Difference(owners, table, swapped, kept))
+        differences.append(BackupDifference(owners, table, swapped, kept))
     return differences, notes
 
 
@@ -182,7 +182,7 @@ def _lock(owners: Owners, tables: Sequence[SharedTable]) -> None:
     )
 
 
-def _write(owners: Owners, differences: Sequence[Difference]) -> list[DanglingRows]:
+def _write(owners: Owners, differences: Sequence[BackupDifference]) -> list[DanglingRows]:
     connection = owners.connection
     tables = [difference.table for difference in differences]
     keys = read_foreign_keys(connection, tables)
@@ -200,7 +200,7 @@ def _write(owners: Owners, differences: Sequence[Difference]) -> list[DanglingRo
     return [dangling for key in keys if (dangling := key.add(owners))]
 
 
-def _write_despite_checks(owners: Owners, difference: Difference) -> list[str]:
+def _write_despite_checks(owners: Owners, difference: BackupDifference) -> list[str]:
     """Write a table's rows, without each CHECK that an old row need not pass. Return the statements that add those."""
     connection = owners.connection
     try:

@@ -78,7 +78,7 @@ SELECT {values} FROM {differing} AS d JOIN {staging} AS s ON s.ctid = d.source W
 """
 
 
-class Difference:
+class BackupDifference:
     """The rows in which a table differs from the backup. Create it before the table is locked.
 
     :param swapped: whether the backup is from the other gateway, which stores mirrored columns the other way round.

@@ -36,7 +36,7 @@ from ..startup.loader import (
     Failure,
     Launch,
     Loader,
-    Report,
+    LoadReport,
 )
 from ..upgrade.examiner import add_findings
 
@@ -113,11 +113,11 @@ def _load_config(info: ScriptInfo, environment: dict[str, str]) -> AppConfig:
     return AppConfig(config, variables, scheduled_jobs.list_won_locks())
 
 
-def _load_app_and_build_report(info: ScriptInfo, environment: dict[str, str]) -> Report:
+def _load_app_and_build_report(info: ScriptInfo, environment: dict[str, str]) -> LoadReport:
     try:
-        return Report(_load_config(info, environment))
+        return LoadReport(_load_config(info, environment))
     except Exception as error:
-        return Report(failure=host_app.describe_failure(error))
+        return LoadReport(failure=host_app.describe_failure(error))
 
 
 def _exec_agent(config: AppConfig, launch: Launch) -> NoReturn:

@@ -17,7 +17,7 @@ from ..errors import ClusterError, Finding, RequestRefused
 from ..files.config import read_files_config
 from ..services.planner import find_conntrackd
 from ..settings.api import PortReport, ReportPorts
-from ..settings.preflight import Report
+from ..settings.preflight import PreflightChecks
 from . import api, check, port_probes, rules
 from .nft_table import NftTable
 from .peer_api import ProbePorts, ProbeReport
@@ -121,7 +121,7 @@ class FirewallManager(AgentPart, Manager):
             "table": "off" if not self.table.wanted else "kept" if self.table.is_applied else "waits",
         }
 
-    def preflight(self, report: Report) -> None:
+    def preflight(self, report: PreflightChecks) -> None:
         """Add findings about the kernel's rules and, if there is a peer, about the ports in both directions."""
         services = self._list_services()
         peers = self._list_peers()

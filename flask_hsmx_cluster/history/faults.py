@@ -18,7 +18,7 @@ _FaultId = tuple[str, str]
 
 
 @dataclass(eq=False)
-class Report:
+class AlarmReport:
     """One gateway's report of one time of an alarm.
 
     :param events: its start, and the events in which it became worse.
@@ -46,7 +46,7 @@ class Fault:
     :param events: the starts of its reports, the lead's first, and of what followed from it.
     """
 
-    lead: Report
+    lead: AlarmReport
     events: list[EventHeader]
     is_planned: bool
 
@@ -62,7 +62,7 @@ def list_faults(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTimeli
             return "peer" if key == "hold" else key, ""
         return key.removeprefix(PEER_PREFIX), next((each for each in members if each != node), "") if of_peer else node
 
-    groups = defaultdict[_FaultId, list[list[Report]]](list)
+    groups = defaultdict[_FaultId, list[list[AlarmReport]]](list)
     for report in _list_reports(events, lanes):
         same = groups[identify_fault(report.key, report.start.node)]
         if same and any(_is_same_time(other, report) for other in same[-1]):
@@ -92,10 +92,10 @@ def list_faults(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTimeli
     return faults
 
 
-def _list_reports(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTimeline]) -> list[Report]:
+def _list_reports(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTimeline]) -> list[AlarmReport]:
     """Pair starts and ends in the order in which they were stored, because a clock may have been set in between."""
     reports = []
-    raised: dict[tuple[str, str], Report] = {}
+    raised: dict[tuple[str, str], AlarmReport] = {}
     for event in sorted((event for event in events if event.kind.startswith(EVENT_PREFIX)), key=attrgetter("id")):
         report = raised.pop((event.node, event.kind), None)
         explanation = event.follows, event.maintenance
@@ -107,15 +107,15 @@ def _list_reports(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTime
             report.end, report.until = event, min(report.until, event.at) if event.unseen else event.at
         if event.severity != "info":
             stopped_at = lanes[event.node].find_next(event.at, "off") if event.node in lanes else math.inf
-            reports.append(raised.setdefault((event.node, event.kind), Report([event], stopped_at)))
+            reports.append(raised.setdefault((event.node, event.kind), AlarmReport([event], stopped_at)))
     return sorted(reports, key=attrgetter("start"))
 
 
-def _is_same_time(earlier: Report, later: Report) -> bool:
+def _is_same_time(earlier: AlarmReport, later: AlarmReport) -> bool:
     return later.start.at < earlier.until and (earlier.start.node, earlier.key) != (later.start.node, later.key)
 
 
-def _build_fault(reports: list[Report]) -> Fault:
+def _build_fault(reports: list[AlarmReport]) -> Fault:
     """A gateway knows its own fault best. Of a shared one, only one may know the cause, or have seen the end."""
     reports.sort(
         key=lambda report: (

@@ -16,7 +16,7 @@ from ..replication.in_agent.manager import ReplicationManager
 from ..settings import address_conflicts, checks, rules
 from ..settings.api import PreflightReport, ReportPorts, RunPreflight
 from ..settings.ports import PortsByNode
-from ..settings.preflight import Report
+from ..settings.preflight import PreflightChecks
 from ..settings.sync import fill_in_ids_and_passwords
 from .path_mtu import PathMtuMonitor
 
@@ -59,12 +59,14 @@ class LocalPreflight(AgentPart):
         report.findings += unchecked
         return report.as_dict()
 
-    def run(self, settings: Settings | None, revision_state: RevisionState | None, peer_ports: PortsByNode) -> Report:
+    def run(
+        self, settings: Settings | None, revision_state: RevisionState | None, peer_ports: PortsByNode
+    ) -> PreflightChecks:
         """Run the preflight checks on this gateway.
 
         If no settings are given, the checks that need settings are skipped.
         """
-        report = Report()
+        report = PreflightChecks()
         node_id = self._cluster.node_id
         ports = self._heartbeat.ports()
         report.add("disk", checks.check_disk(self._config.state_dir))
@@ -88,7 +90,7 @@ class LocalPreflight(AgentPart):
             own = [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
             report.add("heartbeat_port", checks.check_heartbeat_port(own, self._config.heartbeat_port))
             if self._replication is not None:
-                report.add("database", self._replication.surveyor.preflight(settings))
+                report.add("database", self._replication.inspection.preflight(settings))
         report.add(
             "virtual_ip",
             address_conflicts.check_virtual_ips([*enumerate(settings.virtual_ips)], self._find_address_conflicts),

@@ -18,7 +18,7 @@ from .peer_api import GatewayState, GetGatewayState, GetProbeReport, HandOver, S
 from .sheet import (
     MAX_TABLES,
     MAX_TEXT,
-    Comparison,
+    ComparisonSummary,
     Failover,
     Result,
     ServiceResult,
@@ -298,7 +298,7 @@ class Run:
         self._publish_progress(
             replace(
                 self.sheet,
-                data=Comparison(
+                data=ComparisonSummary(
                     not differing,
                     len(tables),
                     sum(table["rows"] for table in tables),

@@ -85,7 +85,7 @@ class ServiceResult:
 
 
 @dataclass(frozen=True)
-class Comparison:
+class ComparisonSummary:
     """The comparison of the shared data.
 
     :param unsettled: rows that could not be compared, because they kept changing.
@@ -131,7 +131,7 @@ class SheetHead:
     failed_step: Step | None = None
     cause: LongText = ""
     remedy: LongText = ""
-    data: Comparison | None = None
+    data: ComparisonSummary | None = None
     active: Text = ""
     ended_at: Time | None = None
 

@@ -2,7 +2,7 @@
 
 from ..core.node.agent import Agent
 from ..settings.sync import SettingsSync
-from .in_agent.divergence import RowComparison
+from .in_agent.divergence import DivergenceCheck
 from .in_agent.local_tables import LocalTables
 from .in_agent.manager import FOLLOW_JOB, NoReplication, ReplicationManager
 from .in_agent.process import ReplicatorProcess
@@ -20,8 +20,8 @@ def register(agent: Agent) -> None:
         ReplicationManager(agent, worker, agent.heartbeat.listen_to_workers, newest.may_follow, agent.status.registry)
     )
     agent.add(LocalTables(agent, manager))
-    agent.add(manager.surveyor)
+    agent.add(manager.inspection)
     agent.add(manager.exchange)
-    newest.compare_rows = agent.add(RowComparison(agent, worker)).compare
+    newest.compare_rows = agent.add(DivergenceCheck(agent, worker)).compare
     newest.waiting_jobs.append(FOLLOW_JOB)
     agent.get(SettingsSync).link_checks.append(manager.check_links)

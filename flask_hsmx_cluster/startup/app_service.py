@@ -13,7 +13,7 @@ from typing import Final, NoReturn
 
 from ..core.linux import file_io
 from ..errors import ConfigError, cause_of
-from .loader import Failure, Report
+from .loader import Failure, LoadReport
 
 #: The agent's unit names the service's socket in this variable. Without it, the agent loads the app by itself.
 SOCKET_VARIABLE = "HSMX_AGENT_APP_SOCKET"
@@ -33,18 +33,18 @@ def _request(task: bytes, descriptor: int) -> socket.socket:
         return connection.dup()
 
 
-def fetch_report() -> Report:
+def fetch_report() -> LoadReport:
     """Have the app loaded, and wait for the result."""
     with os.fdopen(file_io.create_memory_file("hsmx-cluster-report"), errors="replace") as file:
         try:
             with _request(REPORT, file.fileno()) as connection:
                 connection.recv(1)
         except OSError as error:
-            return Report(failure=Failure(f"its service does not start: {cause_of(error)}; {_SEE_LOG}"))
+            return LoadReport(failure=Failure(f"its service does not start: {cause_of(error)}; {_SEE_LOG}"))
         file.seek(0)
         with suppress(ConfigError):
-            return Report.from_json(file.read())
-    return Report(failure=Failure(f"its service ended without a result; {_SEE_LOG}"))
+            return LoadReport.from_json(file.read())
+    return LoadReport(failure=Failure(f"its service ended without a result; {_SEE_LOG}"))
 
 
 def delegate_hooks(descriptor: int) -> NoReturn:

@@ -68,7 +68,7 @@ class Failure:
 
 
 @dataclass(frozen=True)
-class Report(JsonConfig):
+class LoadReport(JsonConfig):
     """The result of loading the app: a configuration or a failure."""
 
     config: AppConfig | None = None
@@ -96,7 +96,7 @@ class Loader:
     descriptor: int
 
     @classmethod
-    def fork(cls, load: Callable[[], Report]) -> Loader:
+    def fork(cls, load: Callable[[], LoadReport]) -> Loader:
         """Fork a loader from ``flask cluster agent``, which saves a second start of Python."""
         descriptor = file_io.create_memory_file("hsmx-cluster-report", inherited=True)
         if pid := os.fork():
@@ -133,7 +133,7 @@ class Loader:
             os.setpriority(os.PRIO_PROCESS, pid, NICENESS)
         return cls(pid, descriptor)
 
-    def poll(self) -> Report | None:
+    def poll(self) -> LoadReport | None:
         """Return the loader's report when the loader has finished, or None while it runs.
 
         The report is returned only once.
@@ -144,11 +144,11 @@ class Loader:
         with os.fdopen(self.descriptor, errors="replace") as file:
             file.seek(0)
             try:
-                return Report.from_json(file.read())
+                return LoadReport.from_json(file.read())
             except ConfigError:
-                return Report(failure=Failure(f"its process ended with status {os.waitstatus_to_exitcode(status)}"))
+                return LoadReport(failure=Failure(f"its process ended with status {os.waitstatus_to_exitcode(status)}"))
 
-    def wait(self, timeout_s: float) -> Report | None:
+    def wait(self, timeout_s: float) -> LoadReport | None:
         """Wait for the loader's report; None after the timeout."""
         for _attempt in poll(timeout_s, POLL_INTERVAL_S):
             if (report := self.poll()) is not None:

@@ -13,7 +13,7 @@ from ..core.node.scheduler import Periodic
 from ..errors import ClusterError, PeerUnavailable, cause_of
 from ..replication.in_agent.local_tables import LocalTables
 from .config import NEXT, AppConfig
-from .loader import JOB, LOADING, REFUSED_WRITE_REMEDY, RESTARTING, Failure, Launch, Loader, Report
+from .loader import JOB, LOADING, REFUSED_WRITE_REMEDY, RESTARTING, Failure, Launch, Loader, LoadReport
 
 POLL_INTERVAL_S = 1.0
 #: The retry interval doubles from the minimum to the maximum, in seconds.
@@ -165,7 +165,7 @@ class StartupManager(Manager):
             self._killed = True
             self._load_timeout_s = min(2 * self._load_timeout_s, MAX_LOAD_TIMEOUT_S)
 
-    def _store_loader_result(self, report: Report) -> None:
+    def _store_loader_result(self, report: LoadReport) -> None:
         self._watch_locks(report.config.seats if report.config else ())
         if report.config and not self._local_tables.confirm(report.config.agent.scope):
             return  # it may have loaded only because a fence was lifted

@@ -108,8 +108,8 @@ def _list_candidates(key: str, status: AlarmContext) -> list[str]:
     causes = _list_causes(kind, subject, status)
     if not of_peer:
         return causes
-    twin = [key.removeprefix(PEER_PREFIX)] if kind.name in _FAULTS_OF_THE_SITE else []
-    return [*twin, *PEER_ABSENT, *(_swap_gateways(cause) for cause in causes if cause not in PEER_ABSENT)]
+    counterpart = [key.removeprefix(PEER_PREFIX)] if kind.name in _FAULTS_OF_THE_SITE else []
+    return [*counterpart, *PEER_ABSENT, *(_swap_gateways(cause) for cause in causes if cause not in PEER_ABSENT)]
 
 
 def _swap_gateways(key: str) -> str:

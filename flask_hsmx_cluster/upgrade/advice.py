@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from ..core.cli.waiting import Lasting
 from ..replication.scope.rules import format_declaration
-from ..sharing.api import ANSWER_COMMAND, Difference, Questions, describe, name_data, shorten_name
+from ..sharing.api import ANSWER_COMMAND, Questions, SharingDifference, describe, name_data, shorten_name
 from .api import LAST_TURN_FILE
 from .options import Options
 from .release import Release
@@ -156,7 +156,7 @@ class Advice:
 
     # -- it stops -----------------------------------------------------------------------------------------------
 
-    def ask_for_lead(self, data: list[Difference]) -> Stop:
+    def ask_for_lead(self, data: list[SharingDifference]) -> Stop:
         """Only this text may advise ``--lead``."""
         early = " --lead counts here only after this question." * self.options.lead
         return Stop(

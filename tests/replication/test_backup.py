@@ -29,7 +29,7 @@ from flask_hsmx_cluster.backup import archive, cli, rows
 from flask_hsmx_cluster.backup import restore as restoring
 from flask_hsmx_cluster.backup.archive import write_backup
 from flask_hsmx_cluster.backup.login import Login
-from flask_hsmx_cluster.backup.report import Report
+from flask_hsmx_cluster.backup.report import RestoreReport
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.failover.promotion import ForkPoint
@@ -176,7 +176,7 @@ def restore(
     scope: Scope = SCOPE,
     as_root: bool = False,
     **options: Any,
-) -> Report:
+) -> RestoreReport:
     with closing(Login(get_url(gateway.server, database))) as login:
         return restoring.restore_backup(
             login, file, scope, local, (lambda: gateway.server.connect(dbname=database)) if as_root else None, **options

@@ -13,8 +13,8 @@ from psycopg.errors import CheckViolation, InvalidTextRepresentation, StringData
 from flask_hsmx_cluster.replication.checks.schema_comparison import compare_schemas
 from flask_hsmx_cluster.replication.definitions import catalog, manager, reader
 from flask_hsmx_cluster.replication.definitions.catalog import read_definitions
-from flask_hsmx_cluster.replication.definitions.comparison import Comparison, compare
-from flask_hsmx_cluster.replication.definitions.differences import TIME_ZONE, Difference, list_differences
+from flask_hsmx_cluster.replication.definitions.comparison import DefinitionComparison, compare
+from flask_hsmx_cluster.replication.definitions.differences import TIME_ZONE, DefinitionDifference, list_differences
 from flask_hsmx_cluster.replication.definitions.listing import Definitions, Entry
 from flask_hsmx_cluster.replication.definitions.time_zone import read_time_zone
 from flask_hsmx_cluster.replication.definitions.worker_api import Summarize, Summary, SummaryReply
@@ -125,13 +125,13 @@ def read(gateway: Gateway, version: int = 15, is_member: bool = True, url: str =
     return summary, found
 
 
-def compare_gateways(gateways: TwoGateways, version: int = 15, is_member: bool = True) -> Comparison:
+def compare_gateways(gateways: TwoGateways, version: int = 15, is_member: bool = True) -> DefinitionComparison:
     """Compare ``b`` with ``a``, which counts as PostgreSQL 15."""
     (own_summary, own), (peer_summary, peer) = read(gateways.b, version, is_member), read(gateways.a)
     return compare(own_summary, peer_summary, own.get_page, peer.get_page)
 
 
-def explain(gateways: TwoGateways, urls: tuple[str, str] = ("", "")) -> list[Difference]:
+def explain(gateways: TwoGateways, urls: tuple[str, str] = ("", "")) -> list[DefinitionDifference]:
     """Return the differences as ``a`` lists them."""
     (own_summary, own), (peer_summary, peer) = read(gateways.a, url=urls[0]), read(gateways.b, url=urls[1])
     comparison = compare(own_summary, peer_summary, own.get_page, peer.get_page)
@@ -151,7 +151,7 @@ def run_shown_sql(gateways: TwoGateways, gateway: Gateway, urls: tuple[str, str]
     assert explain(gateways, urls) == []
 
 
-def end_in_both_directions(gateways: TwoGateways, hotfix: str) -> list[Difference]:
+def end_in_both_directions(gateways: TwoGateways, hotfix: str) -> list[DefinitionDifference]:
     """Take a hotfix of ``a`` back. Then make it again, and bring it to ``b``. Return the differences that it makes."""
     version = catalog.read_version(gateways.a.connection)
     paste(gateways.a, hotfix)

@@ -248,4 +248,4 @@ def test_values_that_are_kept_before_sharing_are_archived_once(form: Form) -> No
 def test_only_one_module_archives_or_quarantines_rows() -> None:
     call = re.compile(r"(?<!def )\b(archive_tables|quarantine_writes|replacement\.quarantine_\w+)\(")
     files = Path(flask_hsmx_cluster.__file__).with_name("replication").rglob("*.py")
-    assert [file.name for file in files if call.search(file.read_text())] == ["keeping.py"]
+    assert [file.name for file in files if call.search(file.read_text())] == ["preservation.py"]

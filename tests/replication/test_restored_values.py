@@ -165,7 +165,7 @@ def test_mirrored_columns_of_different_types_are_compared(database: Database) ->
     [table] = describe_tables(database.connection, build_table_specs(mirrored)).values()
     with database.connection.transaction():
         database.execute(f"ALTER TABLE swapped RENAME TO hsmx_backup_{table.oid}; ANALYZE hsmx_backup_{table.oid}")
-        difference = rows.Difference(Owners(database.connection), table, swapped=True, kept=())
+        difference = rows.BackupDifference(Owners(database.connection), table, swapped=True, kept=())
         difference.compare()
     assert difference.size == 1
 

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.in_agent.inspection import DatabaseSurveyor
+from flask_hsmx_cluster.replication.in_agent.inspection import DatabaseInspection
 from flask_hsmx_cluster.replication.in_replicator import inventory
 from flask_hsmx_cluster.replication.inventory_api import LARGE_OBJECTS, Amount
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
@@ -598,7 +598,7 @@ def test_checks_of_a_join_are_silent_about_what_an_operator_has_kept_local(begin
     def survey(agent: Agent, **of_inviter: Any) -> DatabasePreflightReport:
         supervisor = Mock(run_without_config=lambda: nullcontext((agent.gateway.server.dsn, "")))
         worker = Mock(send=DatabaseInspector().survey_database)
-        report = DatabaseSurveyor(Mock(), worker, supervisor, agent.pair_scope).survey(Mock(links=()), **of_inviter)
+        report = DatabaseInspection(Mock(), worker, supervisor, agent.pair_scope).survey(Mock(links=()), **of_inviter)
         assert report and report.version
         return report
 

@@ -46,8 +46,8 @@ def test_passive_gateway_keeps_unreplicated_writes_until_it_replicates_from_its_
     gateway.connection.execute("INSERT INTO voucher VALUES (1), (2), (3)")
     before = count_pending_changes(gateway)
     replicator.role.demote()
-    replicator.upkeep.maintain_passive()
-    replicator.upkeep.maintain_passive()
+    replicator.housekeeping.maintain_passive()
+    replicator.housekeeping.maintain_passive()
     after = count_pending_changes(gateway)
     gateway.close()
     replicator.close()
@@ -131,7 +131,7 @@ def follower_with_sequences(
     monkeypatch.setattr(replicator.installer, "_admit_peer", lambda *_: None)  # these test servers have no TLS
     peer = PeerDatabase(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     replicator.installer.configure(ReplicatorConfig(b.server.dsn, b.node_id, peer, SCOPE), keep_lease=False)
-    replicator.upkeep.maintain_passive()
+    replicator.housekeeping.maintain_passive()
     yield b, replicator
     for closable in (a, b, replicator):
         closable.close()
@@ -159,7 +159,7 @@ def test_dropped_sequence_does_not_block_a_promotion(
 def test_sequences_are_maintained_after_migrations(follower_with_sequences: tuple[GatewayDatabase, Replicator]) -> None:
     gateway, replicator = follower_with_sequences
     gateway.connection.execute("DROP TABLE batch; CREATE TABLE bill (id serial); INSERT INTO bill VALUES (7)")
-    replicator.upkeep.maintain_passive()
+    replicator.housekeeping.maintain_passive()
     assert gateway.connection.execute("SELECT nextval('bill_id_seq') > 7").fetchone() == (True,)
 
 
@@ -189,7 +189,7 @@ def test_replicator_remembers_applied_wal_positions_until_a_promotion_stores_the
     a.connection.execute("INSERT INTO voucher VALUES (1)")
     b.wait_for(a)
     replicator = build_replicator(b)
-    replicator.upkeep.maintain_active()
+    replicator.housekeeping.maintain_active()
     with pytest.raises(RequestRefused):
         replicator.positions.get_fork_point(GetForkPoint())
     assert [stream.name for stream in subscriptions.read_subscription_states(b.connection)] == [SUBSCRIPTION]
@@ -208,7 +208,7 @@ def test_active_gateway_counts_only_the_seconds_with_shared_writes(server: Postg
     for number in range(5):
         if number % 2:
             a.connection.execute("INSERT INTO voucher VALUES (%s)", (number,))
-        replicator.upkeep.maintain_active()
+        replicator.housekeeping.maintain_active()
     counts = a.connection.execute("SELECT last_value FROM hsmx_cluster.sequence_position WHERE name ^@ 'wrote '")
     assert counts.fetchall() == [(2,)]
     a.close()
@@ -247,7 +247,7 @@ def test_lost_slot_on_the_passive_gateway_is_recreated_once_replication_is_runni
     state = "SELECT wal_status FROM pg_replication_slots"
     assert b.connection.execute(state).fetchall() == [("lost",)]
     replicator = build_replicator(b)
-    replicator.upkeep.maintain_passive()
+    replicator.housekeeping.maintain_passive()
     assert b.connection.execute(state).fetchall() == [("reserved",)]
     for closable in (a, b, replicator):
         closable.close()

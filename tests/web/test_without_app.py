@@ -29,7 +29,7 @@ from flask_hsmx_cluster.installation import checks, host_app
 from flask_hsmx_cluster.replication import commands
 from flask_hsmx_cluster.replication.prepare.prepare import UnprepareResult
 from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig
-from flask_hsmx_cluster.startup.loader import LAUNCH_FD, Launch, Loader, Report
+from flask_hsmx_cluster.startup.loader import LAUNCH_FD, Launch, Loader, LoadReport
 
 from .database import make_change
 from .real_agent import OWN_ID, RealAgent
@@ -146,7 +146,7 @@ def test_agent_starts_with_the_last_good_configuration_while_a_hanging_app_keeps
 def test_loader_can_be_killed_before_it_has_run(monkeypatch: pytest.MonkeyPatch) -> None:
     fork = os.fork
     monkeypatch.setattr(os, "fork", lambda: fork() or time.sleep(60))
-    loader = Loader.fork(Report)
+    loader = Loader.fork(LoadReport)
     loader.kill()
     assert loader.wait(50).failure.cause == "its process ended with status -9"
 

@@ -53,7 +53,7 @@ class Loss(NamedTuple):
     hard_faults: int  #: the total weight of the hard faults
 
 
-class Comparison:
+class HealthComparison:
     """Weighs faults by the guests whom they affect. It keeps no state of its own."""
 
     def __init__(self, state: GatewayState, guest_ports: GuestPorts, suspicions: Suspicions) -> None:

@@ -16,7 +16,7 @@ from .active import Active
 from .announcements import Announcements
 from .arbiter import Arbiter
 from .commit_mode import CommitMode
-from .comparison import Comparison
+from .comparison import HealthComparison
 from .events import Effect, Event, ProbeAddresses, Send
 from .evidence import PathEvidence, PortEvidence
 from .failback import Failback
@@ -90,7 +90,7 @@ class Core(GatewayState):
         self.commit_mode = CommitMode(state, self.arbiter, self.peer_restart, self.own_stall)
         self.newest = NewestData(state, self.commit_mode)
         self.history = FailoverHistory(state, self.guest_ports, self.suspicions)
-        comparison = Comparison(state, self.guest_ports, self.suspicions)
+        comparison = HealthComparison(state, self.guest_ports, self.suspicions)
         self.failback = Failback(state, self.guest_ports, self.commit_mode, self.questions)
         self.handback = Handback(state, comparison, self.history, self.newest)
         self.faults = FaultRules(state, comparison, self.history, self.newest, self.suspicions)

@@ -5,7 +5,7 @@ by what they cost guests on each gateway. For suspected faults, the question is 
 """
 
 from .choice import Costs, Situation, Stay, TrialConditions, choose
-from .comparison import Comparison
+from .comparison import HealthComparison
 from .evidence import QUIET_S
 from .failover_history import FailoverHistory
 from .model import (
@@ -35,7 +35,7 @@ class FaultRules:
     def __init__(
         self,
         state: GatewayState,
-        comparison: Comparison,
+        comparison: HealthComparison,
         history: FailoverHistory,
         newest: NewestData,
         suspicions: Suspicions,

@@ -3,7 +3,7 @@
 It hands the role back if the peer can serve guests. Otherwise it keeps the role, and fetches the missing rows.
 """
 
-from .comparison import Comparison
+from .comparison import HealthComparison
 from .evidence import QUIET_S
 from .failover_history import FailoverHistory
 from .model import NEVER, Role
@@ -20,7 +20,7 @@ class Handback:
     """Chooses between moving the role to the data, and moving the data to the role."""
 
     def __init__(
-        self, state: GatewayState, comparison: Comparison, history: FailoverHistory, newest: NewestData
+        self, state: GatewayState, comparison: HealthComparison, history: FailoverHistory, newest: NewestData
     ) -> None:
         self.state = state
         self.comparison = comparison

@@ -73,12 +73,12 @@ class AddressSetter:
             )
         write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
         # The kernel cannot hold one IPv6 address with two prefix lengths.
-        twins = [
+        duplicates = [
             other
             for other in _list_permanent_addresses(kernel_port)
             if other.version == 6 and other.ip == address.ip and other != address
         ]
-        self._send([_build_message(kernel_port, twin, RTM_DELADDR) for twin in twins], ABSENT)
+        self._send([_build_message(kernel_port, duplicate, RTM_DELADDR) for duplicate in duplicates], ABSENT)
         self._send([_build_message(kernel_port, address, RTM_NEWADDR)])
 
     def remove(self, port: str, address: Interface) -> None:
@@ -248,10 +248,10 @@ class OwnAddresses:
         for port, address in added:
             with suppress(NetworkError):
                 self._setter.remove(port, address)
-            for twin in before.get(port, ()):
-                if twin.version == 6 and twin.ip == address.ip:
+            for duplicate in before.get(port, ()):
+                if duplicate.version == 6 and duplicate.ip == address.ip:
                     with suppress(NetworkError):
-                        self._setter.add(port, twin)
+                        self._setter.add(port, duplicate)
 
     def _finish_change(self, wanted_state: WantedAddresses) -> None:
         """Save the new state and remove the replaced addresses. Errors at this point no longer undo the change."""

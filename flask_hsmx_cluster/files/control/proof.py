@@ -42,7 +42,7 @@ class Pass(Enum):
 
 
 @dataclass(frozen=True)
-class Comparison:
+class TreeComparison:
     """The result of comparing a directory with the active gateway's. Times are in seconds on the boot clock.
 
     :param at: when both directories were last checked for changes.
@@ -71,7 +71,7 @@ class SyncEvidence:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._last: Comparison | None = None
+        self._last: TreeComparison | None = None
         self._behind_since: float | None = None
         # Since when the digests have differed. A pass that compares contents starts this time anew.
         self._differs_since = float("inf")
@@ -88,7 +88,7 @@ class SyncEvidence:
         if self._behind_since is None:
             self._behind_since = now
 
-    def record_comparison(self, comparison: Comparison, began_at: float) -> None:
+    def record_comparison(self, comparison: TreeComparison, began_at: float) -> None:
         """Record a comparison. It does not cover changes that were reported after ``began_at``."""
         self._last = comparison
         if not comparison.declared or (comparison.equal and not comparison.unreadable):
@@ -155,7 +155,7 @@ class SyncEvidence:
             text = Sentence("The active gateway does not declare the directory %(name)s.", name=name)
         return Proof(key, subject, not fault, text, observed_at, MAX_AGE_S)
 
-    def _find_fault(self, last: Comparison, now: float) -> str:
+    def _find_fault(self, last: TreeComparison, now: float) -> str:
         if not last.declared:
             return ""  # This is no fault: a firmware upgrade may add a directory, and its failover must not be blocked.
         if last.fault:

@@ -11,7 +11,7 @@ from ..api import COVERAGE_TOPIC
 ACCEPT_COMMAND: Final = "hsmx-cluster definitions --accept"
 
 
-class Difference(TypedDict):
+class DefinitionDifferenceJson(TypedDict):
     """An object that the gateways define differently."""
 
     name: str
@@ -24,7 +24,7 @@ class Difference(TypedDict):
 
 
 class Differences(TypedDict):
-    differences: list[Difference]  #: as many as fit into a message, the accepted ones last
+    differences: list[DefinitionDifferenceJson]  #: as many as fit into a message, the accepted ones last
     open: int  #: how many are not accepted
     more: int  #: how many are not listed
     digest: str  #: stands for all of them

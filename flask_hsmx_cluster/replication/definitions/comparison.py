@@ -30,7 +30,7 @@ class Mismatch:
 
 
 @dataclass(frozen=True)
-class Comparison:
+class DefinitionComparison:
     """
     :param differences: the objects that differ, of the tables and partitions that both gateways list.
     :param lacking: the peer's shared tables that this gateway doesn't list.
@@ -44,7 +44,7 @@ class Comparison:
     reshaped: list[str] = field(default_factory=list)
 
 
-def compare(own: Summary, peer: Summary, list_own: Lister, list_peer: Lister) -> Comparison:
+def compare(own: Summary, peer: Summary, list_own: Lister, list_peer: Lister) -> DefinitionComparison:
     """Fetch the buckets that differ, and compare them."""
     is_same_version = own["major_version"] == peer["major_version"]
     buckets = _find_buckets(*(each["digests"] if is_same_version else each["portable"] for each in (own, peer)))
@@ -56,7 +56,7 @@ def compare(own: Summary, peer: Summary, list_own: Lister, list_peer: Lister) ->
     )
     common = {"", *(own_tables & peer_tables)}
     key: Literal["digest", "portable"] = "digest" if is_same_version else "portable"
-    found = Comparison([], [])
+    found = DefinitionComparison([], [])
     for name, either in sorted((ours | theirs).items()):
         here, there, table = ours.get(name), theirs.get(name), either["table"]
         if table not in common:

@@ -36,9 +36,9 @@ class Dependencies:
         self._nodes: dict[str, Node] = {}
         self._parts: dict[str, list[str]] = defaultdict(list)
         for name, table, node in nodes:
-            if twin := self._nodes.get(name):  # equal indexes or constraints count as one
-                twin["drop"] = _join([twin.get("drop", ""), node.get("drop", "")])
-                twin["addresses"] = twin.get("addresses", []) + node.get("addresses", [])
+            if duplicate := self._nodes.get(name):  # equal indexes or constraints count as one
+                duplicate["drop"] = _join([duplicate.get("drop", ""), node.get("drop", "")])
+                duplicate["addresses"] = duplicate.get("addresses", []) + node.get("addresses", [])
             else:
                 self._nodes[name] = node
                 self._parts[table].append(name)

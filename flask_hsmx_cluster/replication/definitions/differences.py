@@ -13,7 +13,7 @@ from typing import Final
 from ..scope import table_schema
 from ..scope.table_schema import Layout
 from . import changes
-from .comparison import Comparison, Mismatch
+from .comparison import DefinitionComparison, Mismatch
 from .listing import make_digest
 from .worker_api import MAX_NAMES, Definition, Details, DetailsPage, Summary
 
@@ -24,7 +24,7 @@ TIME_ZONE: Final = "time zone of the app's sessions"
 
 
 @dataclass(frozen=True)
-class Difference:
+class DefinitionDifference:
     """An object that the gateways define differently.
 
     :param printed_name: its name in the fingerprint, which an acceptance stores.
@@ -45,7 +45,9 @@ class Difference:
     has_schema_alarm: Both[bool] = (False, False)
 
 
-def list_differences(summaries: Both[Summary], comparison: Comparison, describers: Both[Describer]) -> list[Difference]:
+def list_differences(
+    summaries: Both[Summary], comparison: DefinitionComparison, describers: Both[Describer]
+) -> list[DefinitionDifference]:
     """Return the differences, each after those whose objects it needs.
 
     :raises ValueError: a layout cannot be read.
@@ -53,16 +55,16 @@ def list_differences(summaries: Both[Summary], comparison: Comparison, describer
     return [*_compare_time_zones(*summaries), *_Explanation(comparison, describers).list_differences()]
 
 
-def _compare_time_zones(own: Summary, peer: Summary) -> Iterator[Difference]:
+def _compare_time_zones(own: Summary, peer: Summary) -> Iterator[DefinitionDifference]:
     here, there = own.get("time_zone"), peer.get("time_zone")
     # Under one name, the offsets differ only until both machines have the same update of their zones.
     if here and there and here["offsets"] != there["offsets"] and here["name"].lower() != there["name"].lower():
         sql = changes.write_time_zone_change(here, there), changes.write_time_zone_change(there, here)
-        yield Difference(TIME_ZONE, "", TIME_ZONE, (here["offsets"], there["offsets"]), (sql[1], sql[0]), sql)
+        yield DefinitionDifference(TIME_ZONE, "", TIME_ZONE, (here["offsets"], there["offsets"]), (sql[1], sql[0]), sql)
 
 
 class _Explanation:
-    def __init__(self, comparison: Comparison, describers: Both[Describer]) -> None:
+    def __init__(self, comparison: DefinitionComparison, describers: Both[Describer]) -> None:
         self._comparison = comparison
         self._describers = describers
         self._details: Both[dict[str, Details]] = {}, {}
@@ -71,7 +73,7 @@ class _Explanation:
         self._columns: dict[str, str] = {}  # the table of each column that differs
         self._relabelled: dict[str, str] = {}  # and of each whose enums do
 
-    def list_differences(self) -> list[Difference]:
+    def list_differences(self) -> list[DefinitionDifference]:
         comparison = self._comparison
         single = [*comparison.lacking, *comparison.extra]
         self._fetch([*(each.name for each in comparison.differences), *(each["name"] for each in single)])
@@ -121,7 +123,7 @@ class _Explanation:
         relabelled = table_schema.list_columns_with_other_labels(own, peer)
         self._relabelled |= {names[each]: table for each in relabelled if each in names}
 
-    def _explain_columns(self) -> Iterator[Difference]:
+    def _explain_columns(self) -> Iterator[DefinitionDifference]:
         """Of two columns of one type, each gateway may lack one. That is taken for a rename, which keeps the values."""
         lone: dict[tuple[str, str], Both[list[str]]] = defaultdict(lambda: ([], []))
         for name, table in self._columns.items():
@@ -140,20 +142,22 @@ class _Explanation:
 
     def _explain_unlisted(
         self, name: str, table: str, write: Callable[[Details | None, Details | None], str]
-    ) -> Difference:
+    ) -> DefinitionDifference:
         own, peer = self._get(name)
         sql = own["create"] if own else "", peer["create"] if peer else ""
         digests = make_digest(sql[0]), make_digest(sql[1])
         alarms = self._alarms.get(table, (False, False))
         both = write(own, peer), write(peer, own)
-        return Difference(name, table, name, digests, sql, both, can_stop=bool(table), has_schema_alarm=alarms)
+        return DefinitionDifference(
+            name, table, name, digests, sql, both, can_stop=bool(table), has_schema_alarm=alarms
+        )
 
-    def _explain_missing_table(self, table: Definition) -> Difference:
+    def _explain_missing_table(self, table: Definition) -> DefinitionDifference:
         own, peer = self._get(table["name"])
         difference = self._explain_unlisted(table["name"], table["table"], changes.write_table_change)
         return replace(difference, has_schema_alarm=(own is None, peer is None))
 
-    def _explain_enums(self, differing: list[str]) -> Iterator[Difference]:
+    def _explain_enums(self, differing: list[str]) -> Iterator[DefinitionDifference]:
         """Yield the enums that a shared column has with other values, or that another difference needs."""
         tables: dict[str, str] = {}
         for name in (*differing, *self._relabelled):
@@ -166,7 +170,7 @@ class _Explanation:
             if (own and sorted(own["values"])) != (peer and sorted(peer["values"])):
                 yield replace(self._explain_unlisted(name, table, changes.write_enum_change), table="")
 
-    def _explain_listed(self) -> Iterator[Difference]:
+    def _explain_listed(self) -> Iterator[DefinitionDifference]:
         mismatches = [each for each in self._comparison.differences if not self._changes_with_column(each.name)]
         # A constraint or an index that has changed under its name is listed twice. Either's SQL replaces it.
         namesakes = tuple(
@@ -178,7 +182,7 @@ class _Explanation:
             can_stop = self._can_stop(each.name)
             own, peer = own or namesakes[0].get(self._get_slot(each)), peer or namesakes[1].get(self._get_slot(each))
             listed = [side for side in (each.own, each.peer) if side]
-            yield Difference(
+            yield DefinitionDifference(
                 each.name,
                 each.table,
                 each.printed_name,

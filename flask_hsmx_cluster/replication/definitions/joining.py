@@ -5,11 +5,13 @@ from collections.abc import Iterator
 from ...core.i18n.sentence import Sentence
 from ...errors import Finding
 from . import api
-from .comparison import Comparison
+from .comparison import DefinitionComparison
 from .wording import MAX_NAMED, join_names
 
 
-def list_findings(comparison: Comparison, joiner: str, inviter: str, is_same_firmware: bool) -> Iterator[Finding]:
+def list_findings(
+    comparison: DefinitionComparison, joiner: str, inviter: str, is_same_firmware: bool
+) -> Iterator[Finding]:
     """Refuse a gateway that lacks a shared table, and warn of the other differences."""
     for table in comparison.lacking[:MAX_NAMED]:
         yield Finding(

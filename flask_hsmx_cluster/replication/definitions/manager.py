@@ -24,9 +24,9 @@ from ..config import NOT_PREPARED
 from ..in_agent.manager import ReplicationManager
 from ..in_agent.process import ReplicatorProcess
 from . import api, peer_api, worker_api
-from .comparison import Comparison, Lister, Mismatch, compare
+from .comparison import DefinitionComparison, Lister, Mismatch, compare
 from .dependencies import cut_sql
-from .differences import Difference, list_differences
+from .differences import DefinitionDifference, list_differences
 from .listing import MAX_PAGE_BYTES, make_digest
 from .wording import join_names
 from .worker_api import DetailsPage, Page, Summary, SummaryReply
@@ -52,7 +52,7 @@ class _Result:
 
     obstacle: str = _NOT_YET
     summaries: tuple[Summary, Summary] | None = None
-    differences: dict[str, Difference] = field(default_factory=dict)  #: by their fingerprints
+    differences: dict[str, DefinitionDifference] = field(default_factory=dict)  #: by their fingerprints
     since: dict[str, float] = field(default_factory=dict)
 
 
@@ -68,7 +68,7 @@ def await_summary(ask: Summarizer) -> Summary:
     raise RequestRefused(_NOT_YET, Sentence("Try again in a moment."))
 
 
-def _require_acceptable(key: str, difference: Difference | None) -> None:
+def _require_acceptable(key: str, difference: DefinitionDifference | None) -> None:
     if difference is None:
         raise RequestRefused(Sentence("No present difference has the id %(id)s.", id=key), Sentence("Reload the list."))
     if difference.can_stop:
@@ -140,7 +140,7 @@ class DefinitionsManager(AgentPart, Manager):
         since = {each.name: self._result.since[each.name] if each.name in waiting else now for each in found}
         return _Result("", (own, theirs), differences, since)
 
-    def _list_differences(self, own: Summary, theirs: Summary) -> list[Difference]:
+    def _list_differences(self, own: Summary, theirs: Summary) -> list[DefinitionDifference]:
         send = self._rpc.send
         comparison = compare(
             own, theirs, self.list_definitions, lambda buckets: send(peer_api.PeerListDefinitions(buckets=buckets))
@@ -151,11 +151,13 @@ class DefinitionsManager(AgentPart, Manager):
         except KeyError, ValueError:
             raise UnreadableReply() from None
 
-    def compare_before_joining(self, summarize_peer: Summarizer, list_peer: Lister, peer_id: str) -> Comparison:
+    def compare_before_joining(
+        self, summarize_peer: Summarizer, list_peer: Lister, peer_id: str
+    ) -> DefinitionComparison:
         """Leave out what was accepted when these two gateways were last a pair. That still counts after the join."""
         worker = self._worker
         if worker is None or self._replication is None:
-            return Comparison([], [])
+            return DefinitionComparison([], [])
         theirs = await_summary(summarize_peer)
         with self._replication.supervisor.run_without_config() as (dsn, _scope):
             own = await_summary(lambda _waited_s: worker.send(worker_api.Summarize(dsn=dsn)))
@@ -165,12 +167,12 @@ class DefinitionsManager(AgentPart, Manager):
         unaccepted = [each for each in found.differences if self._make_fingerprint(each, peer_id) not in self._accepted]
         return replace(found, differences=unaccepted)
 
-    def _make_fingerprint(self, difference: Difference | Mismatch, peer_id: str) -> str:
+    def _make_fingerprint(self, difference: DefinitionDifference | Mismatch, peer_id: str) -> str:
         """Return a value that is the same on both gateways, until either definition changes."""
         own, peer = difference.digests
         return make_digest(difference.printed_name, *sorted([self._cluster.node_id + own, peer_id + peer]))
 
-    def _select_open(self, result: _Result) -> dict[str, Difference]:
+    def _select_open(self, result: _Result) -> dict[str, DefinitionDifference]:
         """Return the differences that aren't accepted. 0.13.0 may have stored one that can stop replication."""
         return {key: each for key, each in result.differences.items() if each.can_stop or key not in self._accepted}
 
@@ -247,12 +249,12 @@ class DefinitionsManager(AgentPart, Manager):
 
     def _describe(self, result: _Result) -> api.Differences:
         peer = self._cluster.peer()
-        listed: list[api.Difference] = []
+        listed: list[api.DefinitionDifferenceJson] = []
         size = 0
         gateways = self._config.node_name, peer.name if peer else ""
         unaccepted = self._select_open(result)
         for fingerprint, each in sorted(result.differences.items(), key=lambda item: item[0] not in unaccepted):
-            entry = api.Difference(
+            entry = api.DefinitionDifferenceJson(
                 id=fingerprint,
                 name=each.name,
                 sql=dict(zip(gateways, each.sql, strict=True)),

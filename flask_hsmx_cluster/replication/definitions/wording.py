@@ -82,13 +82,13 @@ def format_differences(reply: api.Differences, with_accepted: bool) -> Iterator[
             yield f"To accept one instead, run `{api.ACCEPT_COMMAND} ID`. Without an id, it accepts all that it may."
 
 
-def _describe_state(difference: api.Difference) -> str:
+def _describe_state(difference: api.DefinitionDifferenceJson) -> str:
     if difference["is_accepted"]:
         return "accepted"
     return "can stop replication" if difference.get("can_stop_replication") else f"id {difference.get('id', 'unknown')}"
 
 
-def list_changes(difference: api.Difference) -> list[tuple[str, str, str]]:
+def list_changes(difference: api.DefinitionDifferenceJson) -> list[tuple[str, str, str]]:
     """Return each gateway with the other one, and the SQL that makes it like that."""
     gateways = sorted(difference["sql"])
     changes = difference.get("changes", {})  # Only for 0.13: its agent sends none.
@@ -98,5 +98,5 @@ def list_changes(difference: api.Difference) -> list[tuple[str, str, str]]:
     ]
 
 
-def list_acceptable(reply: api.Differences) -> list[api.Difference]:
+def list_acceptable(reply: api.Differences) -> list[api.DefinitionDifferenceJson]:
     return [each for each in reply["differences"] if not (each["is_accepted"] or each.get("can_stop_replication"))]

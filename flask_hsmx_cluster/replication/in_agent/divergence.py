@@ -13,7 +13,7 @@ from ..worker_api import FindOwnWrites, GetReceivedPositions
 from .process import ReplicatorProcess
 
 
-class RowComparison(AgentPart):
+class DivergenceCheck(AgentPart):
     """The passive gateway calls :meth:`compare`, and the active one replies in :meth:`answer`."""
 
     def __init__(self, core: AgentCore, worker: ReplicatorProcess) -> None:

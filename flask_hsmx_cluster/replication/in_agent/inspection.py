@@ -25,7 +25,7 @@ from .process import ReplicatorProcess
 from .supervisor import ReplicatorSupervisor
 
 
-class DatabaseSurveyor(AgentPart):
+class DatabaseInspection(AgentPart):
     """Describes the server and its shared tables, for the preflight checks of a new or joining gateway."""
 
     def __init__(

@@ -40,7 +40,7 @@ class LocalTables(AgentPart):
         is_delivered = self._cluster.role() == "active" and follower is not None and follower["caught_up"]
         scope = self._scope.current
         if any(pattern.kind == "local" for pattern in scope.patterns):
-            scope = Scope.from_json(self._replication.surveyor.get_scope()["scope"])
+            scope = Scope.from_json(self._replication.inspection.get_scope()["scope"])
         tables = sorted((table.schema, table.table) for table in scope.tables if table.kind == "local")
         return {"tables": tables, "is_delivered": is_delivered}
 

@@ -30,7 +30,7 @@ from ..scope.scope import Scope
 from .alarms import ReplicationAlarms
 from .follower import FOLLOW_INTERVAL_S, FollowerControl
 from .handover import HandoverPreparation
-from .inspection import DatabaseSurveyor
+from .inspection import DatabaseInspection
 from .monitor import DatabaseMonitor
 from .peer_database import PeerDatabaseLocator
 from .peer_exchange import PeerExchange
@@ -69,7 +69,7 @@ class ReplicationManager(AgentPart, Manager):
         self._peer_database = PeerDatabaseLocator(core)
         self.supervisor = ReplicatorSupervisor(core, worker, started, scope, self._peer_database, self._alarms)
         self._monitor = DatabaseMonitor(core, worker, self.supervisor)
-        self.surveyor = DatabaseSurveyor(core, worker, self.supervisor, scope)
+        self.inspection = DatabaseInspection(core, worker, self.supervisor, scope)
         self.follower = FollowerControl(core, worker, self.supervisor, self._monitor, self._peer_database, may_follow)
         self.exchange = PeerExchange(core, worker, self.supervisor, self._monitor, scope, self._alarms, may_follow)
         self._handover = HandoverPreparation(core, worker, self.supervisor, self._peer_database)

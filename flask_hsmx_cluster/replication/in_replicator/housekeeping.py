@@ -8,7 +8,7 @@ from .reversal import Reversal
 from .role import DatabaseRole
 
 
-class Upkeep:
+class Housekeeping:
     """Calls :mod:`.role` for the sequences and the next promotion, and :mod:`.follower` for the subscriptions."""
 
     def __init__(self, databases: Databases, role: DatabaseRole, follower: Follower, reversal: Reversal) -> None:

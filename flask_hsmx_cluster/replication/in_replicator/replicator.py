@@ -13,7 +13,7 @@ from ..postgres.connections import FAST_KEEPALIVES
 from ..postgres.names import FOLLOWING, REVERSAL
 from .follower import Follower
 from .handover import Handover
-from .housekeeping import Upkeep
+from .housekeeping import Housekeeping
 from .installer import Installer
 from .inventory import TableInventory
 from .monitor import Monitor
@@ -53,7 +53,7 @@ class Replicator:
         )
         self.positions = Positions(databases, role, self.follower.task, migrator, reversal)
         self.handover: Handover = Handover(databases, role, self.follower, self.positions, migrator, reversal)
-        self.upkeep = Upkeep(databases, role, self.follower, reversal)
+        self.housekeeping = Housekeeping(databases, role, self.follower, reversal)
         self.installer: Installer = Installer(databases, role, self.follower, migrator, reversal, audit)
         self.monitor: Monitor = Monitor(databases, role, self.follower, self.installer, migrator, audit, checking)
         self.follower_monitor = FollowerMonitor(
@@ -64,7 +64,7 @@ class Replicator:
             self.follower,
             self.positions,
             self.handover,
-            self.upkeep,
+            self.housekeeping,
             self.installer,
             self.monitor,
             migrator,

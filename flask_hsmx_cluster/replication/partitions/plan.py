@@ -35,8 +35,8 @@ class Plan:
 
     :ivar detached_apart: partitions that each gateway has detached at another time, and so perhaps with other rows.
     :ivar unknown: removed partitions that this gateway has never had.
-    :ivar twins: partitions that both gateways have made, and that get the peer's id.
-    :ivar refilled: the tables in which such a twin lacks rows that no stream brings.
+    :ivar counterparts: partitions that both gateways have made, and that get the peer's id.
+    :ivar refilled: the tables in which such a counterpart lacks rows that no stream brings.
     """
 
     detach: list[tuple[Partition, Partition]] = field(default_factory=list)
@@ -44,7 +44,7 @@ class Plan:
     rename: list[tuple[Partition, Partition]] = field(default_factory=list)
     detached_apart: list[tuple[Partition, Partition]] = field(default_factory=list)
     unknown: list[Partition] = field(default_factory=list)
-    twins: list[tuple[Partition, Partition]] = field(default_factory=list)
+    counterparts: list[tuple[Partition, Partition]] = field(default_factory=list)
     refilled: set[str] = field(default_factory=set)
     create: list[Missing] = field(default_factory=list)
 
@@ -54,7 +54,7 @@ class Plan:
         return [*(peer for _, peer in (*self.detach, *self.drop)), *self.unknown]
 
     def is_empty(self) -> bool:
-        return not (self.removals or self.rename or self.twins or self.create)
+        return not (self.removals or self.rename or self.counterparts or self.create)
 
 
 def make_plan(own: Iterable[Partition], peer: Iterable[Partition], roots: Mapping[str, bool]) -> Plan:
@@ -110,11 +110,11 @@ def _plan_additions(plan: Plan, own: list[Partition], peer: list[Partition], roo
             mine = by_id.get(entry.id)
             if mine and mine.state == "attached" and mine.parent:
                 parents.append((entry.name, mine.name))
-            elif (twin := by_place.get((parent, entry.bound))) and twin.id not in claimed:
-                parents.append((entry.name, twin.name))
-                # Until its table is in sync, a twin may have rows that the peer has never had.
+            elif (counterpart := by_place.get((parent, entry.bound))) and counterpart.id not in claimed:
+                parents.append((entry.name, counterpart.name))
+                # Until its table is in sync, a counterpart may have rows that the peer has never had.
                 if roots[entry.root]:
-                    plan.twins.append((twin, entry))
+                    plan.counterparts.append((counterpart, entry))
                     plan.refilled |= {entry.root} if mine or entry.last_move else set()
-            elif not twin:  # otherwise it waits for a removal
+            elif not counterpart:  # otherwise it waits for a removal
                 plan.create.append(describe_missing(entry, parent))

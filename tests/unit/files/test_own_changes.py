@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.files.control.own_changes import NO_COPY, OwnChanges
-from flask_hsmx_cluster.files.control.proof import Comparison, SyncEvidence
+from flask_hsmx_cluster.files.control.proof import SyncEvidence, TreeComparison
 from flask_hsmx_cluster.files.control.sync_state import SyncState
 from flask_hsmx_cluster.files.peer_api import TreeDetails
 from flask_hsmx_cluster.files.worker_api import Summary, WorkerReport
@@ -138,7 +138,7 @@ def test_term_counts_as_unfetched_until_a_fetch_or_a_complete_pull(tmp_path: Pat
     elif end == "fetch":
         changes.release("portal")
     state.evidence["portal"] = SyncEvidence("portal")
-    state.evidence["portal"].record_comparison(Comparison(0, complete=end == "pull"), 0)
+    state.evidence["portal"].record_comparison(TreeComparison(0, complete=end == "pull"), 0)
     changes.record(state, is_active=False, is_alone=False)
     assert OwnChanges(tmp_path / "digests.json").list_unfetched() == expected
 

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from flask_hsmx_cluster.files.control.proof import MAX_LAG_S, PROBE_AGE_S, Comparison, Pass, SyncEvidence
+from flask_hsmx_cluster.files.control.proof import MAX_LAG_S, PROBE_AGE_S, Pass, SyncEvidence, TreeComparison
 
-EQUAL = Comparison(at=100.0, equal=True, pulled_at=95.0, complete=True)
+EQUAL = TreeComparison(at=100.0, equal=True, pulled_at=95.0, complete=True)
 LATER = 101.0 + MAX_LAG_S
 
 
-def make_evidence(comparison: Comparison) -> SyncEvidence:
+def make_evidence(comparison: TreeComparison) -> SyncEvidence:
     evidence = SyncEvidence("portal")
     evidence.record_comparison(comparison, comparison.at)
     return evidence
@@ -38,7 +38,7 @@ def test_file_sync_readiness_carries_the_time_of_the_last_synchronisation() -> N
     ],
     ids=["never pulled", "cannot pull", "unreadable", "different"],
 )
-def test_file_sync_is_not_ready_if_the_comparison_with_the_peer_finds_a_fault(comparison: Comparison) -> None:
+def test_file_sync_is_not_ready_if_the_comparison_with_the_peer_finds_a_fault(comparison: TreeComparison) -> None:
     assert not make_evidence(comparison).proof(LATER).holds
 
 
@@ -59,7 +59,7 @@ def test_constantly_changing_directory_counts_as_ready_while_its_changes_arrive(
     evidence = make_evidence(EQUAL)
     for now in range(101, 160):
         evidence.record_change(now)
-        evidence.record_comparison(Comparison(now, pulled_at=now - 1 if arrives else 95.0, complete=complete), now)
+        evidence.record_comparison(TreeComparison(now, pulled_at=now - 1 if arrives else 95.0, complete=complete), now)
     assert evidence.proof(160.0).holds is holds
     assert evidence.begin_pass_if_due(160.0) is Pass.FULL, "it finds what no report has named"
 
@@ -85,11 +85,11 @@ def test_contents_are_compared_once_a_difference_lasts(is_busy: bool, first_repa
     for now in range(100, 800):
         if is_busy:
             evidence.record_change(now)
-        evidence.record_comparison(Comparison(now, pulled_at=now, complete=True), now)
+        evidence.record_comparison(TreeComparison(now, pulled_at=now, complete=True), now)
         if evidence.begin_pass_if_due(now) is Pass.REPAIR:
             repairs.append(now)
     assert repairs[:2] == first_repairs
 
 
 def test_directory_added_by_an_upgrade_does_not_block_a_failover() -> None:
-    assert make_evidence(Comparison(100.0, declared=False)).proof(LATER).holds
+    assert make_evidence(TreeComparison(100.0, declared=False)).proof(LATER).holds

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from flask_hsmx_cluster.core.node.newest_data import Rows
-from flask_hsmx_cluster.replication.in_agent.divergence import RowComparison
+from flask_hsmx_cluster.replication.in_agent.divergence import DivergenceCheck
 
 WROTE = {"has_own_writes": True}
 WROTE_BULK = {**WROTE, "only_bulk": True}
@@ -17,7 +17,7 @@ def build(facts, rpc=None):
     database |= {"has_own_writes": False, "has_gone_back": False, **facts}
     heartbeat = SimpleNamespace(awaits_peer_data=lambda: facts.get("awaits", False))
     core = SimpleNamespace(cluster=None, config=None, store=None, heartbeat=heartbeat, rpc=rpc, wake=None, managers=[])
-    return RowComparison(core, SimpleNamespace(shared=True, send=lambda _request: database))
+    return DivergenceCheck(core, SimpleNamespace(shared=True, send=lambda _request: database))
 
 
 @pytest.mark.parametrize(

@@ -75,5 +75,5 @@ def test_nothing_is_assumed_of_a_table_that_a_pattern_makes_local_already() -> N
 def test_active_gateway_names_the_tables_of_its_local_patterns() -> None:
     replication = Mock(pair_scope=PairScope(BY_PATTERN))
     replication.section.return_value = {"set_up": True, "follower": None}
-    replication.surveyor.get_scope.return_value = {"scope": AFTER.to_json()}
+    replication.inspection.get_scope.return_value = {"scope": AFTER.to_json()}
     assert LocalTables(Mock(), replication).get_local_tables()["tables"] == [("public", "started")]

@@ -6,10 +6,10 @@ import pytest
 
 from flask_hsmx_cluster.startup import join_check
 from flask_hsmx_cluster.startup.join_check import JoinCheck
-from flask_hsmx_cluster.startup.loader import AWAITS_COPY, LOADING, Failure, Loader, Report
+from flask_hsmx_cluster.startup.loader import AWAITS_COPY, LOADING, Failure, Loader, LoadReport
 
-REFUSED = Report(failure=Failure("started is shared data", refused_write=True))
-LOADED = Report(Mock(seats=()))
+REFUSED = LoadReport(failure=Failure("started is shared data", refused_write=True))
+LOADED = LoadReport(Mock(seats=()))
 
 
 class Gateway:
@@ -29,7 +29,7 @@ class Gateway:
     def set_copied(self, is_copied: bool) -> None:
         self.replication.last_report.return_value = {"follows": is_copied, "following": {"under_way": not is_copied}}
 
-    def load(self, report: Report | None) -> list[str]:
+    def load(self, report: LoadReport | None) -> list[str]:
         """Run the job twice with a loader that has this result, and return the alarms."""
         self.spawn.return_value.poll.return_value = report
         self.check.advance()

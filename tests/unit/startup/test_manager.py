@@ -11,7 +11,7 @@ import pytest
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.startup.config import AppConfig, consume_config_from_previous_agent
-from flask_hsmx_cluster.startup.loader import JOB, REPORT_FD, Failure, Launch, Report
+from flask_hsmx_cluster.startup.loader import JOB, REPORT_FD, Failure, Launch, LoadReport
 from flask_hsmx_cluster.startup.manager import MIN_LOAD_TIMEOUT_S, StartupManager
 from tests.support.waiting import wait_until
 
@@ -55,7 +55,7 @@ class Startup:
     def get_summary(self) -> dict[str, dict[str, str]]:
         return {"node": {"role": "active"}, "peer": {"role": self.peer_role}}
 
-    def attempt(self, report: Report | None = None) -> None:
+    def attempt(self, report: LoadReport | None = None) -> None:
         """Run the job until a loader has ended."""
         if report is not None:
             self.report.write_text(report.to_json())
@@ -77,7 +77,7 @@ def agent(tmp_path: Path) -> Startup:
 
 def test_app_load_alarm_shows_the_latest_cause_and_suggests_guarding_startup_writes(agent: Startup) -> None:
     assert "KeyError: 'a'" in agent.alarms()["app_not_loaded"]
-    agent.attempt(Report(failure=Failure("started is shared data", refused_write=True)))
+    agent.attempt(LoadReport(failure=Failure("started is shared data", refused_write=True)))
     assert list(agent.alarms()) == ["app_writes_at_start"]
     assert "may_write" in agent.alarms()["app_writes_at_start"]
 
@@ -90,33 +90,33 @@ def test_a_loader_that_ends_without_a_report_is_a_failure(agent: Startup) -> Non
 
 def test_load_does_not_count_if_the_app_shares_a_table_that_was_assumed_local(agent: Startup) -> None:
     agent.local_tables.confirm.return_value = False
-    agent.attempt(Report(agent.changed))
+    agent.attempt(LoadReport(agent.changed))
     assert agent.alarms()
     assert agent.restarts == 0
 
 
 def test_lifted_fence_is_rechecked_each_second_between_failed_loads(agent: Startup) -> None:
     agent.local_tables.is_fence_lifted = True
-    agent.attempt(Report(failure=Failure("broken")))
+    agent.attempt(LoadReport(failure=Failure("broken")))
     agent.local_tables.reset_mock()
     for _ in range(4):
         assert agent.manager.advance() == "the app cannot be loaded"
         agent.now += agent.interval_s()
     assert agent.local_tables.assume_those_of_peer.call_count == agent.now == 4
-    agent.attempt(Report(agent.running))
+    agent.attempt(LoadReport(agent.running))
     assert not agent.alarms()
 
 
 def test_retry_interval_grows_up_to_a_limit(agent: Startup) -> None:
     intervals = []
     for _ in range(5):
-        agent.attempt(Report(failure=Failure("broken")))
+        agent.attempt(LoadReport(failure=Failure("broken")))
         intervals.append(agent.interval_s())
     assert intervals == [4, 8, 16, 30, 30]
 
 
 def test_app_that_loads_with_unchanged_config_clears_the_alarm_without_an_agent_restart(agent: Startup) -> None:
-    agent.attempt(Report(replace(agent.running, seats=("lock:/run/jobs",))))
+    agent.attempt(LoadReport(replace(agent.running, seats=("lock:/run/jobs",))))
     agent.manager.stop()
     assert agent.seats == ["lock:/run/jobs"]
     assert not agent.alarms()
@@ -129,7 +129,7 @@ def test_hanging_app_loader_is_killed_and_the_next_attempt_gets_a_longer_timeout
     agent.now += MIN_LOAD_TIMEOUT_S
     agent.attempt()
     assert "has not finished loading" in agent.alarms()["app_not_loaded"]
-    agent.report.write_text(Report(agent.running).to_json())
+    agent.report.write_text(LoadReport(agent.running).to_json())
     agent.manager.advance()
     agent.now += 1.5 * MIN_LOAD_TIMEOUT_S
     agent.attempt()
@@ -143,7 +143,7 @@ def test_changed_configuration_is_passed_to_the_next_agent(
     started = []
     monkeypatch.setattr(os, "execve", lambda path, *_: started.append(path))
     monkeypatch.setattr(os, "environ", {"NOTIFY_SOCKET": ""} if systemd else {})
-    agent.attempt(Report(agent.changed))
+    agent.attempt(LoadReport(agent.changed))
     agent.manager.advance()
     agent.manager.stop()
     assert agent.restarts == 1
@@ -153,7 +153,7 @@ def test_changed_configuration_is_passed_to_the_next_agent(
 
 def test_agent_restart_is_postponed_while_the_shared_addresses_could_be_lost(agent: Startup) -> None:
     agent.peer_role = "unknown"
-    agent.attempt(Report(agent.changed))
+    agent.attempt(LoadReport(agent.changed))
     assert "unreachable" in agent.alarms()["app_changed"]
     agent.peer_role = "passive"
     agent.refusal = RequestRefused("A failover is in progress.")
