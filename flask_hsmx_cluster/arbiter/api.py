@@ -28,8 +28,9 @@ class Configure(WorkerRequest[None], name="configure", timeout_s=5.0):
     stated: str  #: The arbiter's configuration (an :class:`.ArbiterConfig`), encoded as JSON.
 
 
-# An etcd member restarts in less time than the delay.
-#: The arbiter hasn't answered for 15 s. Fix: Check etcd, the route to it, and the certificates.
 declare_alarms(
-    "links", AlarmKind("arbiter", Sentence("arbiter unreachable"), risk=None, delay_s=15, caused_by=DEAD_PORT[:3])
+    "links",
+    # An etcd member restarts in less time than the delay.
+    #: The arbiter hasn't answered for 15 s. Fix: Check etcd, the route to it, and the certificates.
+    AlarmKind("arbiter", Sentence("arbiter unreachable"), risk=None, delay_s=15, caused_by=DEAD_PORT[:3]),
 )

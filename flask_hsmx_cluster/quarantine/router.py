@@ -10,7 +10,7 @@ from ..core.node.part import AgentCore, AgentPart
 from ..core.rpc.dispatch import make_method_tag_decorator
 from ..core.rpc.request import PeerRequest, get_arguments
 from ..errors import RequestRefused
-from ..replication.in_agent.process import ReplicatorProcess, build_not_shared_error
+from ..replication.in_agent.process import ReplicatorProcess, build_not_shared_error, require_shared_database
 from . import api, peer_api
 
 #: The operator's requests that are passed on unchanged, and the request that each becomes.
@@ -46,7 +46,7 @@ class GatewayRouter(AgentPart):
 
     def send_to[Reply](self, node_id: str, request: PeerRequest[Reply]) -> Reply:
         """Send an operator's request to the gateway with this id; "" means this gateway."""
-        self._worker.require_shared()
+        require_shared_database(self._worker)
         return self._rpc.handlers.dispatch(request) if self.is_local(node_id) else self._rpc.send(request)
 
     def send_to_active[Reply](self, request: PeerRequest[Reply]) -> Reply:

@@ -15,7 +15,7 @@ from typing import Any
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.history.archive import Archive, RecordedCluster, Sample
 from flask_hsmx_cluster.rehearsal.logbook import Logbook, LogbookContent
-from flask_hsmx_cluster.rehearsal.sheet import ComparisonRow, Failover, Outage, ServiceResult, Sheet
+from flask_hsmx_cluster.rehearsal.sheet import ComparisonSummary, Failover, Outage, ServiceResult, Sheet
 from flask_hsmx_cluster.rehearsal.window import Window
 
 from .surface import OWN, PEER, WHEN
@@ -69,7 +69,7 @@ def make_example_rehearsals() -> LogbookContent:
         remedy="Look.",
         moves=(Failover("gateway-b", 9.0, outages),),
         services=(ServiceResult("gateway-b", "guest_check", "Portal on lan0", "bad", CAUSE),),
-        data=ComparisonRow(False, 12, 48211, 3, ("public.voucher",)),
+        data=ComparisonSummary(False, 12, 48211, 3, ("public.voucher",)),
         active="gateway-a",
         ended_at=WHEN,
     )

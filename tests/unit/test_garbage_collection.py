@@ -9,7 +9,7 @@ PROGRAM = """
 import gc, runpy, sys, types
 entry = sys.modules["flask_hsmx_cluster.{entry}"] = types.ModuleType("entry")
 entry.main = lambda *_, usual=gc.get_threshold(): print(gc.isenabled(), gc.get_threshold() == usual)
-runpy.run_module("flask_hsmx_cluster.{entry}".rpartition(".")[0])
+runpy.run_module("flask_hsmx_cluster." + "{entry}".partition(".")[0])
 """
 HOST = """
 import gc

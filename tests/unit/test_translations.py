@@ -28,7 +28,7 @@ SHOWN = {
 }
 #: These serve the command line, REST or tests alone.
 ENGLISH = re.compile(
-    r"(^|/)cli(\b|_)|^installation/|^testing/|^replication/(commands|backup/)|^settings/(rest_input|exported)"
+    r"(^|/)cli(\b|_)|^installation/|^testing/|^replication/commands|^backup/|^settings/(rest_input|exported)"
     r"|^web/api|^core/web/access|^upgrade/"
 )
 

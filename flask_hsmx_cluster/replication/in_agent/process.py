@@ -25,9 +25,10 @@ class ReplicatorProcess(WorkerProcess):
         super().__init__(log_level)
         self.shared = shared
 
-    def require_shared(self) -> None:
-        if not self.shared:
-            raise build_not_shared_error()
+
+def require_shared_database(worker: ReplicatorProcess) -> None:
+    if not worker.shared:
+        raise build_not_shared_error()
 
 
 def build_not_shared_error() -> RequestRefused:

@@ -23,7 +23,7 @@ from .. import worker_api
 from ..api import Comparison, ComparisonMode, DatabaseReport
 from ..events import derive_events
 from ..in_agent.manager import ReplicationManager
-from ..in_agent.process import ReplicatorProcess, build_not_shared_error
+from ..in_agent.process import ReplicatorProcess, build_not_shared_error, require_shared_database
 from . import api, peer_api
 from .differences import DifferenceMonitor
 
@@ -97,7 +97,7 @@ class ComparisonManager(AgentPart, Manager):
         return {**report["verify"], "differing_tables": list(self.differences.findings.tables)}
 
     def _send_to_passive[Reply](self, request: PeerRequest[Reply]) -> Reply:
-        self._worker.require_shared()
+        require_shared_database(self._worker)
         if self._cluster.role() != "active":
             return self._rpc.handlers.dispatch(request)
         try:

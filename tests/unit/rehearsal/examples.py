@@ -5,7 +5,7 @@ from typing import Any
 
 from flask_hsmx_cluster.core.values import Json, write
 from flask_hsmx_cluster.rehearsal.api import RehearsalResult
-from flask_hsmx_cluster.rehearsal.sheet import ComparisonRow, Failover, Outage, ServiceResult, Sheet
+from flask_hsmx_cluster.rehearsal.sheet import ComparisonSummary, Failover, Outage, ServiceResult, Sheet
 
 
 def sheet(number: int = 1, **changes: Any) -> Sheet:
@@ -31,7 +31,7 @@ def sheet(number: int = 1, **changes: Any) -> Sheet:
             step="failback",
             moves=moves,
             services=(ServiceResult("gateway-b", "guest_check", "Portal on lan0", "good"),),
-            data=ComparisonRow(True, 12, 48211),
+            data=ComparisonSummary(True, 12, 48211),
             active="gateway-a",
             ended_at="2026-05-26T02:00:16.000+00:00",
         ),
