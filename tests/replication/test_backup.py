@@ -820,14 +820,14 @@ def test_restore_gives_up_on_a_lock_and_at_the_end_of_the_lease(
         with pytest.raises(RequestRefused, match="keeps the tables locked"):
             restore(a, file)
 
-    write = restoring.Difference.write
+    write = restoring.BackupDifference.write
 
-    def write_and_lose_the_lease(difference: restoring.Difference) -> None:
+    def write_and_lose_the_lease(difference: restoring.BackupDifference) -> None:
         write(difference)
         if str(difference.table) == "voucher":  # the last one
             write_fence.revoke_lease(a.connection)
 
-    monkeypatch.setattr(restoring.Difference, "write", write_and_lose_the_lease)
+    monkeypatch.setattr(restoring.BackupDifference, "write", write_and_lose_the_lease)
     with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
         restore(a, file)
     assert read(a, (*SHARED, "(SELECT last_value, is_called FROM voucher_id_seq)")) == changed

@@ -54,7 +54,7 @@ def replaced(monkeypatch):
     monkeypatch.setattr(restore, "describe_tables", describe_tables)
     monkeypatch.setattr(restore, "open_script", lambda *_: nullcontext((BytesIO(DUMP.encode()), None)))
     monkeypatch.setattr(restore, "act_as_owners", MagicMock())
-    monkeypatch.setattr(restore, "Difference", compare)
+    monkeypatch.setattr(restore, "BackupDifference", compare)
     return replaced
 
 
